@@ -18,20 +18,40 @@ from hwboot.run_records import remove
 from hwboot.run_states import LEFTOVERS, RUNNING, STOPPING, Run
 
 if TYPE_CHECKING:
-    from hwboot.runs import Runs
+    from collections.abc import Callable
+    from typing import Any, Protocol
+
+    from hwboot.loop import Loop
+
+    class _Runs(Protocol):
+        """What messages change in `Runs`."""
+
+        home: str
+        seq: int
+        loop: Loop
+        mains: dict[int, Run]
+        on_hang: Callable[[Run], None]
+
+        def ready(self, run: Run) -> None: ...
+        def emit(self, run: Run, event: str, **fields: Any) -> None: ...
+        def later(self, run: Run, wait_s: float, do: Callable[..., None], *args: Any) -> None: ...
+        def note_pid(self, run: Run) -> None: ...
+        def note_stop(self, run: Run) -> None: ...
+        def watch_exit(self, run: Run) -> None: ...
+
 
 EXTEND_S_MAX = 3600.0
 SOCKET_PATH_BYTES_MAX = 100
 MESSAGE_BYTES_MAX = 8192
 
 
-def address_for(runs: Runs) -> str:
+def address_for(runs: _Runs) -> str:
     """The address of the next socket. One that is too long for the file system has no file."""
     path = f"{runs.home}/runtime/boot/notify/{runs.seq:x}"
     return path if len(os.fsencode(path)) <= SOCKET_PATH_BYTES_MAX else f"@headworks/{os.getuid()}/{runs.seq:x}"
 
 
-def listen(runs: Runs, run: Run) -> None:
+def listen(runs: _Runs, run: Run) -> None:
     """Open the socket of a run. A new boot opens the same name again."""
     address = run.spec["notify"]
     sock = run.ears["notify"] = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
@@ -45,7 +65,7 @@ def listen(runs: Runs, run: Run) -> None:
     runs.loop.listen(sock, receive, runs, run, sock)
 
 
-def receive(runs: Runs, run: Run, sock: socket.socket) -> None:
+def receive(runs: _Runs, run: Run, sock: socket.socket) -> None:
     """Do what a message of a run asks for."""
     notes = parse(sock.recv(MESSAGE_BYTES_MAX))
     settled = "WATCHDOG" in notes or "READY" in notes  # else more time that it was given while loading still counts
@@ -71,7 +91,7 @@ def parse(datagram: bytes) -> dict[str, str]:
     return {name: value for name, equals, value in (line.partition("=") for line in lines) if equals}
 
 
-def extend(runs: Runs, run: Run, seconds: float) -> None:
+def extend(runs: _Runs, run: Run, seconds: float) -> None:
     """More time: until the next sign of life, or until the end of a grace."""
     seconds = min(seconds, EXTEND_S_MAX)
     run.heard_at = max(run.heard_at, time.monotonic() + seconds - run.spec["watchdog_s"])
@@ -82,7 +102,7 @@ def extend(runs: Runs, run: Run, seconds: float) -> None:
     runs.emit(run, "extended", seconds=seconds, **until)
 
 
-def _new_main(runs: Runs, run: Run, pid: int) -> None:
+def _new_main(runs: _Runs, run: Run, pid: int) -> None:
     """A daemon says which of its processes is the main one. It must be one of the run's own."""
     found = dict(proc.Processes(runs.home).of(run))
     if pid in found and pid != run.pid and run.state == RUNNING:
@@ -94,7 +114,7 @@ def _new_main(runs: Runs, run: Run, pid: int) -> None:
         runs.emit(run, "mainpid", pid=pid)
 
 
-def check_watchdog(runs: Runs, run: Run) -> None:
+def check_watchdog(runs: _Runs, run: Run) -> None:
     """The watchdog. At most one miss a look: after a sleep of the machine no program is taken for hanging."""
     wait_s = run.heard_at + run.spec["watchdog_s"] - time.monotonic()
     if wait_s <= 0:

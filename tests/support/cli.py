@@ -20,7 +20,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from headworks.cli.checks import CheckedPlatform, all_checks
+from headworks.cli.checks import CheckedPlatform
+from headworks.cli.checks.catalog import all_checks
 from headworks.cli.commands.doctor import examine
 from headworks.client import Client
 from headworks.client.boot import pid_of

@@ -9,6 +9,7 @@ import ast
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
 from support import tidy
@@ -153,6 +154,25 @@ def unused(all_sources: Sources) -> Iterator[str]:
     for path in all_sources.keys() - used:
         if not path.endswith(("__init__.py", "__main__.py")) and not path.startswith(LOADED_BY_NAME):
             yield f"{path}: no other module uses it"
+
+
+def import_cycles(all_sources: Sources) -> Iterator[str]:
+    """No module imports itself through others, also not inside a function or only for types."""
+    left = {path: set(_imported_modules(text, all_sources)) - {path} for path, text in all_sources.items()}
+    while True:
+        try:
+            return TopologicalSorter(left).prepare()
+        except CycleError as error:
+            cycle = error.args[1][::-1]
+        yield " → ".join(cycle)
+        left[cycle[0]].remove(cycle[1])
+
+
+def _imported_modules(text: str, all_sources: Sources) -> Iterator[str]:
+    for _, imported in tidy.imported(text):
+        stems = [name.replace(".", "/") for name in (imported, imported.rpartition(".")[0])]
+        paths = [stem + ending for stem in stems for ending in (".py", "/__init__.py")]
+        yield from [path for path in paths if path in all_sources][:1]
 
 
 def old_terms(all_sources: Sources) -> Iterator[str]:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from support.tidy import ROOT
-from support.tidy_names import sources, unused
+from support.tidy_names import import_cycles, sources, unused
 
 LINT = Path(sys.executable).with_name("lint-imports")
 
@@ -78,3 +78,14 @@ def test_every_module_is_used() -> None:
     """What only tests import is no part of the product."""
     found = [line for line in unused(sources(ROOT / "src")) if line.partition(": ")[0] not in ENTRY_POINTS]
     assert not found, "\n".join(found)
+
+
+def test_no_module_imports_itself_through_others() -> None:
+    found = list(import_cycles(sources(ROOT / "src")))
+    assert not found, "\n".join(found)
+
+
+def test_a_cycle_is_found_also_inside_a_function_and_through_a_package() -> None:
+    sample = {"p/__init__.py": "from p import a", "p/a.py": "from p.b import x", "p/b.py": "def f(): from p import y"}
+    assert list(import_cycles(sample)) == ["p/__init__.py → p/a.py → p/b.py → p/__init__.py"]
+    assert not list(import_cycles({**sample, "p/b.py": "import os"}))

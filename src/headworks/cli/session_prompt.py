@@ -20,7 +20,7 @@ from prompt_toolkit.key_binding import KeyBindings, KeyPressEvent
 from prompt_toolkit.patch_stdout import patch_stdout
 
 from headworks.cli.context import CliContext
-from headworks.cli.session_terminal import SessionConnection
+from headworks.cli.session_connection import SessionConnection
 from headworks.home import Layout
 
 STARTERS = (":", "every", "in", "at")  # behind these a command begins

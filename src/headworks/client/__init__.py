@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
-from headworks.client.calls import SystemWait, exchange
+from headworks.client.calls import exchange
 from headworks.errors import Corrupt, NotFound, Unavailable, from_dict
 from headworks.home import Layout
 from headworks.http_client import with_query
@@ -38,6 +38,8 @@ __all__ = ["ANY_BYTES", "Answer", "Client"]
 Answer = dict[str, Any]
 READ_S = 10.0  # a system process that does not answer a question for so long counts as away
 CHANGE_S = 60.0
+SHORT_S = 3.0  # for a process that is being started, even if the caller cannot wait
+TELL_S = 3.0  # after this the caller learns why it waits
 UNIT_S = 0.05  # more for each unit of a new configuration, on a slow or busy machine
 AWAY_S = 60.0  # so long a system process may be away before a command gives up
 AGAIN_S = 0.1
@@ -328,3 +330,44 @@ def request_of(answer: Answer) -> Answer:
     """The only request of a `hw.requests/1`, or the request that the answer is."""
     listed = answer.get("requests")
     return listed[0] if isinstance(listed, list) else answer
+
+
+class SystemWait:
+    """How long one call waits for a system process that is away: at most `away_s`. It calls `tell` once, with the
+    reason, when that takes long.
+    """
+
+    def __init__(self, home: Path, away_s: float, tell: Callable[[Unavailable], object]) -> None:
+        self._home, self._away_s, self._tell = home, away_s, tell
+        self._began = time.monotonic()
+        self._told = False
+        self.over = False  # the reason was raised
+
+    def refused(self, error: Unavailable) -> None:
+        """The call failed: return when it can be tried again, else raise the reason."""
+        from headworks.client.offline import why_away
+
+        self._wait(*why_away(self._home, error))
+
+    def silent(self) -> bool:
+        """Nothing is heard yet: whether the system process is being started, and answers later. Raises the reason when
+        waiting does not help.
+        """
+        from headworks.client.offline import why_away
+
+        error = Unavailable("cannot get an answer yet")
+        reason, comes_back = why_away(self._home, error)
+        if reason is error:
+            return False
+        self._wait(reason, comes_back)
+        return True
+
+    def _wait(self, reason: Unavailable, comes_back: bool) -> None:
+        wait_s = max(self._away_s, SHORT_S if reason.detail.get("soon") else 0.0)
+        waited_s = time.monotonic() - self._began
+        if not comes_back or waited_s >= wait_s:
+            self.over = True
+            raise reason from None
+        if waited_s >= TELL_S and not self._told:
+            self._told = True
+            self._tell(reason)

@@ -1,24 +1,20 @@
 """Calls of the platform's API, with errors that say what a person can do. Read next: `headworks/http_client.py`.
 
 While boot replaces the system process, a call waits in the queue of its socket, and the next system process answers it.
-A busy process is as silent as one that is away, so `Patience` asks boot which it is.
+A busy process is as silent as one that is away, so `SystemWait` (`__init__.py`) asks boot which it is.
 """
 
 from __future__ import annotations
 
 import json
 import socket
-import time
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import Any
 
 from headworks import http_client, sockets
 from headworks.errors import Denied, Unavailable, from_dict
 
 SILENCE_S = 60.0  # the platform says something more often than that in a stream, if only an empty line
-SHORT_S = 3.0  # for a process that is being started, even if the caller cannot wait
-TELL_S = 3.0  # after this the caller learns why it waits
 
 
 def connect(path: str, timeout_s: float) -> socket.socket:
@@ -70,44 +66,3 @@ def stream(path: str, target: str) -> Iterator[Any]:
         except (OSError, ValueError) as error:
             raise Unavailable("cannot follow the platform: the connection broke", hint="try again") from error
     raise Unavailable("cannot follow the platform: it hung up", hint="try again")
-
-
-class SystemWait:
-    """How long one call waits for a system process that is away: at most `away_s`. It calls `tell` once, with the
-    reason, when that takes long.
-    """
-
-    def __init__(self, home: Path, away_s: float, tell: Callable[[Unavailable], object]) -> None:
-        self._home, self._away_s, self._tell = home, away_s, tell
-        self._began = time.monotonic()
-        self._told = False
-        self.over = False  # the reason was raised
-
-    def refused(self, error: Unavailable) -> None:
-        """The call failed: return when it can be tried again, else raise the reason."""
-        from headworks.client.offline import why_away
-
-        self._wait(*why_away(self._home, error))
-
-    def silent(self) -> bool:
-        """Nothing is heard yet: whether the system process is being started, and answers later. Raises the reason when
-        waiting does not help.
-        """
-        from headworks.client.offline import why_away
-
-        error = Unavailable("cannot get an answer yet")
-        reason, comes_back = why_away(self._home, error)
-        if reason is error:
-            return False
-        self._wait(reason, comes_back)
-        return True
-
-    def _wait(self, reason: Unavailable, comes_back: bool) -> None:
-        wait_s = max(self._away_s, SHORT_S if reason.detail.get("soon") else 0.0)
-        waited_s = time.monotonic() - self._began
-        if not comes_back or waited_s >= wait_s:
-            self.over = True
-            raise reason from None
-        if waited_s >= TELL_S and not self._told:
-            self._told = True
-            self._tell(reason)

@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from headworks.config.reading import locate
+from headworks.config.reading import platform_name as naming
 from headworks.config.reading.applied_from import AppliedFrom, applied_from, as_typed, is_same
 from headworks.errors import Denied, Error, NotFound, Refused, Unavailable
 from headworks.home import Layout
@@ -47,7 +48,7 @@ def find_home(given: str | None = None, *, folder: Path | None = None, env: Mapp
         return home_with_node(node, env, folder)
     file = file_above(folder or here())
     if file is not None:
-        return home_for(locate.name_of_platform([file]), file.parent, env)
+        return home_for(naming.name_of_platform([file]), file.parent, env)
     homes = known_homes(env)
     running = [home for home in homes if is_running(home)]
     for some in (running, homes):
@@ -90,7 +91,7 @@ def home_with_node(node: str, env: Mapping[str, str] | None = None, folder: Path
     homes = {home: own for home in known_homes(env) if (own := _node_in(home)) is not None}
     found = [home for home, own in homes.items() if own.name == node]
     if len(found) > 1 and (file := file_above(folder or here())) is not None:
-        found = [home for home in found if homes[home].platform == locate.platform_name(file)] or found
+        found = [home for home in found if homes[home].platform == naming.platform_name(file)] or found
     if len(found) == 1:
         return found[0]
     if found:
@@ -166,7 +167,7 @@ def _takes_name(home: Path, platform: str) -> bool:
     if shown_name(home) == platform:
         return False
     try:
-        return locate.name_of_platform(applied_from(home).layers) == platform
+        return naming.name_of_platform(applied_from(home).layers) == platform
     except (Error, IndexError):  # they are gone, or have a mistake
         return False
 
@@ -282,9 +283,9 @@ def _is_home(folder: Path) -> bool:
 
 def is_running(home: Path) -> bool:
     """Whether its boot lives."""
-    from headworks.client.boot import pid_of
+    from headworks.host.processes import running_pid
 
-    return pid_of(home) is not None
+    return running_pid(home / Layout.BOOT_PID) is not None
 
 
 def command(home: Path, env: Mapping[str, str] | None = None) -> str:
@@ -311,7 +312,7 @@ def not_running(home: Path, env: Mapping[str, str] | None = None) -> Unavailable
         text, guess = f"cannot reach the platform: there is none in {home}", ""
     else:
         file = file_above(here())
-        if file is not None and locate.platform_name(file) == name:
+        if file is not None and naming.platform_name(file) == name:
             text = f"cannot reach the platform {name}: it was never started"
             return Unavailable(text, hint="`hw up` starts it", unsent=True)
         text = f"cannot reach the platform {name}: there is none of this name"
@@ -340,7 +341,7 @@ def file_above(folder: Path) -> Path | None:
 
 def platform_name(file: Path) -> str | None:
     """The name of the platform that a file describes; None when it does not say. For programs that call it."""
-    return locate.platform_name(file) or None
+    return naming.platform_name(file) or None
 
 
 def _namesakes(platform: str, env: Mapping[str, str] | None) -> Iterator[Path]:

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from headworks.config.building.host_checks import Checks
     from headworks.config.loading import Loaded, load, validate
     from headworks.config.planning import Change, Plan, digest, plan
-    from headworks.config.reading.locate import platform_name
     from headworks.config.reading.mistakes import Mistake, Mistakes, mistakes_of, render
+    from headworks.config.reading.platform_name import platform_name
     from headworks.config.run_environment import Account, Launch, RunFacts, expand_unit
     from headworks.config.schema.describe import explain, json_schema, settings
 
@@ -39,7 +39,7 @@ _EXPORTS = {
     "loading": ("Loaded", "load", "validate"),
     "building.host_checks": ("Checks",),
     "reading.mistakes": ("Mistake", "Mistakes", "mistakes_of", "render"),
-    "reading.locate": ("platform_name",),
+    "reading.platform_name": ("platform_name",),
     "planning": ("Change", "Plan", "digest", "plan"),
 }
 _MODULE_OF = {name: module for module, names in _EXPORTS.items() for name in names}

@@ -22,12 +22,12 @@ import msgspec
 
 from headworks.config.building.broker import build_broker
 from headworks.config.building.build import build_pools, build_unit
-from headworks.config.building.calendars import NamedCalendars, build_calendars
+from headworks.config.building.calendars import build_calendars
 from headworks.config.building.cluster import build_streams
 from headworks.config.building.console import build_console
 from headworks.config.building.cross_checks import Pair, check_pools, check_units
 from headworks.config.building.data_triggers import check_topics
-from headworks.config.building.declared import Declared
+from headworks.config.building.declared import Declared, NamedCalendars
 from headworks.config.building.host_checks import Checks, check_host
 from headworks.config.building.policies import time_zone
 from headworks.config.building.shared_store import build_store

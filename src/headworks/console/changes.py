@@ -14,20 +14,17 @@ import asyncio
 import time
 from contextlib import aclosing
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 import msgspec
 from msgspec.structs import asdict, replace
 
 from headworks.client import Client
 from headworks.client.live import follow
-from headworks.console.output_changes import OutputChanges
+from headworks.console.output_changes import OutputChanges, OutputFollower
 from headworks.console.secret_filter import SecretFilter
 from headworks.errors import Error
 from headworks.model.unit_list import ListedUnit, UnitShape, count, full_name, with_texts
-
-if TYPE_CHECKING:
-    from headworks.console.tab import Tab
 
 AGAIN_S = 0.5
 LINGER_S = 10.0  # the platform is followed so long after the last tab: a page that is loaded again has one soon
@@ -69,6 +66,15 @@ class KnownUnit(ListedUnit):
         return msgspec.Raw(msgspec.json.encode({**row, "id": self.name}))
 
 
+class Follower(OutputFollower, Protocol):
+    """A tab (`tab.py`), which collects the changes until it can send them."""
+
+    wake: asyncio.Event
+
+    def put_units(self, names: set[str]) -> None: ...
+    def put_event(self, event: msgspec.Raw) -> None: ...
+
+
 class Changes:
     """What all tabs are told."""
 
@@ -81,16 +87,16 @@ class Changes:
         self.output = OutputChanges(client, self.units)
         self._counts: dict[str, int] | None = None
         self._cost_s = 0.0
-        self._tabs: set[Tab] = set()
+        self._tabs: set[Follower] = set()
         self._tasks: list[asyncio.Task[None]] = []
         self._end: asyncio.TimerHandle | None = None
 
-    def add(self, tab: Tab) -> None:
+    def add(self, tab: Follower) -> None:
         """Tell this tab, too."""
         self._tabs.add(tab)
         self.start()
 
-    def remove(self, tab: Tab) -> None:
+    def remove(self, tab: Follower) -> None:
         """It is closed. Soon after the last one nothing is followed."""
         self._tabs.discard(tab)
         self.output.follow(tab, "")

@@ -8,18 +8,21 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Container
 from contextlib import aclosing, suppress
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from headworks.client import Client
 from headworks.client.live import follow
 from headworks.errors import Error, NotFound
 from headworks.names import instance_of
 
-if TYPE_CHECKING:
-    from headworks.console.tab import Tab
-
 AGAIN_S = 0.2
 COMES_S = 2.0  # for a unit that is not known yet
+
+
+class OutputFollower(Protocol):
+    """A tab that shows the output of a unit (`tab.py`)."""
+
+    def put_output(self, name: str, end: int) -> None: ...
 
 
 class OutputChanges:
@@ -27,12 +30,12 @@ class OutputChanges:
 
     def __init__(self, client: Client, units: Container[str]) -> None:
         self._client, self._units = client, units
-        self._followed: dict[Tab, str] = {}
+        self._followed: dict[OutputFollower, str] = {}
         self._names: frozenset[str] = frozenset()
         self._ends: dict[str, int] = {}  # how far the output of each of them goes, as tabs were told last
         self._task: asyncio.Task[None] | None = None
 
-    def follow(self, tab: Tab, name: str) -> None:
+    def follow(self, tab: OutputFollower, name: str) -> None:
         """Tell this tab when this instance prints something, and no other. An empty name: none."""
         self._followed.pop(tab, None)
         if name:

@@ -13,8 +13,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
+from headworks.store.engine import Engine
 from headworks.store.errors import Compacted, LeaseNotFound
 from headworks.store.lease import Lease
 from headworks.store.types import (
@@ -34,11 +35,16 @@ from headworks.store.types import (
 )
 from headworks.store.validation import RESERVED, check_key
 
-if TYPE_CHECKING:
-    from headworks.store.store import Store
-
 ELECTIONS = RESERVED + "/elect"
 RANK_DELAY_S = 0.02
+
+
+class _Store(Protocol):
+    """What elections need of a `Store`."""
+
+    engine: Engine
+
+    async def txn(self, cmp: Iterable[Compare], then: Iterable[Op], *, timeout_s: float | None) -> TxnResult: ...
 
 
 def election_key(name: str) -> str:
@@ -53,7 +59,7 @@ class Leadership:
     `token` is text that compares like a number: later leaders have greater ones, also after a restored backup.
     """
 
-    def __init__(self, store: Store, name: str, lease: Lease, place: Token) -> None:
+    def __init__(self, store: _Store, name: str, lease: Lease, place: Token) -> None:
         self.name = name
         self.lease = lease
         self.token = f"{place.epoch:08x}.{place.rev:016x}"
@@ -87,10 +93,12 @@ class Leadership:
     async def resign(self) -> None:
         """Give up the leadership now. The lease stays."""
         self._resigned = True
-        await self._store.engine.txn(Txn((self._guard,), (Delete(self._guard.key),)), self._store.limits.timeout_s)
+        await self._store.engine.txn(
+            Txn((self._guard,), (Delete(self._guard.key),)), self._store.engine.limits.timeout_s
+        )
 
 
-async def elect(store: Store, name: str, lease: Lease, info: bytes = b"", rank: int = 0) -> Leadership:
+async def elect(store: _Store, name: str, lease: Lease, info: bytes = b"", rank: int = 0) -> Leadership:
     """Wait until this lease leads.
 
     `info` describes this candidate to others; candidates of a higher rank (0 first) wait a little longer.
@@ -99,7 +107,7 @@ async def elect(store: Store, name: str, lease: Lease, info: bytes = b"", rank: 
     claim = Txn((NotExists(key),), (Put(key, info, lease.id),), (Get(key),))
     while True:
         place = (await store.engine.status()).token
-        done = await store.engine.txn(claim, store.limits.timeout_s)
+        done = await store.engine.txn(claim, store.engine.limits.timeout_s)
         held = None if done.ok else _found(done)
         if done.ok or (held is not None and held.lease == lease.id):
             created_rev = held.create_rev if held else done.rev
@@ -114,14 +122,14 @@ async def elect(store: Store, name: str, lease: Lease, info: bytes = b"", rank: 
             await asyncio.sleep(rank * RANK_DELAY_S)
 
 
-async def end_predecessor(store: Store, name: str, info: bytes) -> None:
+async def end_predecessor(store: _Store, name: str, info: bytes) -> None:
     """End the leadership of an earlier process of this candidate, which the caller knows to be dead: without this, all
     would wait for the end of its lease. Its writes are refused from now on, like those of any leader that was replaced.
     """
     key = election_key(name)
-    entry = (await store.get(key)).entry
+    entry = (await store.engine.get(key)).entry
     if entry is not None and entry.value == info:
-        await store.engine.txn(Txn((CreateRev(key, entry.create_rev),), (Delete(key),)), store.limits.timeout_s)
+        await store.engine.txn(Txn((CreateRev(key, entry.create_rev),), (Delete(key),)), store.engine.limits.timeout_s)
 
 
 def _lost(name: str) -> LeaseNotFound:

@@ -17,7 +17,7 @@ from pathlib import Path
 import google_crc32c
 import pytest
 
-from headworks.cli.checks import all_checks
+from headworks.cli.checks.catalog import all_checks
 from headworks.streams import address
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from headworks.config import load
-from headworks.config.reading.locate import name_of_platform
+from headworks.config.reading.platform_name import name_of_platform
 from headworks.model.triggers import Cron
 
 PLATFORM = """

@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from headworks.config import load, platform_name
-from headworks.config.reading.locate import FILE_NAMES, file_of, name_of_platform
+from headworks.config.reading.locate import FILE_NAMES, file_of
+from headworks.config.reading.platform_name import name_of_platform
 from headworks.errors import NotFound, Refused
 
 UNITS = "tasks:\n  greet: {command: [echo, hello]}\n"

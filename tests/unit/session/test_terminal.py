@@ -8,7 +8,7 @@ import threading
 from pathlib import Path
 from typing import Any
 
-from headworks.cli.session_terminal import SessionConnection
+from headworks.cli.session_connection import SessionConnection
 from headworks.client import Client
 
 

@@ -1,10 +1,10 @@
 """What `hw doctor` looks at: one small function for each thing that can be wrong.
 
-A check gets a `CheckedPlatform` and yields a `Trouble` for each thing it finds: what is wrong, and what to do about it.
+A check gets a `CheckedPlatform` and yields a `Problem` for each thing it finds: what is wrong, and what to do about it.
 One that may not have looked everywhere yields a `Remark` about that. Its docstring's first line is its title, its name
 is its id. Checks change nothing. Each has a test that really breaks what it looks at; a test fails when one has none.
 
-The list: `ALL`. The groups: `homes.py` (files), `processes.py` (boot, system, children), `machine.py` (limits,
+The list: `catalog.py`. The groups: `homes.py` (files), `processes.py` (boot, system, children), `machine.py` (limits,
 clock, environment), `units.py`.
 """
 
@@ -107,13 +107,3 @@ class CheckedPlatform:
 
 
 Check = Callable[[CheckedPlatform], Iterator[Problem | Remark]]
-
-
-def all_checks() -> dict[str, Check]:
-    """Every check by its id, in the order in which they are worth reading."""
-    from headworks.cli.checks import homes, machine, processes, units
-
-    found = [*homes.CHECKS, *machine.CHECKS, *processes.CHECKS, *units.CHECKS]
-    named: dict[str, Check] = {check.__name__.replace("_", "-"): check for check in found}
-    assert len(named) == len(found), "two checks have the same name"
-    return named

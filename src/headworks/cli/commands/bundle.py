@@ -22,7 +22,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 import headworks
-from headworks.cli.checks import CheckedPlatform, all_checks
+from headworks.cli.checks import CheckedPlatform
+from headworks.cli.checks.catalog import all_checks
 from headworks.cli.commands.doctor import examine
 from headworks.cli.context import CliContext
 from headworks.cli.options import of_platform

@@ -22,9 +22,10 @@ from headworks.cli.exit_codes import Exit
 from headworks.cli.machine_hints import hints
 from headworks.cli.options import answer_options, move_option
 from headworks.cli.text import Display, columns, many, wrapped
-from headworks.client import Answer, find_home
+from headworks.client import Answer, Client, find_home
 from headworks.config.reading.applied_from import as_typed
-from headworks.config.reading.locate import file_in, file_of, name_of_platform
+from headworks.config.reading.locate import file_in, file_of
+from headworks.config.reading.platform_name import name_of_platform
 from headworks.errors import Conflict, NotFound, Refused, Unavailable
 from headworks.home import Layout
 from headworks.names import short
@@ -236,7 +237,6 @@ def apply(cli: CliContext, path: str | None, more: tuple[str, ...], token: str |
 
 
 def _planned(cli: CliContext, loaded: Loaded) -> Plan:
-    from headworks.cli.commands.up import spec_in
     from headworks.config import plan as compare
 
     find_home.check_platform(cli.home, loaded.spec.name, move=cli.move)
@@ -409,3 +409,20 @@ def _applied(answer: Answer, display: Display) -> list[str]:
         "units": units,
     }
     return yaml_lines(shown)
+
+
+def applied(client: Client, *, everything: bool = False) -> Any:
+    """The `PlatformSpec` of files that is wanted now; None when nothing was applied yet. `everything`: also the
+    units of deployed apps.
+    """
+    return spec_in(client.config(everything=everything))
+
+
+def spec_in(answer: Answer) -> Any:
+    """The `PlatformSpec` in a `hw.config/1`."""
+    import msgspec
+
+    from headworks.model.specs import PlatformSpec
+
+    spec = answer.get("spec")
+    return None if not spec else msgspec.convert(spec, PlatformSpec)

@@ -15,13 +15,17 @@ from typing import TYPE_CHECKING
 
 import click
 
+from headworks import files
 from headworks.cli.context import CliContext
+from headworks.cli.exit_codes import Exit
 from headworks.cli.options import answer_options, timeout
 from headworks.client import Answer
 from headworks.errors import NotFound
 
 if TYPE_CHECKING:
     from headworks.cli.releases.preparation import Source
+
+RESULTS = {Exit.OK: "it runs", Exit.ROLLED_BACK: "it was rolled back: `hw history {app}` says why"}
 
 
 @click.command()
@@ -61,7 +65,6 @@ def deploy_candidate(cli: CliContext, archive: Path, timeout_s: float | None) ->
     """Deploy an archive that waits in the folder of the apps. Then it belongs to its app: it moves to its folder."""
     from dataclasses import replace
 
-    from headworks.cli.releases.dropped import note_result, result_text
     from headworks.host.releases.folders import AppFolder
 
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
@@ -101,3 +104,17 @@ def release(cli: CliContext, source: Source) -> Answer:
     code = roll_out(cli, client, made, announced, timeout_s=left_s)
     about = {"app": made.release.app, "release": made.release.name, "number": announced["release"]}
     return {"schema": "hw.deploy/1", **about, "exit_code": code}
+
+
+def result_text(answer: Answer) -> str:
+    """What became of a release, in a sentence."""
+    app = answer["app"]
+    result = RESULTS.get(answer["exit_code"], "it does not run yet: `hw history {app}` says more").format(app=app)
+    return f"released as {app} {answer['release']}: {result}"
+
+
+def note_result(archive: Path, text: str, changed_ns: int) -> None:
+    """Write the result beside an archive. It has the time of the archive's last change, so a newer one counts again."""
+    result = archive.with_name(f"{archive.name}.result")
+    files.replace(result, f"{text}\n".encode(), mode=0o644)
+    os.utime(result, ns=(changed_ns, changed_ns))

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import click
 
-from headworks.cli.checks import Check, CheckedPlatform, Problem, Remark, all_checks, machine
+from headworks.cli.checks import Check, CheckedPlatform, Problem, Remark, machine
+from headworks.cli.checks.catalog import all_checks
 from headworks.cli.context import CliContext
 from headworks.cli.exit_codes import Exit
 from headworks.cli.options import answer_options

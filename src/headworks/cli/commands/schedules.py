@@ -169,7 +169,7 @@ def next(cli: CliContext, /, name: str | None, count: int | None, **options: Any
 
 def _tell_zones(cli: CliContext, client: Client) -> None:
     """The table has the times of this machine, and schedules may mean another place."""
-    from headworks.cli.commands.up import applied
+    from headworks.cli.commands.configuration import applied
     from headworks.cli.machine_hints import other_zones
 
     with suppress(Error):

@@ -215,7 +215,7 @@ unhold: Callable[..., Any] = _verb("unhold", UNHOLD)
 
 def select(verb: str, client: Client, names: Sequence[str], choice: Selector) -> list[str]:
     """The names that `hw VERB` applies to with `--all`, `--label` or `--app`."""
-    from headworks.cli.commands.up import applied
+    from headworks.cli.commands.configuration import applied
     from headworks.host.output.files import was_unit
 
     spec = applied(client, everything=True)

@@ -29,6 +29,7 @@ from headworks.cli.commands.configuration import (
     print_note,
     print_warnings,
     refuse_deployed,
+    spec_in,
 )
 from headworks.cli.context import CliContext
 from headworks.cli.drift import note_files, older_system, other_version, warn_of_edits, warn_of_outdated
@@ -227,23 +228,6 @@ def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = Fals
         for line in plan_lines(planned, cli.display(sys.stderr)):
             cli.message(line)
     return planned
-
-
-def applied(client: Client, *, everything: bool = False) -> Any:
-    """The `PlatformSpec` of files that is wanted now; None when nothing was applied yet. `everything`: also the
-    units of deployed apps.
-    """
-    return spec_in(client.config(everything=everything))
-
-
-def spec_in(answer: Answer) -> Any:
-    """The `PlatformSpec` in a `hw.config/1`."""
-    import msgspec
-
-    from headworks.model.specs import PlatformSpec
-
-    spec = answer.get("spec")
-    return None if not spec else msgspec.convert(spec, PlatformSpec)
 
 
 def _who() -> str:

@@ -11,21 +11,17 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from operator import and_, or_
 from typing import TYPE_CHECKING, TypeVar
 
-from msgspec import Struct, field
-
+from headworks.config.building.declared import Declared, NamedCalendars
 from headworks.config.reading.regular_files import decoded, read_regular_file
-from headworks.config.reading.suggestions import did_you_mean
 from headworks.schedules.calendar import (
     EVERY_DAY,
     NO_DAY,
     Blackout,
     Calendar,
-    begins_with_date,
     blackouts,
     combined,
     dates,
@@ -33,7 +29,6 @@ from headworks.schedules.calendar import (
 )
 
 if TYPE_CHECKING:
-    from headworks.config.building.declared import Declared
     from headworks.config.schema.triggers import Blackout as BlackoutSection
     from headworks.config.schema.triggers import Calendar as CalendarSection
 
@@ -41,32 +36,6 @@ FILE_BYTES_MAX = 1024 * 1024
 _LINE = re.compile(r"cannot read line (\d+) of the \w+: (.*?)(?:; (.*))?", re.DOTALL)
 T = TypeVar("T")
 Path = tuple[str | int, ...]
-
-
-class NamedCalendars(Struct, frozen=True):
-    """The calendars and blackouts that the triggers of an app may name."""
-
-    calendars: Mapping[str, Calendar] = field(default_factory=dict)
-    blackouts: Mapping[str, tuple[Blackout, ...]] = field(default_factory=dict)
-
-    def days(self, word: str) -> Calendar:
-        """The days that a word means: a calendar's name, weekdays, or dates. ValueError for any other."""
-        if word in self.calendars:
-            return self.calendars[word]
-        for read in (dates, weekdays):
-            with suppress(ValueError):
-                return read(word)
-        near = did_you_mean(word, self.calendars, "calendars") if self.calendars else "declare it in `calendars:`"
-        raise ValueError(f"`{word}` is no calendar, weekday or date: {near}\nor write Mo-Fr, [Sa, Su] or 2026-12-25")
-
-    def times(self, word: str) -> tuple[Blackout, ...]:
-        """The blackouts that a word means: a name, or a time from..until. ValueError for any other."""
-        if word in self.blackouts:
-            return self.blackouts[word]
-        if not begins_with_date(word):
-            near = did_you_mean(word, self.blackouts, "blackouts") if self.blackouts else "declare it in `blackouts:`"
-            raise ValueError(f"there is no blackout `{word}`: {near}\nor write 2026-12-24 18:00..2027-01-02 06:00")
-        return blackouts(word)
 
 
 def build_calendars(

@@ -6,24 +6,52 @@ Read next: `build.py`, which makes the unit's value out of this; `policies.py` f
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 
 from msgspec import Struct, field
 
-from headworks.config.building.calendars import NamedCalendars
 from headworks.config.reading.mistakes import Location
+from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.syntax_errors import ODD_SPACE
 from headworks.config.reading.variables import VariableError, secrets_in
 from headworks.config.reading.yaml_nodes import MappingNode
 from headworks.config.schema.units import Service, Task
 from headworks.config.schema.validate import ValidationContext, find_node, report_variable, warn_of_passwords
 from headworks.model.specs import Kind
+from headworks.schedules.calendar import Blackout, Calendar, begins_with_date, blackouts, dates, weekdays
 
 _FOR_A_SHELL = re.compile(r"\$[A-Z_]+|~/.*|&&|\|\|?|;|>>?|<|2>&1|\$\(.+\)|`\w+`?", re.ASCII)
 _DASH = re.compile(r"[–—][\w–—].*", re.DOTALL)
 _INVISIBLE = re.compile("[\u200b\u2060\ufeff]")
 _QUOTED = re.compile(r"""'[^']*'|"(?:[^"\\]|\\.)*\"""")
 _CURLY = re.compile(r"[\s=(]([“”„‘’])")
+
+
+class NamedCalendars(Struct, frozen=True):
+    """The calendars and blackouts that the triggers of an app may name."""
+
+    calendars: Mapping[str, Calendar] = field(default_factory=dict)
+    blackouts: Mapping[str, tuple[Blackout, ...]] = field(default_factory=dict)
+
+    def days(self, word: str) -> Calendar:
+        """The days that a word means: a calendar's name, weekdays, or dates. ValueError for any other."""
+        if word in self.calendars:
+            return self.calendars[word]
+        for read in (dates, weekdays):
+            with suppress(ValueError):
+                return read(word)
+        near = did_you_mean(word, self.calendars, "calendars") if self.calendars else "declare it in `calendars:`"
+        raise ValueError(f"`{word}` is no calendar, weekday or date: {near}\nor write Mo-Fr, [Sa, Su] or 2026-12-25")
+
+    def times(self, word: str) -> tuple[Blackout, ...]:
+        """The blackouts that a word means: a name, or a time from..until. ValueError for any other."""
+        if word in self.blackouts:
+            return self.blackouts[word]
+        if not begins_with_date(word):
+            near = did_you_mean(word, self.blackouts, "blackouts") if self.blackouts else "declare it in `blackouts:`"
+            raise ValueError(f"there is no blackout `{word}`: {near}\nor write 2026-12-24 18:00..2027-01-02 06:00")
+        return blackouts(word)
 
 
 class Declared(Struct, frozen=True):

@@ -13,7 +13,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message
 from confluent_kafka import TopicPartition as Place
@@ -22,11 +22,8 @@ from headworks.errors import Conflict, Error, NotFound, Unavailable
 from headworks.streams.client.interface import WRITER_REPLACED, ConsumerRecord, TopicPartition, Transactions
 from headworks.streams.kafka.errors import Reports, ours
 from headworks.streams.kafka.fetcher import READING, TICK_S, TOGETHER, record_of
-from headworks.streams.kafka.handles import OurConsumer, close, make
+from headworks.streams.kafka.handles import ClusterAccess, OurConsumer, close, make
 from headworks.streams.protocol import error_codes
-
-if TYPE_CHECKING:
-    from headworks.streams.kafka.client import ClusterClient
 
 SESSION_MS, REBALANCE_MS = 30_000, 60_000
 AWAY_S = 45.0  # after so long in the work on what was read the thread takes over; less than REBALANCE_MS
@@ -43,7 +40,7 @@ class ClusterConsumer:
     """`GroupReader` for an external cluster."""
 
     def __init__(
-        self, client: ClusterClient, group: str, topics: Iterable[str], first: int, instance: str | None
+        self, client: ClusterAccess, group: str, topics: Iterable[str], first: int, instance: str | None
     ) -> None:
         self._client, self._group, self._topics, self._first = client, group, list(topics), first
         self._instance, self._reports = instance, Reports()

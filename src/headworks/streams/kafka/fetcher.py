@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from confluent_kafka import Consumer, KafkaError, Message
 from confluent_kafka import TopicPartition as Place
@@ -20,12 +20,9 @@ from confluent_kafka import TopicPartition as Place
 from headworks.errors import Refused, Unavailable
 from headworks.streams.client.interface import StoredBatch, TopicPartition
 from headworks.streams.kafka.errors import Reports, ours
-from headworks.streams.kafka.handles import OurConsumer, close, make
+from headworks.streams.kafka.handles import ClusterAccess, OurConsumer, close, make
 from headworks.streams.log.record_batch import Record, pack, read_header, seal
 from headworks.streams.protocol import error_codes
-
-if TYPE_CHECKING:
-    from headworks.streams.kafka.client import ClusterClient
 
 TOGETHER = 1000  # records in one answer
 TICK_S = 0.1
@@ -58,7 +55,7 @@ class ClusterBatch(NamedTuple):
 class Fetcher:
     """Keeps its place in partitions. `close` forgets them."""
 
-    def __init__(self, client: ClusterClient, settings: Mapping[str, Any] | None = None) -> None:
+    def __init__(self, client: ClusterAccess, settings: Mapping[str, Any] | None = None) -> None:
         self._client, self._reports, self._settings = client, Reports(), settings or {}
         self._consumer: Consumer | None = None
         self._next: dict[TopicPartition, int] = {}  # what callers have not got yet

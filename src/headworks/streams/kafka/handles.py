@@ -8,17 +8,35 @@ from __future__ import annotations
 
 import ctypes
 import os
-from collections.abc import Mapping
-from typing import Any, TypeVar
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Protocol, TypeVar
 from weakref import WeakSet
 
 from confluent_kafka import Consumer, KafkaException, Producer
 
-from headworks.errors import Refused
-from headworks.streams.kafka.errors import sentence
+from headworks.errors import Refused, Unavailable
+from headworks.streams.client.interface import TopicPartition
+from headworks.streams.kafka.errors import Reports, sentence
 
 T = TypeVar("T")
 _alive: WeakSet[Any] = WeakSet()  # of this process
+
+
+class ClusterAccess(Protocol):
+    """What consumers, fetchers and producers need of the `ClusterClient` that made them (`client.py`)."""
+
+    patience_s: float
+    on_wait: Callable[[Unavailable], object] | None
+
+    def settings(self, reports: Reports) -> dict[str, Any]: ...
+    def persist(self, work: Callable[[], T]) -> T: ...
+    def reach(self) -> None: ...
+    def topics(self, names: Iterable[str]) -> Mapping[str, object]: ...
+    def missing_copies(self, name: str) -> str: ...
+    def offsets(self, places: Sequence[TopicPartition], time_ms: int) -> dict[TopicPartition, int]: ...
+    def offsets_and_lost(
+        self, group: str, places: Sequence[TopicPartition]
+    ) -> tuple[dict[TopicPartition, int], set[TopicPartition]]: ...
 
 
 class OurConsumer(Consumer):

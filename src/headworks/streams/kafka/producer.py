@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException, Message, Producer
 from confluent_kafka import TopicPartition as Place
@@ -17,12 +17,9 @@ from headworks.errors import Conflict, Error, Unavailable
 from headworks.streams.client.interface import TopicPartition
 from headworks.streams.client.retry import SILENT_S
 from headworks.streams.kafka.errors import Reports, ours
-from headworks.streams.kafka.handles import OurConsumer, OurProducer, close, make
+from headworks.streams.kafka.handles import ClusterAccess, OurConsumer, OurProducer, close, make
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
-
-if TYPE_CHECKING:
-    from headworks.streams.kafka.client import ClusterClient
 
 WRITING = {
     "enable.idempotence": True,
@@ -41,7 +38,7 @@ PATIENCE_S_MIN = 5.0  # a first connection takes a moment
 class ClusterProducer:
     """`RecordProducer` for an external cluster."""
 
-    def __init__(self, client: ClusterClient, **settings: Any) -> None:
+    def __init__(self, client: ClusterAccess, **settings: Any) -> None:
         self._client, self._reports = client, Reports()
         self._settings = {**WRITING, "message.timeout.ms": self._patience_ms(), **settings}
         self._made: Producer | None = None
@@ -123,7 +120,7 @@ class ClusterProducer:
 class ClusterTransactions(ClusterProducer):
     """`Transactions` for an external cluster."""
 
-    def __init__(self, client: ClusterClient, id: str) -> None:
+    def __init__(self, client: ClusterAccess, id: str) -> None:
         super().__init__(client, **{"transactional.id": id, "transaction.timeout.ms": TRANSACTION_MS})
         self._settings["message.timeout.ms"] = min(self._patience_ms(), TRANSACTION_MS)
         self._is_open = False

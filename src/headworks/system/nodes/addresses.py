@@ -15,7 +15,7 @@ import asyncio
 import json
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import Any, Protocol
 
 from msgspec.structs import replace
 
@@ -25,11 +25,9 @@ from headworks.host.process_log import log
 from headworks.nodes import own_address
 from headworks.nodes.calls import call
 from headworks.nodes.identity import Identity, host_and_port, joined
+from headworks.store import Store
 from headworks.system.nodes.members import Member, joining_key, update
-from headworks.system.nodes.peers import Question
-
-if TYPE_CHECKING:
-    from headworks.system.nodes.membership import Nodes
+from headworks.system.nodes.peers import Membership, Peers, Question
 
 LOOK_S = 2.0
 TELL_S = 3.0  # for the answer of a node that is told
@@ -37,10 +35,18 @@ PAUSE_S_MIN, PAUSE_S_MAX = 2.0, 300.0  # between two attempts to tell a node tha
 FIRST_PATH = "/v1/nodes/first"
 
 
+class _Nodes(Membership, Protocol):
+    shared: Store | None
+
+    @property
+    def peers(self) -> Peers: ...
+    def save(self, **changes: Any) -> Identity: ...
+
+
 class Addresses:
     """Follows the addresses of this node and, on the first one, keeps the others informed."""
 
-    def __init__(self, nodes: Nodes) -> None:
+    def __init__(self, nodes: _Nodes) -> None:
         self._nodes = nodes
         self._has_arrived = False  # whether the shared store knows that this process uses it
         self._address = ""  # as it was before

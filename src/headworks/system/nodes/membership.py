@@ -105,7 +105,7 @@ class Nodes:
         self._published: PublishedPorts | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._listening: asyncio.Task[None]
-        self._permits = StartPermits(self, controller)
+        self._permits = StartPermits(lambda: self.apps, controller)
         self._turn = asyncio.Lock()  # held while the node becomes something else
         self._started_at = time.time()
 

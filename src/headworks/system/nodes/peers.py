@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from io import BytesIO
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 from urllib.parse import quote
 
 from headworks.errors import NODE_AWAY, Error, NotFound, Unavailable
@@ -29,7 +29,8 @@ from headworks.system.nodes.members import not_found
 if TYPE_CHECKING:
     import ssl
 
-    from headworks.system.nodes.membership import Nodes
+    from headworks.nodes.identity import Identity
+    from headworks.system.nodes.members import Members
 
 ANSWER_S = 1.5  # until the answer to a question of a person begins, and between two parts of it
 AT_ONCE_MAX = 100  # nodes: so many handshakes take this process less than a second
@@ -68,10 +69,17 @@ class _Connection(NamedTuple):
     used_at: float
 
 
+class Membership(Protocol):
+    """Who this node is, and which others it knows: `Nodes` of `membership.py`. Both are None if it is the only one."""
+
+    identity: Identity | None
+    members: Members | None
+
+
 class Peers:
     """The other nodes of the platform, as they can be reached from here."""
 
-    def __init__(self, nodes: Nodes) -> None:
+    def __init__(self, nodes: Membership) -> None:
         self._nodes = nodes
         self._idle: dict[Peer, list[_Connection]] = {}
         self._silent: dict[str, float] = {}  # nodes that gave no answer in time, and when

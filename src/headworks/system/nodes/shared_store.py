@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 import msgspec
 from msgspec.structs import replace
@@ -35,7 +35,7 @@ from headworks.store.follower import StoreFollower
 from headworks.store.movable import Movable
 from headworks.store.move_state import Place, state_of
 from headworks.system.loop.tasks import start_task
-from headworks.system.nodes.peers import Question
+from headworks.system.nodes.peers import Membership, Peers, Question
 from headworks.system.nodes.store_place import (
     StoreNotice,
     StorePlace,
@@ -47,9 +47,6 @@ from headworks.system.nodes.store_place import (
     with_texts,
 )
 
-if TYPE_CHECKING:
-    from headworks.system.nodes.membership import Nodes
-
 OWN = "/shared"  # where a node that keeps it has it in its own store
 SERVER = "/headworks"  # where it is on a server, each platform below its name
 ASK_AGAIN_S = 10.0
@@ -58,10 +55,19 @@ ASK_S = 5.0
 FILE_AGAIN_S = 30.0
 
 
+class _Nodes(Membership, Protocol):
+    @property
+    def peers(self) -> Peers: ...
+    def refused(self) -> None: ...
+    def wanted_place(self) -> str: ...
+    async def follow_file(self, wanted: str) -> None: ...
+    def store_arrived(self, keeper: Peer, new_place: str) -> None: ...
+
+
 class SharedStore:
     """The store of all nodes, wherever it is. `store` stays the same when it moves."""
 
-    def __init__(self, home: str, own: Store, nodes: Nodes) -> None:
+    def __init__(self, home: str, own: Store, nodes: _Nodes) -> None:
         self.home, self.own, self._nodes = Path(home), own, nodes
         self.known = _read(self.home, self.identity.first_node)
         self.follower = StoreFollower(self.known.place, self.open_at)

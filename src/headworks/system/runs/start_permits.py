@@ -17,7 +17,7 @@ from headworks.names import instance_of, unit_of
 from headworks.system.loop.controller import Controller
 
 if TYPE_CHECKING:
-    from headworks.system.nodes.membership import Nodes
+    from headworks.system.nodes.shared_apps import SharedApps
 
 NO_NODE = "this home is not a node of its platform any more"
 
@@ -53,15 +53,15 @@ class LeasedStarts:
 class StartPermits:
     """Asks the leases of this node, if it is one."""
 
-    def __init__(self, nodes: Nodes, controller: Controller) -> None:
+    def __init__(self, apps: Callable[[], SharedApps | None], controller: Controller) -> None:
         self.nodes_are_known = asyncio.Event()
-        self._nodes, self._controller = nodes, controller
+        self._apps, self._controller = apps, controller
         controller.effects.permit = self.permit
 
     async def permit(self, run: str) -> StartPermit:
         """Wait until a run may start. Raises Unavailable if it may not: then it is a start that waits."""
         await self.nodes_are_known.wait()
-        if self._nodes.apps is None:
+        if (apps := self._apps()) is None:
             self._controller.report(LeaseLost(unit_of(run), NO_NODE), StartWithheld(run, NO_NODE))
             raise Unavailable(f"cannot start {run}: {NO_NODE}")
-        return await self._nodes.apps.leases.permit(run)
+        return await apps.leases.permit(run)

@@ -1,0 +1,165 @@
+"""The terminal's connection to its session: it sends the lines that were typed, and prints what comes back.
+
+The session is a process of its own. If it crashes, the connection has it started again and repeats the requests that
+were not over; the same id is the same request, so nothing is done twice. The messages: `headworks/session/frontend.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sys
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from headworks.cli.context import terminal_width, wants_colour
+from headworks.cli.progress import retry_while_away
+from headworks.client import Client
+from headworks.client.calls import connect
+from headworks.errors import Error, Unavailable
+from headworks.host.processes import stat
+
+START_S = 60.0
+AGAIN_S = 1.0
+BYE_S = 3.0
+NAMES_S = 5.0
+MESSAGE_BYTES_MAX = 16 << 20
+
+Message = dict[str, Any]
+
+
+class SessionConnection:
+    """One session, for as long as this process lives. `hear` is called with everything that is printed."""
+
+    def __init__(self, client: Client, hear: Callable[[Message], None], tell: Callable[[str], None]) -> None:
+        self.id = ""
+        self.ended: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self._client, self._hear, self._tell = client, hear, tell
+        self._token = ""
+        self._asked: dict[str, tuple[str, asyncio.Future[int]]] = {}  # by id: what was typed, its exit code
+        self._number = 0
+        self._names: asyncio.Future[Message] | None = None
+        self._writer: asyncio.StreamWriter
+        self._reading: asyncio.Task[None]
+
+    async def open(self) -> None:
+        """Have a session, and a connection to it."""
+        reader = await self._connect()
+        self._reading = asyncio.create_task(self._read(reader))
+
+    async def _connect(self) -> asyncio.StreamReader:
+        """Ask for the session until it listens: right after a crash we may be told of the process that is ending."""
+        deadline = time.monotonic() + START_S
+        while True:
+            opened = await asyncio.to_thread(self._ask) if self.id else self._ask()
+            self.id, self._token = opened["id"], opened["token"]
+            again = time.monotonic() + AGAIN_S
+            while time.monotonic() < again:
+                with suppress(Error, OSError):
+                    return await self._greet(opened["socket"])
+                await asyncio.sleep(0.02)
+            if again > deadline:
+                log = Path(opened["socket"]).with_name("log")
+                raise Unavailable(f"cannot reach the session {self.id}: it does not answer", hint=f"see {log}")
+
+    def _ask(self) -> Message:
+        """Have a session started, or again the one that we have; that it runs already is no harm."""
+        body: Message = {"pid": os.getpid(), "start": stat(os.getpid()).start_ticks, "terminal": _terminal()}
+        if self.id:
+            body.update(id=self.id, token=self._token)
+        return retry_while_away(
+            self._client, lambda: self._client.call("POST", "/v1/sessions", body, timeout_s=START_S)
+        )
+
+    async def _greet(self, path: str) -> asyncio.StreamReader:
+        reader, writer = await asyncio.open_unix_connection(sock=connect(path, 5.0), limit=MESSAGE_BYTES_MAX)
+        colour = wants_colour(sys.stdout)
+        hello = {"token": self._token, "folder": os.getcwd(), "columns": terminal_width(sys.stdout), "colour": colour}
+        writer.write(json.dumps(hello).encode() + b"\n")
+        if not await reader.readline():  # it was just ending
+            writer.close()
+            raise Unavailable("cannot reach the session: it hung up")
+        self._writer = writer
+        for id, (text, _) in self._asked.items():
+            self._send({"do": text, "id": id})
+        return reader
+
+    def _send(self, message: Message) -> None:
+        self._writer.write(json.dumps(message).encode() + b"\n")
+
+    async def _read(self, reader: asyncio.StreamReader) -> None:
+        """Hear the session, and the next one when it crashes, until it says good-bye."""
+        reason = ""
+        try:
+            while not self.ended.done():
+                try:
+                    data = await reader.readline()
+                except OSError:
+                    data = b""
+                if data:
+                    self._receive(json.loads(data))
+                    continue
+                self._tell(f"the session {self.id} has crashed; it is started again")
+                reader = await self._connect()
+                self._tell("it is back, with its timers and triggers")
+        except Error as error:
+            reason = str(error)
+        finally:
+            if not self.ended.done():
+                self.ended.set_result(reason)
+            for _, over in self._asked.values():
+                if not over.done():
+                    over.set_result(Unavailable.exit_code)
+
+    def _receive(self, message: Message) -> None:
+        if "bye" in message:
+            self.ended.set_result(message["bye"])
+        elif "over" in message:
+            _, over = self._asked.pop(message["of"], ("", None))
+            if over is not None and not over.done():
+                over.set_result(message["over"])
+        elif "names" in message:
+            if self._names is not None and not self._names.done():
+                self._names.set_result(message)
+        elif "of" in message:
+            self._hear(message)
+
+    async def do(self, text: str) -> int:
+        """Do what a line says; its exit code, once it is over."""
+        self._number, text = self._number + 1, text.strip()
+        id, over = f"{self.id}-{self._number}", asyncio.get_running_loop().create_future()
+        self._asked[id] = (text, over)
+        self._send({"do": text, "id": id})
+        return int(await over)
+
+    def cancel(self) -> None:
+        """End what was asked for last."""
+        self._send({"cancel": True})
+
+    async def names(self) -> Message:
+        """What can be completed; nothing when the session is busy."""
+        self._names = asyncio.get_running_loop().create_future()
+        self._send({"names": True})
+        try:
+            async with asyncio.timeout(NAMES_S):
+                return await self._names
+        except TimeoutError:
+            return {"names": [], "words": []}
+
+    async def end(self) -> None:
+        """End the session, with its timers and triggers."""
+        if not self.ended.done():
+            self._send({"end": True})
+            await asyncio.wait([self.ended], timeout=BYE_S)
+        self._reading.cancel()
+
+
+def _terminal() -> str:
+    for stream in (sys.stdin, sys.stdout, sys.stderr):
+        with suppress(OSError, ValueError):
+            return os.ttyname(stream.fileno())
+    return ""
