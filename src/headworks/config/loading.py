@@ -247,7 +247,7 @@ class Loading:
                 rest.entries.pop(key, None)
         model: type[ConfigFile] = Platform if app.name == MAIN else Application
         settings, wrong = validate_section(model, rest, context)
-        declared = Declared(app.name, "", "service", app.tree.location, rest, Service(), wrong, "UTC", context)
+        declared = Declared(app.name, "", "service", app.tree.location, rest, Service.defaults(), wrong, "UTC", context)
         if isinstance(settings, Platform):
             if settings.platform is None and "platform" not in wrong:
                 self.report.add(app.tree.location, "the platform has no name", "add a line such as `platform: plant-7`")

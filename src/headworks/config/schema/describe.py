@@ -19,6 +19,7 @@ from typing import Any, Literal, get_args, get_origin
 
 from pydantic import BeforeValidator
 from pydantic.fields import FieldInfo
+from pydantic.json_schema import GenerateJsonSchema, JsonSchemaValue
 
 from headworks.config.loading import Loaded
 from headworks.config.reading.suggestions import did_you_mean
@@ -31,7 +32,7 @@ from headworks.config.schema.field_lookup import choices, fields_of, section_of,
 from headworks.config.schema.field_types import Duration, Lifetime, Share, Size
 from headworks.config.schema.placement import ONLY_DEPLOYED, Needs
 from headworks.config.schema.platform import Application, Engines, MachineHealth, Platform
-from headworks.config.schema.section import Section
+from headworks.config.schema.section import NESTED, Section
 from headworks.config.schema.stages import Stage
 from headworks.config.schema.streams import Sasl, Streams, Tls
 from headworks.config.schema.topics import RecordSchema, Retention, Topic
@@ -77,10 +78,25 @@ class Setting:
     origin: str
 
 
+class _NestedSections(GenerateJsonSchema):
+    """Describes a section also where another one only calls its validator."""
+
+    def generate_inner(self, schema: Any) -> JsonSchemaValue:
+        section: type[Section] | None = schema.get("metadata", {}).get(NESTED)
+        if section is None:
+            return super().generate_inner(schema)
+        section.model_rebuild()
+        return super().generate_inner(section.__pydantic_core_schema__)
+
+    def field_title_should_be_set(self, schema: Any) -> bool:
+        """A section has its own title."""
+        return NESTED not in schema.get("metadata", {}) and super().field_title_should_be_set(schema)
+
+
 def json_schema(file: str = "platform") -> dict[str, Any]:
     """JSON Schema (draft 2020-12) of `platform` or `app` files."""
     model: type[Section] = Application if file == "app" else Platform
-    made = model.model_json_schema(by_alias=True, mode="validation")
+    made = model.model_json_schema(by_alias=True, mode="validation", schema_generator=_NestedSections)
     for one in made["$defs"].values() if file != "app" else ():
         if "command" in one["properties"]:  # a unit
             one["properties"] = {name: inner for name, inner in one["properties"].items() if name not in ONLY_DEPLOYED}

@@ -58,7 +58,7 @@ class Engines(Section):
     """Where the platform keeps its data."""
 
     streams: AnyStreams = Field(
-        default=Streams(),
+        default=Streams.defaults(),
         description="Where topics are kept: `embedded`, `embedded://HOST:PORT` for an address of your choice, "
         "`kafka://HOST:PORT,…`, or a map for a Kafka cluster with TLS or a password. Default: `embedded`.",
     )
@@ -150,7 +150,7 @@ class Platform(ConfigFile):
     platform: Name | None = Field(
         default=None, description="The platform's name, which is required. Its default home is ~/.headworks/<name>."
     )
-    engines: Engines = Field(default=Engines(), description="Where the platform keeps its data.")
+    engines: Engines = Field(default=Engines.defaults(), description="Where the platform keeps its data.")
     console: AnyConsole = Field(
         default=None,
         description="A web page that shows what is wrong, why, and what to do: `true`, `HOST:PORT`, or a map. "
@@ -167,13 +167,13 @@ class Platform(ConfigFile):
     )
     health: Annotated[
         MachineHealth, BeforeValidator(as_machine_health, json_schema_input_type=Literal["off"] | MachineHealth)
-    ] = Field(default=MachineHealth(), description="When the machine counts as degraded.")
+    ] = Field(default=MachineHealth.defaults(), description="When the machine counts as degraded.")
     pools: dict[str, Annotated[Integer, Field(ge=1, le=POOL_SLOTS_MAX)]] = Field(
         default={},
         description="Limits that several tasks share: with `{database: 2}`, tasks with `pool: database` have at most "
         "two runs at a time on this node.",
     )
-    alerts: Alerts = Field(default=Alerts(), description="When people are told of a problem.")
+    alerts: Alerts = Field(default=Alerts.defaults(), description="When people are told of a problem.")
     apps_directory: Constant | None = Field(
         default=None,
         description="The folder for the releases and data of apps that `hw deploy` releases, such as `/srv/apps`. "

@@ -9,21 +9,37 @@ from collections.abc import Callable
 from typing import Any, Self, TypeVar
 
 import msgspec
-from pydantic import BaseModel, BeforeValidator, ConfigDict, model_validator
+from pydantic import BaseModel, BeforeValidator, ConfigDict, GetCoreSchemaHandler, model_validator
+from pydantic_core import CoreSchema, core_schema
 
 from headworks.config.reading.yaml_nodes import TypedText
 
 Spec = TypeVar("Spec", bound=msgspec.Struct)
+NESTED = "section"  # in the metadata of a core schema: the section that validates the field
 
 
 class Section(BaseModel):
     """What all models share: no unknown keys, no silent conversions; `key: null` is as if the key were not there.
 
-    An unknown key stays and is refused, also with null. `defer_build`: pydantic compiles a model when it is first used,
-    so the parts of a platform are compiled once, with the platform. This halves the time that loading the schema takes.
+    An unknown key stays and is refused, also with null. Compiling a model takes milliseconds, and `hw up` waits for it.
+    So pydantic compiles only the sections that a file has, each when it first meets one.
     """
 
     model_config = ConfigDict(strict=True, extra="forbid", frozen=True, populate_by_name=False, defer_build=True)
+
+    @classmethod
+    def __get_pydantic_core_schema__(cls, source: Any, handler: GetCoreSchemaHandler, /) -> CoreSchema:
+        """As a field of another section, this one is only a call of its own validator."""
+        if handler.field_name is None:
+            return handler(source)
+        return core_schema.with_info_plain_validator_function(
+            lambda value, info: cls.model_validate(value, context=info.context), metadata={NESTED: cls}
+        )
+
+    @classmethod
+    def defaults(cls) -> Self:
+        """This section without any key. Unlike `cls()`, this compiles nothing."""
+        return cls.model_construct()
 
     def __deepcopy__(self, memo: dict[int, Any] | None = None) -> Self:
         """Itself: nothing changes a frozen model. pydantic copies defaults for each unit that uses them."""

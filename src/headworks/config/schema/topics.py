@@ -59,7 +59,7 @@ class Topic(Section):
         description="How many nodes of a Kafka cluster keep a copy. Default: 3, or as many as there are nodes.",
     )
     retention: Annotated[Retention, BeforeValidator(scalar_as("time"), json_schema_input_type=str | Retention)] = Field(
-        default=Retention(), description="How long records are kept. A time alone is short for `{time: …}`."
+        default=Retention.defaults(), description="How long records are kept. A time alone is short for `{time: …}`."
     )
     durability: Annotated[Literal["group", "each", "none"], one_of] = Field(
         default="group",

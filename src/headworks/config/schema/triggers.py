@@ -101,7 +101,7 @@ class Trigger(Section):
     zone: Constant | None = Field(
         default=None, description="Time zone of `cron`, such as Europe/London. Default: the unit's `zone`."
     )
-    clock: Clock = Field(default=Clock(), description="For `cron`: what to do when clocks are changed.")
+    clock: Clock = Field(default=Clock.defaults(), description="For `cron`: what to do when clocks are changed.")
     days: Texts | None = Field(
         default=None, description="For `cron`: only on these days: weekdays, dates, or names from `calendars:`."
     )

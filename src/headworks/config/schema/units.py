@@ -281,16 +281,17 @@ class Unit(Section):
         description="What starts it: one trigger or a list. Default: `on-start` for services, `manual` for tasks.",
     )
     ready: Annotated[Ready, BeforeValidator(scalar_as_flag, json_schema_input_type=Literal["spawned"] | Ready)] = Field(
-        default=Ready(), description="What makes a started run ready."
+        default=Ready.defaults(), description="What makes a started run ready."
     )
     health: Health | None = Field(default=None, description="How to check a running unit.")
     restart: Annotated[
         Restart,
         BeforeValidator(scalar_as("policy"), json_schema_input_type=Literal["never", "on-failure", "always"] | Restart),
     ] = Field(
-        default=Restart(), description="When an ended run starts again. A policy alone is short for `{policy: …}`."
+        default=Restart.defaults(),
+        description="When an ended run starts again. A policy alone is short for `{policy: …}`.",
     )
-    stop: Stop = Field(default=Stop(), description="How it is stopped.")
+    stop: Stop = Field(default=Stop.defaults(), description="How it is stopped.")
     user: Constant | None = Field(default=None, description="The user it runs as. Needs a platform that runs as root.")
     group: Constant | None = Field(default=None, description="The group it runs as. Default: the main group of `user`.")
     umask: Umask | None = Field(default=None, description="Permissions that new files do not get, in octal digits.")
@@ -314,7 +315,7 @@ class Unit(Section):
         '`{http: "tcp://127.0.0.1:8080"}`.',
     )
     labels: dict[str, Text] = Field(default={}, description="Your own labels, to select units.")
-    logs: Logs = Field(default=Logs(), description="How much of its output is kept.")
+    logs: Logs = Field(default=Logs.defaults(), description="How much of its output is kept.")
     upgrade: Upgrade | None = Field(
         default=None, description="How a new release of its app reaches it, for apps that `hw deploy` releases."
     )
