@@ -15,22 +15,24 @@ from collections.abc import Iterable
 from typing import Any
 from urllib.parse import quote, quote_plus
 
+from headworks.regexes import regex
+
 MARK = "‹redacted›"
 SECRET_CHARS_MIN = 4  # shorter ones would take half the text along
 _NAMES = (
     r"[\w.-]*(?:passw(?:or)?d|secret|token|api[_-]?key|access[_-]?key|private[_-]?key|credential|passphrase)[\w.-]*"
 )
 _PATTERNS = (
-    re.compile(
+    regex(
         rf"""(?P<keep>(?:^|[^\w.-]){_NAMES}["']?\s*[=:]\s*["']?)(?P<drop>[^\s"',;}}&]+)""", re.IGNORECASE | re.MULTILINE
     ),
-    re.compile(r"(?P<keep>authorization\s*[=:]\s*[\"']?(?:\w+\s+)?)(?P<drop>[^\s\"',;]+)", re.IGNORECASE),
-    re.compile(r"(?P<keep>\b[a-z][a-z0-9+.-]*://[^\s/:@]*:)(?P<drop>[^\s/@]+)(?=@)", re.IGNORECASE),
-    re.compile(r"(?P<keep>-----BEGIN [A-Z ]*PRIVATE KEY-----)(?P<drop>.*?)(?=-----END|\Z)", re.DOTALL),
+    regex(r"(?P<keep>authorization\s*[=:]\s*[\"']?(?:\w+\s+)?)(?P<drop>[^\s\"',;]+)", re.IGNORECASE),
+    regex(r"(?P<keep>\b[a-z][a-z0-9+.-]*://[^\s/:@]*:)(?P<drop>[^\s/@]+)(?=@)", re.IGNORECASE),
+    regex(r"(?P<keep>-----BEGIN [A-Z ]*PRIVATE KEY-----)(?P<drop>.*?)(?=-----END|\Z)", re.DOTALL),
 )
 
 
-_NAME = re.compile(_NAMES, re.IGNORECASE)
+_NAME = regex(_NAMES, re.IGNORECASE)
 
 
 def is_secret_name(name: str) -> bool:

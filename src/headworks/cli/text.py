@@ -15,22 +15,23 @@ from datetime import datetime
 from typing import Any
 
 from headworks.durations import span
+from headworks.regexes import regex
 
 CELL_MIN, LAST_MIN = 20, 30  # characters that a column keeps on a narrow terminal
 _COLOURS = {"red": 31, "green": 32, "yellow": 33, "blue": 34, "magenta": 35, "cyan": 36, "dim": 2, "bold": 1}
-_SGR = re.compile(r"\x1b\[[0-9;:]*m")
-_CONTROL = re.compile(
+_SGR = regex(r"\x1b\[[0-9;:]*m")
+_CONTROL = regex(
     r"(\x1b\[[0-9;:]*m)"  # colours: the only thing that stays
     r"|(?:\x1b\[|\x9b)[0-?]*[ -/]*[@-~]"  # what moves the cursor, clears, asks the terminal
     r"|(?:\x1b[\]PX^_]|[\x90\x98\x9d-\x9f])[^\x07\x1b\x9c]*(?:\x07|\x1b\\|\x9c)"  # titles, and texts for the terminal
     r"|\x1b[ -/]*[0-~]?|[\x00-\x08\x0b-\x1f\x7f-\x9f\udc80-\udc9f]"
 )
-_BEYOND_ASCII = re.compile(r"[^\x00-\x7f]")
-_LABEL = re.compile(r" *\S{1,20} {2,}(?=\S)")  # as in `  next    it runs on`
-_DIRECTION = re.compile("[\u202a-\u202e\u2066-\u2069]")  # marks that reorder the text around them
-_BREAKS = re.compile("[\n\v\f\x1c-\x1e\x85\u2028\u2029]|\r(?!\n?$)")
-_SIGNS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\udc80-\udcff]")
-_NOT_IN_JSON = re.compile(r"[\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+_BEYOND_ASCII = regex(r"[^\x00-\x7f]")
+_LABEL = regex(r" *\S{1,20} {2,}(?=\S)")  # as in `  next    it runs on`
+_DIRECTION = regex("[\u202a-\u202e\u2066-\u2069]")  # marks that reorder the text around them
+_BREAKS = regex("[\n\v\f\x1c-\x1e\x85\u2028\u2029]|\r(?!\n?$)")
+_SIGNS = regex(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\udc80-\udcff]")
+_NOT_IN_JSON = regex(r"[\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 
 STATE_COLOURS = {
     **dict.fromkeys(("ready", "done", "ok"), "green"),

@@ -16,10 +16,12 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from headworks.regexes import regex
+
 T = TypeVar("T")
-_TO_ESCAPE = re.compile("[\udc80-\udcff]|\\\\(?=x(?:5c|[89a-f][0-9a-f]))")
-_ESCAPED = re.compile(r"\\x(5c|[89a-f][0-9a-f])")
-_SURROGATE = re.compile("[\ud800-\udfff]")
+_TO_ESCAPE = regex("[\udc80-\udcff]|\\\\(?=x(?:5c|[89a-f][0-9a-f]))")
+_ESCAPED = regex(r"\\x(5c|[89a-f][0-9a-f])")
+_SURROGATE = regex("[\ud800-\udfff]")
 
 
 def escape(name: str) -> str:

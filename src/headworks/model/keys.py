@@ -9,10 +9,11 @@ kept under the keys of the state: `codec.py`.
 
 from __future__ import annotations
 
-import re
 import unicodedata
 from collections.abc import Iterable
 from functools import lru_cache
+
+from headworks.regexes import regex
 
 KEY_BYTES_MAX = 512
 SEGMENT_BYTES_MAX = 200
@@ -22,7 +23,7 @@ ALERTS_KEY = "/platform/alerts"
 OUTBOX = "/outbox"
 OWN = ("/platform", "/app", "/request", OUTBOX)  # below these the platform keeps its state
 
-_FORBIDDEN = re.compile("[\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\uffff]")
+_FORBIDDEN = regex("[\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\uffff]")
 
 
 @lru_cache(maxsize=16_384)

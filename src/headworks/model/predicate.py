@@ -22,6 +22,8 @@ from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any
 
+from headworks.regexes import regex
+
 NAMES = ("key", "value", "headers", "partition", "offset", "time")
 LENGTH_MAX = 2000
 DEPTH_MAX = 50
@@ -29,7 +31,7 @@ DEPTH_MAX = 50
 Facts = Mapping[str, Any]
 Test = Callable[[Facts], Any]
 
-_TOKEN = re.compile(
+_TOKEN = regex(
     r"""\s*(?:(?P<number>-?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?)(?![\w.])
     |(?P<text>"[^"]*"|'[^']*')
     |(?P<sign>==|!=|<=|>=|<|>|\(|\)|\[|\]|,)

@@ -19,6 +19,7 @@ from typing import Literal
 
 import msgspec
 
+from headworks.regexes import regex
 from headworks.schedules.cron_expression import weekday_mask
 
 Roll = Literal["none", "next", "previous", "nearest"]
@@ -26,19 +27,19 @@ Roll = Literal["none", "next", "previous", "nearest"]
 DATES_MAX = 40_000  # of one list: a century of days
 _TIME = r"\d{1,2}:\d\d(?::\d\d)?"
 _MOMENT = rf"(\d{{4}}-\d\d-\d\d(?:[T ]{_TIME})?)"
-_INTERVAL = re.compile(rf"{_MOMENT}(?:\.\.{_MOMENT})?(?:\s+(.*))?", re.ASCII)
+_INTERVAL = regex(rf"{_MOMENT}(?:\.\.{_MOMENT})?(?:\s+(.*))?", re.ASCII)
 _TO = r"\s*(?:\.\.\.?|[-–—…/]|(?:to|until|till)\b)\s*"  # what people write between both ends of a range
-_RANGE = re.compile(rf"{_MOMENT}{_TO}(?=\d{{4}}-\d\d-\d\d)")
-_ONE_DAY = re.compile(rf"(\d{{4}}-\d\d-\d\d)([T ]{_TIME}){_TO}({_TIME})")  # 2026-12-27 20:00..22:00
-_COLUMN = re.compile(r"^(\S{10}(?:\.\.\S{10})?)\s*[,;](?!\s*\d{4}-)")
-_OTHER_DATE = re.compile(
+_RANGE = regex(rf"{_MOMENT}{_TO}(?=\d{{4}}-\d\d-\d\d)")
+_ONE_DAY = regex(rf"(\d{{4}}-\d\d-\d\d)([T ]{_TIME}){_TO}({_TIME})")  # 2026-12-27 20:00..22:00
+_COLUMN = regex(r"^(\S{10}(?:\.\.\S{10})?)\s*[,;](?!\s*\d{4}-)")
+_OTHER_DATE = regex(
     r"(?<!\d)(?:(?P<year>\d{4})(?P<mark>[-/.])(?P<month>\d\d?)(?P=mark)(?P<day>\d\d?)"
     r"|(?P<day2>\d\d?)(?P<sign>[./-])(?P<month2>\d\d?)(?P=sign)(?P<year2>\d{4}))(?!\d)"
 )
-_DATES = re.compile(rf"(?:\d+([./-])\d+\1\d+(?!\d)|[T ]{_TIME}|{_TO})+")  # how a line begins
-_PLAIN_DATE = re.compile(r"\d{4}-\d\d-\d\d(?!\d)")
+_DATES = regex(rf"(?:\d+([./-])\d+\1\d+(?!\d)|[T ]{_TIME}|{_TO})+")  # how a line begins
+_PLAIN_DATE = regex(r"\d{4}-\d\d-\d\d(?!\d)")
 # Behind a date this is no text for people, but another date or a time.
-_UNCLEAR = re.compile(rf"\.\.|[-–—,;]?\s*\d{{4}}-\d\d-\d\d|{_TIME}\s*(?:\.\.|[-–—])")
+_UNCLEAR = regex(rf"\.\.|[-–—,;]?\s*\d{{4}}-\d\d-\d\d|{_TIME}\s*(?:\.\.|[-–—])")
 
 
 class Calendar(msgspec.Struct, frozen=True, cache_hash=True):

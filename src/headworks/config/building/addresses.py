@@ -8,14 +8,16 @@ from __future__ import annotations
 import re
 from ipaddress import ip_address
 
+from headworks.regexes import regex
+
 _HOST = r"\[[^\s\[\]]*\]|[^\s/?#:@\[\]]+"
 _SHAPES = {
     "tcp": re.compile(rf"(?:tcp://)?(?:({_HOST}):)?(\d+)", re.ASCII),
     "http": re.compile(rf"https?://({_HOST})(?::(\d+))?(?:[/?#]\S*)?", re.ASCII),
 }
 _EXAMPLES = {"tcp": "8080 or 127.0.0.1:8080", "http": "http://127.0.0.1:8080/healthz"}
-_NAME = re.compile(r"(?!-)[\w-]{1,63}(?<!-)(?:\.(?!-)[\w-]{1,63}(?<!-))*\.?")
-_NUMBERS = re.compile(r"[\d.]+", re.ASCII)
+_NAME = regex(r"(?!-)[\w-]{1,63}(?<!-)(?:\.(?!-)[\w-]{1,63}(?<!-))*\.?")
+_NUMBERS = regex(r"[\d.]+", re.ASCII)
 HOST_CHARS_MAX = 253
 
 

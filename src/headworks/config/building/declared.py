@@ -19,13 +19,14 @@ from headworks.config.reading.yaml_nodes import MappingNode
 from headworks.config.schema.units import Service, Task
 from headworks.config.schema.validate import ValidationContext, find_node, report_variable, warn_of_passwords
 from headworks.model.specs import Kind
+from headworks.regexes import regex
 from headworks.schedules.calendar import Blackout, Calendar, begins_with_date, blackouts, dates, weekdays
 
-_FOR_A_SHELL = re.compile(r"\$[A-Z_]+|~/.*|&&|\|\|?|;|>>?|<|2>&1|\$\(.+\)|`\w+`?", re.ASCII)
-_DASH = re.compile(r"[–—][\w–—].*", re.DOTALL)
-_INVISIBLE = re.compile("[\u200b\u2060\ufeff]")
-_QUOTED = re.compile(r"""'[^']*'|"(?:[^"\\]|\\.)*\"""")
-_CURLY = re.compile(r"[\s=(]([“”„‘’])")
+_FOR_A_SHELL = regex(r"\$[A-Z_]+|~/.*|&&|\|\|?|;|>>?|<|2>&1|\$\(.+\)|`\w+`?", re.ASCII)
+_DASH = regex(r"[–—][\w–—].*", re.DOTALL)
+_INVISIBLE = regex("[\u200b\u2060\ufeff]")
+_QUOTED = regex(r"""'[^']*'|"(?:[^"\\]|\\.)*\"""")
+_CURLY = regex(r"[\s=(]([“”„‘’])")
 
 
 class NamedCalendars(Struct, frozen=True):

@@ -21,24 +21,25 @@ import re
 from collections.abc import Mapping
 
 from headworks.errors import Refused
+from headworks.regexes import regex
 
 OWN_PREFIX = "HEADWORKS_"  # variables that only the platform sets
 INSERTED_MAX = 1024 * 1024  # characters that the `${…}` of one file may stand for
 
-_SKIPPED = re.compile(r"[ \t]*(?:#[^\n]*)?(?:\n|\Z)")
-_NAME = re.compile(r"[ \t]*(?:export[ \t]+)?([^=\s'\"#]+)[ \t]*=")
-_QUOTED = re.compile(r"""[ \t]*(?:'([^']*)'|"((?:[^"\\]|\\.)*)")""", re.DOTALL)
-_QUOTE = re.compile(r"[ \t]*['\"]")
-_LINE = re.compile(r"[^\n]*")
-_COMMENT = re.compile(r"[ \t]#.*", re.DOTALL)
-_SPECIAL = re.compile(r"\\(.)|\$\{([^}\n]*)(\}?)", re.DOTALL)  # in double quotes
-_REFERENCE = re.compile(r"(?!)()|\$\{([^}\n]*)(\}?)")  # without quotes: a backslash is one
-_INSIDE = re.compile(r"([A-Za-z_][A-Za-z0-9_]*)(?::-(.*))?", re.ASCII | re.DOTALL)
-_COMMAND = re.compile(r"(?<!\\)\$\(.+\)", re.DOTALL)
+_SKIPPED = regex(r"[ \t]*(?:#[^\n]*)?(?:\n|\Z)")
+_NAME = regex(r"[ \t]*(?:export[ \t]+)?([^=\s'\"#]+)[ \t]*=")
+_QUOTED = regex(r"""[ \t]*(?:'([^']*)'|"((?:[^"\\]|\\.)*)")""", re.DOTALL)
+_QUOTE = regex(r"[ \t]*['\"]")
+_LINE = regex(r"[^\n]*")
+_COMMENT = regex(r"[ \t]#.*", re.DOTALL)
+_SPECIAL = regex(r"\\(.)|\$\{([^}\n]*)(\}?)", re.DOTALL)  # in double quotes
+_REFERENCE = regex(r"(?!)()|\$\{([^}\n]*)(\}?)")  # without quotes: a backslash is one
+_INSIDE = regex(r"([A-Za-z_][A-Za-z0-9_]*)(?::-(.*))?", re.ASCII | re.DOTALL)
+_COMMAND = regex(r"(?<!\\)\$\(.+\)", re.DOTALL)
 _UNSEEN = r"[\u00a0\u2000-\u200f\u202f\u205f\u2060\u3000\ufeff]"  # spaces and marks of pages and word processors
-_ODD_LINE = re.compile(rf"[^=\n]*(?:{_UNSEEN}|\x1b)")  # also the colours of a terminal
-_ODD_VALUE = re.compile(rf"^{_UNSEEN}|{_UNSEEN}(?:#|$)")
-_CURLY = re.compile("[“„”‘‚’].*[“”‘’]")
+_ODD_LINE = regex(rf"[^=\n]*(?:{_UNSEEN}|\x1b)")  # also the colours of a terminal
+_ODD_VALUE = regex(rf"^{_UNSEEN}|{_UNSEEN}(?:#|$)")
+_CURLY = regex("[“„”‘‚’].*[“”‘’]")
 _RETYPE = "type it again: it was copied from a page"
 _ESCAPES = {"\n": "", "n": "\n", "r": "\r", "t": "\t", '"': '"', "\\": "\\", "$": "$"}
 

@@ -14,16 +14,18 @@ from typing import NamedTuple
 
 import yaml
 
-# Spaces that look like one and are none for YAML: text copied from web pages and word processors is full of them.
-ODD_SPACE = re.compile("[\u00a0\u2000-\u200b\u202f\u205f\u2060\u3000\ufeff]")
-ODD = "this is no ordinary space", "type it again: text that was copied from a page may hold others"
-_ODD_START = re.compile(f"(?: *|[^'\"#]*[:,-] *){ODD_SPACE.pattern}")  # where YAML wants its own
+from headworks.regexes import regex
 
-_TOKEN = re.compile(
+# Spaces that look like one and are none for YAML: text copied from web pages and word processors is full of them.
+ODD_SPACE = regex("[\u00a0\u2000-\u200b\u202f\u205f\u2060\u3000\ufeff]")
+ODD = "this is no ordinary space", "type it again: text that was copied from a page may hold others"
+_ODD_START = regex(f"(?: *|[^'\"#]*[:,-] *){ODD_SPACE.pattern}")  # where YAML wants its own
+
+_TOKEN = regex(
     r"""(?P<text>"(?:[^"\\]|\\.)*"|'(?:[^']|'')*')|(?P<comment>(?:(?<=\s)|^)\#.*)|(?P<sign>[][{}])""", re.MULTILINE
 )
-_COLON = re.compile(r":(?=\s|$)")  # between a key and its value
-_GLUED = re.compile(r"\s*[\w.-]+:(?=\S)")  # a key that is none, because no space follows
+_COLON = regex(r":(?=\s|$)")  # between a key and its value
+_GLUED = regex(r"\s*[\w.-]+:(?=\S)")  # a key that is none, because no space follows
 
 
 class Explained(NamedTuple):

@@ -8,19 +8,19 @@ Read next: `other_tools.py`, which translates whole settings.
 from __future__ import annotations
 
 import json
-import re
 import shlex
 from collections.abc import Iterable
 
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, core_value
+from headworks.regexes import regex
 
-_PLAIN = re.compile(r"[\w./=+-][\w./=+:@%-]*(?<!:)")  # words that need no quotes inside of `[…]` and `{…}`
-_OURS = re.compile(r"\$\{[\w:./-]+\}")  # a variable of the file, not of a shell
-_FOR_A_SHELL = re.compile(
+_PLAIN = regex(r"[\w./=+-][\w./=+:@%-]*(?<!:)")  # words that need no quotes inside of `[…]` and `{…}`
+_OURS = regex(r"\$\{[\w:./-]+\}")  # a variable of the file, not of a shell
+_FOR_A_SHELL = regex(
     r"[|&;<>()$`*?~\\\n]|\{.*,.*\}|(?:^|\s)#"  # signs
     r"|^\w+=|^(?:cd|source|\.|export|exit|ulimit|umask|set|unset|eval|exec|trap|if|for|while|until|case|!|:)(?:\s|$)"
 )
-_PLAIN_QUOTES = re.compile(r"""'[^']*'|"[^"$`\\]*\"""")  # what a shell finds in these is only text
+_PLAIN_QUOTES = regex(r"""'[^']*'|"[^"$`\\]*\"""")  # what a shell finds in these is only text
 
 
 def needs_shell(line: str) -> bool:

@@ -116,13 +116,22 @@ def _varint_slow(number: int) -> bytes:
     return bytes(out)
 
 
-# Those of one and two bytes, which are nearly all; written out since every start of a process waits for this table.
-_VARINTS = [bytes((n << 1,)) for n in range(64)] + [bytes((n << 1 & 0x7F | 0x80, n >> 6)) for n in range(64, 8192)]
+class _Varints(dict[int, bytes]):
+    """Remembers those of one and two bytes, which are nearly all."""
+
+    def __missing__(self, number: int) -> bytes:
+        encoded = _varint_slow(number)
+        if len(encoded) <= 2:
+            self[number] = encoded
+        return encoded
+
+
+_VARINTS = _Varints()
 
 
 def varint(number: int) -> bytes:
     """A signed number of at most 64 bits as a zigzag varint."""
-    return _VARINTS[number] if 0 <= number < 8192 else _varint_slow(number)
+    return _VARINTS[number]
 
 
 def _field(data: bytes | None) -> bytes:
@@ -170,13 +179,12 @@ def pack_alike(values: Sequence[bytes], like: Record, last: Record) -> PackedRec
     key = _field(like.key)
     end = _headers(like.headers)
     fixed = len(start) + len(key) + len(end)
-    numbers, slow = _VARINTS, varint
+    numbers = _VARINTS
     parts: list[bytes] = []
     for delta, value in enumerate(values):
         size = len(value)
-        length = numbers[size] if size < 8192 else slow(size)
-        place = numbers[delta] if delta < 8192 else slow(delta)
-        parts += (slow(fixed + len(place) + len(length) + size), start, place, key, length, value, end)
+        length, place = numbers[size], numbers[delta]
+        parts += (numbers[fixed + len(place) + len(length) + size], start, place, key, length, value, end)
     count = len(values)
     final = b"".join((start, varint(count), _field(last.key), _field(last.value), _headers(last.headers)))
     parts += (varint(len(final)), final)

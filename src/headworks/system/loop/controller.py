@@ -41,6 +41,9 @@ class PerformsEffects(Protocol):
     def perform(self, state: State, effects: Iterable[Effect]) -> None:
         """Begin each effect that was not begun yet."""
 
+    async def finish(self, timeout_s: float) -> None:
+        """Wait until the effects that were begun are done, at most this long."""
+
 
 class Controller:
     """The `LoopIO` of the system process."""

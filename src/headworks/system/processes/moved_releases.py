@@ -13,7 +13,6 @@ import asyncio
 from pathlib import Path
 
 from headworks.core.deployed_apps import folders_in_use
-from headworks.host.releases.build_records import built_elsewhere
 from headworks.model.events import ReleasesRebuilt
 from headworks.model.state import State
 from headworks.system.boot.connection import BootConnection
@@ -22,6 +21,13 @@ from headworks.system.loop.tasks import repeat
 from headworks.system.processes.release_jobs import ReleaseJobs
 
 LOOK_S = 1.0
+
+
+def built_elsewhere(home: Path, app: str, releases: list[str]) -> list[str]:
+    """The modules of releases are loaded only where an app is deployed: the first unit waits for this process."""
+    from headworks.host.releases import build_records
+
+    return build_records.built_elsewhere(home, app, releases)
 
 
 class MovedReleases:

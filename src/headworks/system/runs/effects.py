@@ -112,6 +112,11 @@ class EffectRunner:
         if releases:
             self._begin(self._release(releases), [])
 
+    async def finish(self, timeout_s: float) -> None:
+        """Wait until the effects that were begun are done, at most this long."""
+        if self._tasks:
+            await asyncio.wait(self._tasks, timeout=timeout_s)
+
     def _is_new(self, effect: Effect) -> bool:
         ids = self._begun.setdefault(effect.run, set())
         if effect.id in ids:
