@@ -40,6 +40,7 @@ from headworks.system.triggers.time_zone_updates import watch_rules
 OPEN_FILES_MAX = 65_536
 LAST_WORDS_S = 3.0  # in a shutdown, to record how the last runs ended
 LOOK_S_MAX = 5.0  # if boot does not answer, the API serves the old state and says so
+FIRST_STARTS_S = 0.03  # the first starts have the interpreter alone: beside an import, each of their steps waits 5 ms
 
 
 def raise_limit() -> None:
@@ -69,6 +70,7 @@ async def main(home: Path) -> None:
         with suppress(TimeoutError):  # answers should show the current state, not that of the previous process
             async with asyncio.timeout(LOOK_S_MAX):
                 await context.controller.first_turn_done.wait()
+        await context.controller.effects.finish(FIRST_STARTS_S)
         await serve(context, closing)
         await context.nodes.start(partial(server_for_nodes, context))
         closing.push_async_callback(context.nodes.close)

@@ -67,8 +67,6 @@ from headworks.system.unit_data.unit_data import UnitData
 if TYPE_CHECKING:
     from headworks.system.api.server import Server
 
-FIRST_STARTS_S = 0.03  # the first starts have the interpreter alone: beside an import, each of their steps waits 5 ms
-
 
 async def assemble(home: Path, closing: AsyncExitStack) -> ApiContext:
     """Read the state and connect all context. Nothing runs yet."""
@@ -222,7 +220,6 @@ def _web_server() -> tuple[ModuleType, ModuleType]:
 
 async def serve(context: ApiContext, closing: AsyncExitStack) -> None:
     """Serve the API. Its modules take a while to import: units start meanwhile, and their calls wait."""
-    await context.controller.effects.finish(FIRST_STARTS_S)
     modules = asyncio.ensure_future(asyncio.to_thread(_web_server))
     await wait_for_next_config(context, modules)
     application, serving = await modules

@@ -29,7 +29,7 @@ _SASL = 'sasl: {mechanism: SCRAM-SHA-512, username: plant, password: "${file:kaf
 
 def build_streams(declared: Declared, settings: Streams, checks: Checks) -> str:
     """Where topics are kept, as the applied configuration has it. Notes what is wrong."""
-    if settings == Streams():
+    if settings == Streams.defaults():
         return "embedded"
     node = find_node(declared.node, PLACE)[0]
     address = settings.servers[0] if settings.servers else ""

@@ -6,11 +6,10 @@ Read next: `platform.py` and `triggers.py`, the models themselves.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Self, TypeVar
+from typing import Annotated, Any, Self, TypeVar
 
 import msgspec
-from pydantic import BaseModel, BeforeValidator, ConfigDict, GetCoreSchemaHandler, model_validator
-from pydantic_core import CoreSchema, core_schema
+from pydantic import BaseModel, BeforeValidator, ConfigDict, GetCoreSchemaHandler, PlainValidator, model_validator
 
 from headworks.config.reading.yaml_nodes import TypedText
 
@@ -28,13 +27,12 @@ class Section(BaseModel):
     model_config = ConfigDict(strict=True, extra="forbid", frozen=True, populate_by_name=False, defer_build=True)
 
     @classmethod
-    def __get_pydantic_core_schema__(cls, source: Any, handler: GetCoreSchemaHandler, /) -> CoreSchema:
+    def __get_pydantic_core_schema__(cls, source: Any, handler: GetCoreSchemaHandler, /) -> Any:
         """As a field of another section, this one is only a call of its own validator."""
         if handler.field_name is None:
             return handler(source)
-        return core_schema.with_info_plain_validator_function(
-            lambda value, info: cls.model_validate(value, context=info.context), metadata={NESTED: cls}
-        )
+        call = PlainValidator(lambda value, info: cls.model_validate(value, context=info.context))
+        return {**handler.generate_schema(Annotated[Any, call]), "metadata": {NESTED: cls}}
 
     @classmethod
     def defaults(cls) -> Self:

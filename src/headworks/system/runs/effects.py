@@ -303,11 +303,6 @@ class EffectRunner:
         for run in runs:
             self._begun.pop(run, None)
 
-    async def finish(self) -> None:
-        """Wait a moment for the effects that were begun."""
-        if self._tasks:
-            await asyncio.wait(self._tasks, timeout=1.0)
-
 
 def _no_answer(run: str) -> RunEnded:
     message = f"cannot start {run}: its folder, its program or a `${{file:…}}` does not answer"
