@@ -2,30 +2,69 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import threading
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
+from typing import BinaryIO
+
+BUFFER_BYTES = 8192
 
 
 def replace(path: Path, data: bytes, *, durable: bool = False, mode: int = 0o600, shared: bool = False) -> None:
     """Replace the content of a file, or leave it as it was and raise OSError. The new content outlives this process;
     it outlives a power cut only if `durable`. `shared`: others may be replacing the file at the same time.
     """
-    new = _fresh(path, shared)
+    with _writing(path, _fresh(path, shared), mode, durable) as file:
+        file.write(data)
+
+
+def replacing(path: Path, *, durable: bool = False, mode: int = 0o600) -> AbstractContextManager[BinaryIO]:
+    """`replace` for content that is written piece by piece: it counts when the block ends without an error."""
+    return _writing(path, f"{path}.new", mode, durable)
+
+
+def creating(
+    path: Path, *, overwrite: bool = False, mode: int = 0o600, new: Path | None = None
+) -> AbstractContextManager[BinaryIO]:
+    """A durable `replacing` in a folder that others write to. Raises FileExistsError at the end of the block if there
+    is such a file by then, unless `overwrite`. `new`: what it is called until then.
+    """
+    new = new or own_name(path)
+    remove(new)
+    return _writing(path, new, mode, True, os.replace if overwrite else _rename_without_replacing)
+
+
+@contextmanager
+def _writing(
+    path: Path, new: str | Path, mode: int, durable: bool, put: Callable[[str | Path, Path], None] | None = None
+) -> Iterator[BinaryIO]:
+    """`put` gives the file its name in a folder of others: there a file or link that is called `new` is not ours."""
+    flags = os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | (os.O_TRUNC if put is None else os.O_EXCL)
     try:
-        with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode), "wb", buffering=0) as file:
-            left = memoryview(data)
-            while left:  # on a disk that is nearly full a part is written, and the next part fails
-                left = left[file.write(left) :]
+        with open(os.open(new, flags, mode), "wb", BUFFER_BYTES) as file:
+            yield file
             if durable:
+                file.flush()
                 os.fdatasync(file.fileno())
-        os.replace(new, path)
-    except OSError:
+        (put or os.replace)(new, path)
+    except BaseException:
         remove(new)
         raise
     if durable:
         sync(path.parent)
+
+
+def _rename_without_replacing(new: str | Path, path: Path) -> None:
+    try:
+        os.link(new, path)
+    except OSError as error:  # also on a file system without hard links
+        if isinstance(error, FileExistsError) or path.exists():
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path)) from None
+        os.replace(new, path)
+    remove(new)
 
 
 def link(path: str | Path, target: str, *, shared: bool = False) -> None:
@@ -47,7 +86,7 @@ def _fresh(path: str | Path, shared: bool) -> str | Path:
 
 def own_name(path: Path) -> Path:
     """A name beside this path that no other process or thread uses."""
-    return path.with_name(f".{path.name}.{os.getpid()}.{threading.get_ident()}")
+    return path.with_name(f".{path.name[:200]}.{os.getpid()}.{threading.get_ident()}")
 
 
 def sync(path: Path) -> None:
@@ -63,3 +102,11 @@ def remove(path: str | Path) -> None:
     """Remove a file; it may be gone already."""
     with suppress(OSError):
         os.unlink(path)
+
+
+def lines_of(path: Path) -> list[str]:
+    """The lines of a small file; none when it cannot be read."""
+    try:
+        return path.read_text().splitlines()
+    except OSError:
+        return []

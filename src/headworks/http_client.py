@@ -4,26 +4,30 @@ Why not http.client: importing it takes longer than the whole of `hw ps` may tak
 so there is no state to get wrong; the answer ends where its length, its last chunk or the connection says so.
 
 Each caller has its own rules for a platform that is away: `client/calls.py`, `unit/calls.py`, `session/system_api.py`.
-Clients with connections of their own (other nodes, etcd) use `request_head` and `read_head`.
+Clients with connections of their own (other nodes, etcd, probes) write and read heads and chunks with this module, too.
 """
 
 from __future__ import annotations
 
 import socket
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from io import BufferedIOBase, BytesIO, IOBase
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from headworks.errors import Corrupt, Unavailable
 
+if TYPE_CHECKING:
+    from asyncio import StreamReader
+
 ANSWER_BYTES_MAX = 1 << 30
-LINE_BYTES_MAX = 1 << 16
+HEAD_BYTES_MAX = LINE_BYTES_MAX = 1 << 16
 PART_BYTES = 1 << 18
 LOOK_S = 0.25  # after this time without data the client checks whether the platform is there; then after twice as long
 Done = TypeVar("Done")
+Fields = dict[bytes, bytes]  # of a head, by their names in lower case
 
 
 def with_query(path: str, query: Mapping[str, Any]) -> str:
@@ -95,7 +99,7 @@ def answer_of(received: bytes) -> tuple[int, bytes]:
     """Status and body of a complete answer."""
     file = BytesIO(received)
     status, fields = read_head(file)
-    if fields.get(b"transfer-encoding", b"").lower() == b"chunked":
+    if is_chunked(fields):
         return status, b"".join(read_chunks(file))
     body = file.read()
     length = int(fields.get(b"content-length", len(body)))
@@ -104,32 +108,62 @@ def answer_of(received: bytes) -> tuple[int, bytes]:
     return status, body[:length]
 
 
-def read_head(file: IOBase) -> tuple[int, dict[bytes, bytes]]:
-    """The status of an answer, and its header fields by their names in lower case."""
-    lines = []
-    while (line := file.readline(LINE_BYTES_MAX)) not in (b"\r\n", b""):
+def status_of(line: bytes) -> int | None:
+    """The status in the first line of an answer; None when this is not HTTP."""
+    words = line.split(None, 2)
+    return int(words[1]) if len(words) > 1 and words[0].startswith(b"HTTP/") and words[1].isdigit() else None
+
+
+def read_head(file: IOBase) -> tuple[int, Fields]:
+    """The status of an answer, and its header fields."""
+    lines, left_bytes = [], HEAD_BYTES_MAX
+    while (line := file.readline(left_bytes)) not in (b"\r\n", b""):
         lines.append(line)
-    words = lines[0].split(None, 2) if lines else []
-    if not line or len(words) < 2 or not words[0].startswith(b"HTTP/1.") or not words[1].isdigit():
+        left_bytes -= len(line)
+    if not line or not lines or (status := status_of(lines[0])) is None:
         raise _broken_off()
     fields = (line.partition(b":") for line in lines[1:])
-    return int(words[1]), {name.lower(): value.strip() for name, _, value in fields}
+    return status, {name.lower(): value.strip() for name, _, value in fields}
+
+
+async def receive_head(reader: StreamReader) -> tuple[int, Fields]:
+    """`read_head` for asyncio. Raises EOFError when the connection ends before."""
+    return read_head(BytesIO(await reader.readuntil(b"\r\n\r\n")))
+
+
+def is_chunked(fields: Fields) -> bool:
+    """Whether the body is sent in chunks."""
+    return fields.get(b"transfer-encoding", b"").lower() == b"chunked"
 
 
 def read_chunks(file: BufferedIOBase) -> Iterator[bytes]:
     """The body of an answer that is sent in chunks, as they come."""
     while True:
-        size = file.readline(LINE_BYTES_MAX)
-        if not size.endswith(b"\n"):
+        line = file.readline(LINE_BYTES_MAX)
+        if not line.endswith(b"\n"):
             raise _broken_off()
-        size_bytes = int(size.partition(b";")[0], 16)
-        if not size_bytes:
+        if not (size_bytes := _chunk_size(line)):
             return
         chunk = file.read(size_bytes)
         if len(chunk) < size_bytes:
             raise _broken_off()
         file.readline(LINE_BYTES_MAX)
         yield chunk
+
+
+async def receive_chunks(reader: StreamReader) -> AsyncIterator[bytes]:
+    """`read_chunks` for asyncio; afterwards the connection is ready for the next request. Raises EOFError or ValueError
+    when it ends before.
+    """
+    while size_bytes := _chunk_size(await reader.readline()):
+        yield await reader.readexactly(size_bytes)
+        await reader.readexactly(2)
+    while (await reader.readline()).strip():
+        pass  # fields after the body
+
+
+def _chunk_size(line: bytes) -> int:
+    return int(line.partition(b";")[0], 16)
 
 
 def _broken_off() -> Unavailable:

@@ -53,14 +53,14 @@ def instance_of(run: str) -> str:
 
 def unit_of(name: str) -> str:
     """`main/web` for `main/web.2` and `main/web.2#17`."""
-    return _split(name)[0]
+    return split_instance(name)[0]
 
 
 def is_instance(text: str) -> bool:
     """Whether an instance can have this name: `main/web.2`. For names that come from elsewhere and become a path."""
     if "@" in text:
         return False
-    unit, number = _split(text)
+    unit, number = split_instance(text)
     parts = unit.split("/")
     is_plain = len(parts) == 2 and all(part.replace("-", "a").replace("_", "a").isalnum() for part in parts)
     return is_plain and unit.isascii() and "#" not in text and (not number or number.isdecimal())
@@ -68,14 +68,19 @@ def is_instance(text: str) -> bool:
 
 def number_of(name: str) -> int | None:
     """2 for `main/web.2`; None without a number."""
-    number = _split(name)[1]
+    number = split_instance(name)[1]
     return int(number) if number else None
+
+
+def split_run(run: str) -> tuple[str, str]:
+    """`main/web.2` and `17` for `main/web.2#17`; the second is what was typed after the mark, and may be anything."""
+    return instance_of(run), run.partition("#")[2].partition("@")[0]
 
 
 def run_number(run: str) -> int:
     """17 for `main/web.2#17`. Raises Refused for what does not name a run."""
-    number = run.partition("#")[2].partition("@")[0]
-    if not number.isdigit():
+    number = split_run(run)[1]
+    if not number.isdecimal():
         raise Refused(f"cannot use {run!r} as the name of a run", hint="a run is named like main/web.1#12")
     return int(number)
 
@@ -85,12 +90,23 @@ def app_of(name: str) -> str:
     return name.partition("/")[0]
 
 
+def without_app(name: str) -> str:
+    """`web.2` for `main/web.2`."""
+    return name.partition("/")[2]
+
+
+def split_app(name: str) -> tuple[str, str]:
+    """`main` and `web.2` for `main/web.2`."""
+    app, _, rest = name.partition("/")
+    return app, rest
+
+
 def spellings(name: str) -> set[str]:
     """All by which people ask for a run, an instance or anything else that has happened: `main/web.2#17` is also
     `main/web.2`, `main/web`, `web.2` and `web`.
     """
     whole, unit = instance_of(name), unit_of(name)
-    return {name, whole, unit, whole.partition("/")[2], unit.partition("/")[2]}
+    return {name, whole, unit, without_app(whole), without_app(unit)}
 
 
 def short(name: str) -> str:
@@ -103,11 +119,11 @@ def short_names(text: str) -> str:
     return short(text.replace(f" {DEFAULT_APP}", " "))
 
 
-def _split(name: str) -> tuple[str, str]:
+def split_instance(name: str) -> tuple[str, str]:
     """The unit and the number of an instance, which may be empty: the name of a unit has no dot."""
     whole = instance_of(name)
     if "@" in whole:
-        (unit, number), node = _split((parts := split_node(whole))[0]), parts[1]
+        (unit, number), node = split_instance((parts := split_node(whole))[0]), parts[1]
         return on_node(unit, node), number
     unit, dot, number = whole.rpartition(".")
     return (unit, number) if dot and number.isdecimal() else (whole, "")
@@ -177,7 +193,7 @@ class Names:
                 raise (other if self._is_lenient and other.hint != NO_GUESS else error) from None
         if not self._elsewhere:
             return found
-        unit, number = unit_of(found[0]), _split(name)[1]
+        unit, number = unit_of(found[0]), split_instance(name)[1]
         return found + tuple(self._on(EVERY, word).of(unit, number))
 
     def _on(self, node: str, word: str) -> _Units:
@@ -204,7 +220,7 @@ class _Units:
 
     def resolve(self, word: str) -> tuple[str, ...]:
         """As the function `resolve`."""
-        unit, number = _split(word)
+        unit, number = split_instance(word)
         whole = [unit, DEFAULT_APP + unit, *self._called(unit)]
         if found := self._first(word, number, *([one] for one in whole[:2]), whole[2:]):
             return found
@@ -236,7 +252,7 @@ class _Units:
     @cached_property
     def _spellings(self) -> list[tuple[str, str]]:
         """Each unit by its whole name and by the one without its app, sorted."""
-        return sorted((spelling, unit) for unit in self._by_unit for spelling in (unit, unit.partition("/")[2]))
+        return sorted((spelling, unit) for unit in self._by_unit for spelling in (unit, without_app(unit)))
 
     def _called(self, word: str) -> list[str]:
         return [unit for spelling, unit in self._from(word) if spelling == word]

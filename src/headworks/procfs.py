@@ -1,14 +1,16 @@
-"""What /proc says of the whole machine: its boot id and its mounted file systems. Reading never waits for a disk or a
-server. Processes: `host/processes.py`.
+"""What /proc says of the whole machine: its boot id, its mounted file systems and its TCP sockets. Reading never waits
+for a disk or a server. Processes: `host/processes.py`.
 """
 
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 _ESCAPED = re.compile(r"\\([0-7]{3})")
+_SOCKET = re.compile(r"^ *\d+: (\w+):(\w{4}) (\w+):(\w{4}) (\w\w) \S+ \S+ \S+ +(\d+) +\d+ (\d+)", re.MULTILINE)
 
 
 def boot_id() -> str:
@@ -56,3 +58,29 @@ def mount_of(path: str, known: list[Mount]) -> Mount | None:
     """The mounted file system that an absolute path is on: the last one with the longest path."""
     fitting = [one for one in known if f"{path.rstrip('/')}/".startswith(f"{one.path.rstrip('/')}/")]
     return max(enumerate(fitting), key=lambda one: (len(one[1].path), one[0]))[1] if fitting else None
+
+
+class TcpSocket(NamedTuple):
+    """A line of the kernel's tables. Hosts are as it writes them: words of four bytes in the machine's order, in
+    hexadecimal. `inode` is 0 when no process has the socket open any more.
+    """
+
+    host: str
+    port: int
+    peer_host: str
+    peer_port: int
+    state: str
+    uid: int
+    inode: int
+
+
+def tcp_sockets() -> list[TcpSocket]:
+    """All of this machine, or of this container."""
+    text = ""
+    for table in ("tcp", "tcp6"):
+        with suppress(OSError):
+            text += Path("/proc/net", table).read_text()
+    return [
+        TcpSocket(host, int(port, 16), peer_host, int(peer_port, 16), state, int(uid), int(inode))
+        for host, port, peer_host, peer_port, state, uid, inode in _SOCKET.findall(text)
+    ]

@@ -1,6 +1,11 @@
-"""Amounts for people: bytes and shares. Pure."""
+"""Amounts: bytes and shares for people, and batches of a limited size. Pure."""
 
 from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import TypeVar
+
+T = TypeVar("T")
 
 
 def size(count: float | None) -> str:
@@ -19,3 +24,17 @@ def percent(share: float) -> str:
     if 0 < share < 0.01:
         return "less than 1 %"
     return f"{min(99, round(share * 100)) if share < 1 else round(share * 100)} %"
+
+
+def batches(items: Iterable[T], size_of: Callable[[T], int], bytes_max: int, count_max: int = 0) -> Iterator[list[T]]:
+    """The items in batches of at most so many bytes and, unless that is 0, so many items. A larger item is alone."""
+    batch, batch_bytes = list[T](), 0
+    for item in items:
+        item_bytes = size_of(item)
+        if batch and (len(batch) == count_max or batch_bytes + item_bytes > bytes_max):
+            yield batch
+            batch, batch_bytes = [], 0
+        batch.append(item)
+        batch_bytes += item_bytes
+    if batch:
+        yield batch

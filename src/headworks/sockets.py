@@ -60,3 +60,13 @@ def listen(path: str, mode: int = 0o600) -> socket.socket:
         raise
     listener.setblocking(False)
     return listener
+
+
+def is_loopback(host: str) -> bool:
+    """Whether only programs of this machine reach this host."""
+    from ipaddress import ip_address  # slow to import
+
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"

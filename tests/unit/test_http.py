@@ -10,7 +10,7 @@ import pytest
 
 from headworks.client.calls import exchange
 from headworks.errors import Unavailable
-from headworks.http_client import answer_of
+from headworks.http_client import HEAD_BYTES_MAX, answer_of
 
 CHUNKED = b'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\n{"a"\r\n6;x=y\r\n: [1]}\r\n0\r\n\r\n'
 
@@ -99,3 +99,8 @@ def test_who_gives_up_does_so_at_once(tmp_path: Path) -> None:
             exchange(path, "PUT", "/x", b"x" * 5_000_000, timeout_s=600, is_away=is_away)
         with pytest.raises(Unavailable, match="cannot get an answer within"):
             exchange(path, "GET", "/x", timeout_s=0.1)
+
+
+def test_a_head_has_a_limit() -> None:
+    with pytest.raises(Unavailable):
+        answer_of(b"HTTP/1.1 200 OK\r\n" + b"a: b\r\n" * HEAD_BYTES_MAX + b"\r\n")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.sockets import connect, listen
+from headworks.sockets import connect, is_loopback, listen
 
 
 @pytest.mark.parametrize("folder", ["short", "long/" + 200 * "x"])
@@ -32,3 +32,8 @@ def test_a_missing_socket_is_an_os_error(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         connect(str(tmp_path / (200 * "x") / "sock"), 1.0)
     assert len(os.listdir("/proc/self/fd")) == before
+
+
+def test_a_name_that_begins_like_a_loopback_address_is_none() -> None:
+    assert all(map(is_loopback, ["localhost", "127.0.0.2", "::1"]))
+    assert not any(map(is_loopback, ["127.example.com", "10.0.0.1", "::", ""]))

@@ -19,7 +19,7 @@ from headworks.cli.exit_codes import Exit
 from headworks.cli.progress import check_writable, print_output_of, retry_while_away
 from headworks.client import Answer, Client
 from headworks.errors import Error
-from headworks.names import short_names
+from headworks.names import short_names, without_app
 
 POLL_S = 0.5
 RUNS_MAX = 100  # that may have begun since a release has failed
@@ -128,7 +128,7 @@ class _Steps:
             if is_failure and not (self._step and self._step[0]):
                 self._cli.message(f"{upgrade['to']} is rolled back: {short_names(upgrade['reason'])}", "red")
             gets = upgrade["from"] if upgrade["goes_back"] else upgrade["to"]
-            units = ", ".join(one.partition("/")[2] for one in upgrade["units"])
+            units = ", ".join(without_app(one) for one in upgrade["units"])
             self._cli.message(f"{self._app} {gets}: {f'node {nodes[-1]}' if nodes else units}")
             self._step, self._since = step, now
         elif upgrade["waits"] and upgrade["waits"] != self._told and now - self._since >= TELL_WHY_S:

@@ -17,7 +17,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from heapq import merge
-from io import BytesIO
 from operator import attrgetter
 from queue import SimpleQueue
 from threading import Thread
@@ -37,7 +36,6 @@ SILENT_S = 15.0  # a node that says nothing for so long is asked whether it live
 AGAIN_S = 2.0  # after a node was lost
 LOOK_S = 1.0
 PART_BYTES = 1 << 18
-HEAD_BYTES_MAX = 1 << 16
 OK = 200
 Wanted = Mapping[str, Any]  # fields of `WantedOutput` (`host/output/stream.py`)
 Tell = Callable[[str], object]
@@ -66,16 +64,13 @@ class NodeOutput:
         self._heard_at = time.monotonic()
 
     def _read_head(self) -> None:
-        while b"\r\n\r\n" not in self._received:
-            self._receive()
-            if len(self._received) > HEAD_BYTES_MAX:
-                raise self._broken()
-        head, end, rest = bytes(self._received).partition(b"\r\n\r\n")
-        if http_client.read_head(BytesIO(head + end))[0] != OK:
-            while part := self._socket.recv(PART_BYTES):
-                rest += part
-            raise from_dict(json.loads(rest))
-        self._received = bytearray(rest)
+        with self._socket.makefile("rb", buffering=0) as file:  # without a buffer: what follows belongs to the frames
+            try:
+                status, _ = http_client.read_head(file)
+            except Unavailable:
+                raise self._broken() from None
+            if status != OK:
+                raise from_dict(json.loads(file.readall()))
 
     def _receive(self) -> None:
         part = self._socket.recv(PART_BYTES)

@@ -15,7 +15,7 @@ from headworks.client.find_home import not_running, shown_name
 from headworks.errors import Error, Unavailable
 from headworks.home import Layout
 from headworks.host.processes import running_pid
-from headworks.names import app_of, instance_of, number_of, run_number, unit_of
+from headworks.names import app_of, instance_of, number_of, run_number, unit_of, without_app
 
 FOUND = {"running": "unknown", "ended": "inactive"}  # boot's word → ours; all others are ways to an end
 HELD = "system_held"  # code of the error when a command keeps the system process away
@@ -148,7 +148,7 @@ def _folders(home: Path) -> list[Path]:
 def _entry(instance: str) -> dict[str, Any]:
     unit = unit_of(instance)
     return {
-        "app": app_of(unit), "name": unit.partition("/")[2], "instance": number_of(instance), "kind": None,
+        "app": app_of(unit), "name": without_app(unit), "instance": number_of(instance), "kind": None,
         "wanted": None, "found": "unknown", "run": None, "pid": None, "ready": False, "restarts": None, "started_at":
         None, "version": None, "exit": None, "reason": "",
     }  # fmt: skip

@@ -50,7 +50,7 @@ async def download(client: Client, secrets: SecretFilter, http: Request, zone: s
     """All lines that fit, as the program wrote them, but for secrets. `times=1`: after their times in `zone`."""
     name, query = http.path_params["name"], _query(http)
     await asyncio.to_thread(client.log_part, name, limit=1)  # raises what is wrong before the answer begins
-    file = re.sub(r"[^\w.-]", "-", name.removeprefix("main/"))
+    file = re.sub(r"[^\w.-]", "-", short(name))
     headers = {"content-disposition": f'attachment; filename="{file}.log"'}
     redact = await secrets.refresh()
     wanted = {key: value for key, value in query.items() if key in TEXTS}

@@ -19,6 +19,7 @@ from headworks.core.draft import instances_of
 from headworks.model.releases import Deployment, Rollout
 from headworks.model.specs import UnitSpec, Upgrade
 from headworks.model.state import Instance, Now, State, Status
+from headworks.names import app_of
 
 FAILURES_MAX = 3  # in a row: with more, the release does not get the rest of its time …
 FAILING_S = 10.0  # … unless the wave is younger than this: what a program needs may come up with it
@@ -144,7 +145,7 @@ def runs_though_held(state: State, instance: Instance) -> bool:
     """Whether this task runs for an upgrade of an app that is stopped: people stop an app for a migration that its
     programs must not see. A task that is held alone does not run.
     """
-    deployment = state.deployments.get(instance.unit.partition("/")[0])
+    deployment = state.deployments.get(app_of(instance.unit))
     rollout = deployment.rollout if deployment is not None else None
     if deployment is None or rollout is None or rollout.is_back or instance.unit not in rollout.units:
         return False

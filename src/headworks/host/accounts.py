@@ -65,3 +65,13 @@ def acting_as(user: pwd.struct_passwd | None) -> Iterator[None]:
 
 def _variables(user: pwd.struct_passwd) -> dict[str, str]:
     return {"HOME": user.pw_dir, "USER": user.pw_name, "LOGNAME": user.pw_name}
+
+
+def login_name() -> str:
+    """Who calls, as the history names them."""
+    import getpass
+
+    try:
+        return getpass.getuser()
+    except (KeyError, OSError):  # a number without a name: usual in containers
+        return str(os.geteuid())

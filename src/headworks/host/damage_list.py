@@ -21,9 +21,10 @@ from typing import NamedTuple
 from urllib.parse import quote, unquote
 
 from headworks import files
+from headworks.files import lines_of
 from headworks.home import Layout
 from headworks.host.output.files import instance_in
-from headworks.model.keys import ALERTS_KEY, OUTBOX, place_in_app, request_in
+from headworks.model.keys import ALERTS_KEY, OUTBOX, entry_of_chunk, place_in_app, request_in
 from headworks.names import short
 from headworks.streams.log.recovery.quarantine import REQUEST_NAME, SUFFIX, quarantined_files
 
@@ -84,7 +85,7 @@ def find_damage(home: Path) -> list[Damage]:
     fix = "restore the file from a backup, or leave it: the next start moves the damaged bytes aside"
     found = records(home)
     waiting = [Path(folder, REQUEST_NAME) for folder in _journals(home) if REQUEST_NAME in _names(folder)]
-    return [*entries(home), *found, *(Damage(line, fix) for file in waiting for line in _lines(file))]
+    return [*entries(home), *found, *(Damage(line, fix) for file in waiting for line in lines_of(file))]
 
 
 def records(home: Path) -> list[Damage]:
@@ -109,13 +110,6 @@ def describe_journal(home: Path, folder: Path) -> str:
     if place[:2] == ("data", "shared"):
         return f"the shared data {place[3]} of {place[2]}"
     return str(folder.relative_to(home))
-
-
-def _lines(file: Path) -> list[str]:
-    try:
-        return file.read_text().splitlines()
-    except OSError:
-        return []
 
 
 def entries(home: Path) -> Iterator[Damage]:
@@ -146,8 +140,8 @@ def describe_entry(key: str) -> tuple[str, str]:
         revision, *keys = key.removeprefix(HISTORY).split("\n")
         names = ", ".join(describe_entry(changed)[0] for changed in keys)
         return f"the record of change {revision} ({names or 'history'})", "the entries themselves are intact"
-    if key.startswith("/platform/chunks/"):  # `system/loop/large_entries.py`
-        what, meaning = describe_entry(key.removeprefix("/platform/chunks").rpartition("/")[0])
+    if whole := entry_of_chunk(key):
+        what, meaning = describe_entry(whole)
         return f"a part of {what}", meaning
     folder, name = place_in_app(key)
     if folder in KINDS:

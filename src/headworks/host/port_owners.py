@@ -14,19 +14,18 @@ from __future__ import annotations
 
 import os
 import pwd
-import re
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
 from headworks.host.processes import all_pids, family
+from headworks.procfs import TcpSocket, tcp_sockets
 from hwboot.spawn import LOCK_FD
 
 LISTENING = "0A"  # the state of a socket
 FORWARDERS = (  # programs that hold ports for processes other than their children
     "docker-proxy", "rootlessport", "slirp4netns", "pasta", "passt", "conmon", "containerd-shim", "systemd", "xinetd",
 )  # fmt: skip
-_LINE = re.compile(r"^ *\d+: \S+:(\w{4}) \S+:(\w{4}) (\w\w) \S+ \S+ \S+ +(\d+) +\d+ (\d+)", re.MULTILINE)
 
 
 class CheckedRun(NamedTuple):
@@ -46,28 +45,6 @@ class Listener(NamedTuple):
     name: str = ""
 
 
-class Socket(NamedTuple):
-    """A line of the kernel's tables."""
-
-    port: int
-    peer_port: int
-    state: str
-    uid: int
-    inode: int
-
-
-def sockets() -> list[Socket]:
-    """All TCP sockets of this machine, or of this container."""
-    text = ""
-    for table_name in ("tcp", "tcp6"):
-        with suppress(OSError), open(f"/proc/net/{table_name}") as table:
-            text += table.read()
-    return [
-        Socket(int(port, 16), int(peer, 16), state, int(uid), int(inode))
-        for port, peer, state, uid, inode in _LINE.findall(text)
-    ]
-
-
 def holders(inodes: set[int], but_for: set[int]) -> set[int]:
     """The sockets that any process has open, except the processes in `but_for`."""
     names = {f"socket:[{inode}]": inode for inode in inodes}
@@ -77,7 +54,7 @@ def holders(inodes: set[int], but_for: set[int]) -> set[int]:
 
 def holder_of(port: int) -> str:
     """The process that listens on a port, in words; empty if there is none, or if it is another user's."""
-    names = {f"socket:[{one.inode}]" for one in sockets() if one.state == LISTENING and one.port == port}
+    names = {f"socket:[{one.inode}]" for one in tcp_sockets() if one.state == LISTENING and one.port == port}
     return next((_named(pid) for pid in all_pids() if _holds(pid, names)), "") if names else ""
 
 
@@ -90,7 +67,7 @@ class Processes:
 
     def listener(self, port: int) -> Listener:
         """The listener on this port of this machine."""
-        found = sockets()
+        found = tcp_sockets()
         listening = [one for one in found if one.state == LISTENING and one.port == port]
         mine = [one for one in listening if self.has(one.inode)]
         if mine or not listening:
@@ -131,7 +108,7 @@ class Processes:
             return os.readlink(f"/proc/{pid}/fd/{LOCK_FD}") == self._checked.lock
         return False
 
-    def _may_forward(self, found: Iterable[Socket]) -> bool:
+    def _may_forward(self, found: Iterable[TcpSocket]) -> bool:
         """Whether the run listens on another address: then the process that answered may be its proxy."""
         held = {name for pid in family(self._checked.pid) for name in _open_files(pid) or ()}
         ports = {one.port for one in found if one.state == LISTENING and f"socket:[{one.inode}]" in held}

@@ -29,7 +29,7 @@ from headworks.host.port_owners import CheckedRun, Processes
 from headworks.host.process_exit import wait_for_exit
 from headworks.host.queries import query
 from headworks.host.run_connection import Address, connect, connect_to_run
-from headworks.http_client import request_head
+from headworks.http_client import request_head, status_of
 from headworks.model.specs import Probe
 from hwboot.linux import memory_file
 
@@ -159,10 +159,8 @@ async def _http(probe: Probe, link: socket.socket, *, reads_text: bool = False) 
         path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         fields = {"Host": parts.netloc, "User-Agent": "headworks", "Connection": "close"}
         writer.write(request_head("GET", path, fields))
-        words = (await reader.readuntil(b"\n")).decode("latin-1").split(None, 2)
-        if len(words) < 2 or not words[0].startswith("HTTP/") or not words[1].isdigit():
+        if (code := status_of(await reader.readuntil(b"\n"))) is None:
             return ProbeResult(False, "what answers does not speak HTTP")
-        code = int(words[1])
         ok = code == status if status is not None else 200 <= code < 400
         text = await _text(reader) if reads_text and not ok else ""
     finally:

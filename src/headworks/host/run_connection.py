@@ -17,7 +17,9 @@ from contextlib import suppress
 from ipaddress import ip_address
 from typing import Any, Literal
 
-from headworks.host.port_owners import CheckedRun, Processes, sockets
+from headworks.durations import backoff_s
+from headworks.host.port_owners import CheckedRun, Processes
+from headworks.procfs import tcp_sockets
 
 CONNECTIONS_MAX = 100
 LOOK_S, LOOK_S_MAX = 0.001, 0.05  # between two checks which process has accepted
@@ -76,7 +78,7 @@ async def connect_to_run(checked: CheckedRun, places: Sequence[Address], timeout
 async def _first_of(processes: Processes, links: list[socket.socket], timeout_s: float) -> socket.socket | None:
     """The first of these connections that the run accepts; None when other processes accept all of them."""
     loop = asyncio.get_running_loop()
-    deadline, wait_s = loop.time() + timeout_s, LOOK_S
+    deadline, tries = loop.time() + timeout_s, 0
     while links:
         found = dict(zip(links, await asyncio.to_thread(_whose, processes, list(links)), strict=True))
         for wanted in ("run", "unknown"):
@@ -88,14 +90,14 @@ async def _first_of(processes: Processes, links: list[socket.socket], timeout_s:
             links.remove(link)
         if links and loop.time() > deadline:
             raise OSError(f"no process accepted a connection within {timeout_s:g} s")
-        await asyncio.sleep(wait_s if links else 0)
-        wait_s = min(2 * wait_s, LOOK_S_MAX)
+        tries += 1
+        await asyncio.sleep(backoff_s(tries, LOOK_S, LOOK_S_MAX) if links else 0)
     return None
 
 
 def _whose(processes: Processes, links: Sequence[socket.socket]) -> list[Whose]:
     """Which process accepted each of these connections. Reads files: call it in a thread."""
-    table = {(one.port, one.peer_port): one for one in sockets()}
+    table = {(one.port, one.peer_port): one for one in tcp_sockets()}
     found: list[Whose] = []
     for link in links:
         there = None

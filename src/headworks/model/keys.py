@@ -13,6 +13,7 @@ import unicodedata
 from collections.abc import Iterable
 from functools import lru_cache
 
+from headworks.names import split_app
 from headworks.regexes import regex
 
 KEY_BYTES_MAX = 512
@@ -21,6 +22,7 @@ SEGMENTS_MAX = 16
 PLATFORM_KEY = "/platform/head"
 ALERTS_KEY = "/platform/alerts"
 OUTBOX = "/outbox"
+CHUNKS = "/platform/chunks"  # parts of values that are too large for one entry
 OWN = ("/platform", "/app", "/request", OUTBOX)  # below these the platform keeps its state
 
 _FORBIDDEN = regex("[\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\uffff]")
@@ -50,7 +52,7 @@ def key_fault(key: str) -> str | None:
 
 
 def _key(folder: str, name: str) -> str:
-    app, _, rest = name.partition("/")
+    app, rest = split_app(name)
     return f"/app/{app}/{folder}/{rest}"
 
 
@@ -92,6 +94,26 @@ def deployment_key(app: str) -> str:
 def request_key(request_id: str) -> str:
     """Where a request is kept."""
     return f"/request/{request_id}"
+
+
+def outbox_key(turn: int, place: int) -> str:
+    """Where a part of the history of a turn waits for its journal."""
+    return f"{OUTBOX}/{turn:016d}/{place:04d}"
+
+
+def turn_in(key: str) -> int:
+    """The turn in an `outbox_key`. Raises ValueError for a key that names none."""
+    return int(name_in(key))
+
+
+def name_in(key: str) -> str:
+    """`edge-1` for `/share/edge-1`: what follows the first segment, up to the next one."""
+    return key.split("/", 3)[2]
+
+
+def entry_of_chunk(key: str) -> str:
+    """The key of the entry that a chunk is a part of; empty for a key that is not below `CHUNKS`."""
+    return key.removeprefix(CHUNKS).rpartition("/")[0] if key.startswith(f"{CHUNKS}/") else ""
 
 
 def place_in_app(key: str) -> tuple[str, str]:

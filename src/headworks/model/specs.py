@@ -16,6 +16,7 @@ import msgspec
 from headworks.model.placement import Here, Needs, NodeChoice
 from headworks.model.stages import StageSpec
 from headworks.model.triggers import Condition, Cron, Trigger
+from headworks.names import split_instance
 
 Kind = Literal["service", "task"]
 ReadyKind = Literal["spawned", "alive", "notify", "fd", "log", "http", "tcp", "exec"]
@@ -205,10 +206,10 @@ class UnitSpec(msgspec.Struct, frozen=True):
     def has_instance(self, name: str) -> bool:
         """Whether `instance_names` holds a name, without making them all."""
         many = self.instances if self.concurrency is None else self.concurrency
-        unit, dot, number = name.rpartition(".")
-        if many is None or not dot:
+        number = split_instance(name)[1]
+        if many is None or not number:
             return many is None and name == self.full_name and (self.here is None or bool(self.here))
-        if unit != self.full_name or not number.isdecimal() or number[0] == "0" or not 1 <= int(number) <= many:
+        if name != f"{self.full_name}.{number}" or number[0] == "0" or not 1 <= int(number) <= many:
             return False
         return self.here is None or int(number) in self.here
 

@@ -22,7 +22,8 @@ from headworks.home import Layout
 from headworks.nodes.calls import call, client_context, exchange
 from headworks.nodes.identity import Identity, Peer, host_and_port, load
 from headworks.nodes.invitation import Invitation, digest_of_authority
-from headworks.nodes.own_address import is_here, is_loopback
+from headworks.nodes.own_address import is_here
+from headworks.sockets import is_loopback
 
 AUTHORITY_PATH, NODES_PATH = "/v1/nodes/authority", "/v1/nodes"
 ASK_S = 15.0

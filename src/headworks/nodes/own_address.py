@@ -12,6 +12,7 @@ from itertools import chain
 from pathlib import Path
 
 from headworks.errors import Refused
+from headworks.files import lines_of
 from headworks.nodes.identity import PORT, host_and_port
 
 SIOCGIFADDR = 0x8915
@@ -52,14 +53,6 @@ def is_here(host: str) -> bool:
     return False
 
 
-def is_loopback(host: str) -> bool:
-    """Whether only programs of this machine reach this host."""
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
-
-
 def _of_cards(cards: Iterable[str]) -> Iterator[str]:
     for card in cards:
         with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as any_socket:
@@ -68,20 +61,14 @@ def _of_cards(cards: Iterable[str]) -> Iterator[str]:
 
 
 def _global_ip6() -> Iterator[str]:
-    for line in _lines("/proc/net/if_inet6"):
+    for line in lines_of(Path("/proc/net/if_inet6")):
         digits, _, _, scope, _, card = line.split()
         if scope == GLOBAL and card != "lo":
             yield socket.inet_ntop(socket.AF_INET6, bytes.fromhex(digits))
 
 
 def _with_default_route() -> Iterator[str]:
-    for line in _lines("/proc/net/route"):
+    for line in lines_of(Path("/proc/net/route")):
         card, destination = line.split()[:2]
         if destination == "00000000":
             yield card
-
-
-def _lines(path: str) -> list[str]:
-    with suppress(OSError):
-        return Path(path).read_text().splitlines()
-    return []

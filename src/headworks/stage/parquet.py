@@ -15,7 +15,7 @@ import os
 import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +23,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headworks.errors import Conflict, Refused, Unavailable
+from headworks.files import creating
 from headworks.model.escaping import encode_json
 from headworks.stage.interface import Position
 from headworks.streams.log.record_batch import Record
@@ -91,16 +92,8 @@ class ParquetTarget:
         columns["time"] = pa.array([row["time"] for row in self._rows], pa.timestamp("ms", "UTC"))
         table = pa.table(columns).replace_schema_metadata({POSITIONS: json.dumps(self._places)})
         made, path = self._folder / f".{self._name}.new", self._path(self._number + 1)
-        with self._told():
-            with made.open("wb") as file:
-                pq.write_table(table, file, compression="zstd")
-                file.flush()
-                os.fsync(file.fileno())
-            os.link(made, path)  # unlike a rename, it never replaces a file
-            made.unlink()
-            folder = os.open(self._folder, os.O_RDONLY)
-            os.fsync(folder)
-            os.close(folder)
+        with self._told(), creating(path, mode=0o666, new=made) as file:
+            pq.write_table(table, file, compression="zstd")
         self._number += 1
         self._rows, self._bytes, self.written = [], 0, dict(self._places)
 
@@ -118,8 +111,6 @@ class ParquetTarget:
         except BlockingIOError as error:
             raise Unavailable(f"cannot write to {self._folder}: another process of this stage does") from error
         except OSError as error:
-            with suppress(OSError):
-                (self._folder / f".{self._name}.new").unlink()
             raise Unavailable(f"cannot write to {self._folder}: {(error.strerror or str(error)).lower()}") from error
 
 

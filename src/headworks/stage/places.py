@@ -10,6 +10,7 @@ import os
 from headworks.durations import duration
 from headworks.errors import Refused
 from headworks.model.stages import Address, StageSpec, group_of, parse_address, stage_of_group
+from headworks.names import split_app
 from headworks.stage.chain import Chain
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.delivery import Delivery
@@ -30,7 +31,7 @@ PATIENCE_S = 5.0  # for an answer; then the delivery tells why it waits, and tri
 def deliveries_of(spec: StageSpec, number: int) -> list[Delivery]:
     """One for each target. `number`: of this instance."""
     topics = Topics()
-    app, _, unit = topics.name.partition("/")
+    app, unit = split_app(topics.name)
     source, name = parse_address(spec.source), spec.position_name(app, unit)
     made = list[Delivery]()
     for target in map(parse_address, spec.targets):

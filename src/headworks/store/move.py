@@ -23,6 +23,7 @@ from contextlib import suppress
 from msgspec import Struct, structs
 
 from headworks.errors import Conflict, Error, Refused, Unavailable
+from headworks.sizes import batches
 from headworks.store.engine import Engine
 from headworks.store.errors import LeaseNotFound, Unknown
 from headworks.store.lease import Lease
@@ -256,13 +257,4 @@ async def _entries(engine: Engine) -> AsyncIterator[Entry]:
 
 def _parts(ops: Iterable[Put | Delete]) -> Iterator[list[Put | Delete]]:
     """As many at a time as every engine takes."""
-    part, size_bytes = list[Put | Delete](), 0
-    for op in ops:
-        own_bytes = len(op.key) + (len(op.value) if isinstance(op, Put) else 0)
-        if part and (len(part) == OPS_MAX or size_bytes + own_bytes > BYTES_MAX):
-            yield part
-            part, size_bytes = [], 0
-        part.append(op)
-        size_bytes += own_bytes
-    if part:
-        yield part
+    return batches(ops, lambda op: len(op.key) + (len(op.value) if isinstance(op, Put) else 0), BYTES_MAX, OPS_MAX)

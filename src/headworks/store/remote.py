@@ -28,6 +28,7 @@ from typing import TypeVar
 
 import msgspec
 
+from headworks.durations import backoff_s
 from headworks.errors import Error, Unavailable
 from headworks.store.errors import HistoryLost, NotSent, TooLarge, Unknown
 from headworks.store.link import Connection, Ended, close
@@ -235,7 +236,7 @@ class Remote:
         return self._connection
 
     async def _stay_connected(self) -> None:
-        again_s = AGAIN_S_MIN
+        failures = 0
         while True:
             began_at = time.monotonic()
             try:
@@ -244,10 +245,9 @@ class Remote:
                 self._problem, self._hint = error.message, error.hint or TRY_LATER
             except Exception as error:
                 self._problem, self._hint = str(error) or type(error).__name__, TRY_LATER
-            if time.monotonic() - began_at >= STEADY_S:
-                again_s = AGAIN_S_MIN
+            failures = 1 if time.monotonic() - began_at >= STEADY_S else failures + 1
+            again_s = backoff_s(failures, AGAIN_S_MIN, AGAIN_S_MAX)
             await asyncio.sleep(random.uniform(0.5, 1.0) * again_s)  # not all nodes at once
-            again_s = min(2 * again_s, AGAIN_S_MAX)
 
     async def _use_one_connection(self) -> None:
         """Connect, and let requests and watches use the connection until it ends. Raises why."""

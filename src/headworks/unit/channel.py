@@ -24,7 +24,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from headworks.errors import Denied, Error, Refused, Unavailable, from_dict
-from headworks.http_client import read_head
+from headworks.http_client import read_head, request_head
 from headworks.sockets import connect
 from headworks.unit.calls import Endpoint, call_once
 from headworks.unit.outbox import Outbox, Report
@@ -148,7 +148,8 @@ class Channel:
     def _open(self) -> socket.socket:
         line = connect(self.place.path, SEND_S_MAX)
         try:
-            line.sendall(UPGRADE.format(target="/v1/self/channel", token=self.place.token).encode())
+            fields = {**UPGRADE, "Authorization": f"Bearer {self.place.token}"}
+            line.sendall(request_head("GET", "/v1/self/channel", fields))
             with line.makefile("rb", buffering=0) as file:  # without a buffer: what follows belongs to the frames
                 status, _ = read_head(file)
             if status == 403:

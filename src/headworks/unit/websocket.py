@@ -12,10 +12,13 @@ TEXT, CLOSE, PING, PONG = 1, 8, 9, 10
 _CONTINUED = 0
 _FIN = _MASKED = 0x80
 
-UPGRADE = (
-    "GET {target} HTTP/1.1\r\nHost: headworks\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
-    "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: aGVhZHdvcmtzIHVuaXQgIQ==\r\nAuthorization: Bearer {token}\r\n\r\n"
-)
+UPGRADE = {  # header fields of the request that opens one
+    "Host": "headworks",
+    "Upgrade": "websocket",
+    "Connection": "Upgrade",
+    "Sec-WebSocket-Version": 13,
+    "Sec-WebSocket-Key": "aGVhZHdvcmtzIHVuaXQgIQ==",
+}
 
 
 def frame(kind: int, data: bytes) -> bytes:

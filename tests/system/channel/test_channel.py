@@ -20,6 +20,7 @@ import pytest
 
 from headworks.errors import Conflict, Denied, Error, NotFound, Refused
 from headworks.host.resource_usage import sample
+from headworks.http_client import request_head
 from headworks.model.specs import Ready, UnitSpec
 from headworks.model.triggers import OnStart
 from headworks.streams.log.reader import Reader
@@ -391,7 +392,7 @@ def test_P15_half_a_message_and_a_client_that_does_not_read_delay_no_other(platf
     """Calls that stop in the middle, messages that do, and one who wants to hear everything and never reads."""
     token = environment(platform, "main/web.2")["HEADWORKS_TOKEN"]
     head = f"Host: hw\r\nAuthorization: Bearer {token}\r\n"
-    upgrade = UPGRADE.format(target="/v1/self/channel", token=token).encode()
+    upgrade = request_head("GET", "/v1/self/channel", {**UPGRADE, "Authorization": f"Bearer {token}"})
     halves = [
         f"POST /v1/self/shared/half HTTP/1.1\r\n{head}Content-Length: 1000\r\n\r\nonly this".encode(),
         f"POST /v1/self/reports HTTP/1.1\r\n{head}Transfer-Encoding: chunked\r\n\r\n5\r\non".encode(),

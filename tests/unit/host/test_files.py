@@ -53,3 +53,33 @@ def test_a_link_takes_the_place_of_whatever_file_is_there(tmp_path: Path, shared
         files.link(link, target, shared=shared)
         assert os.readlink(link) == target
     assert [one.name for one in tmp_path.iterdir()] == ["stdout"]
+
+
+def test_a_file_that_is_written_in_pieces_counts_only_when_it_is_complete(tmp_path: Path) -> None:
+    path = tmp_path / "1.log"
+    path.write_bytes(b"old")
+    with pytest.raises(KeyboardInterrupt), files.replacing(path) as file:
+        file.write(b"half")
+        raise KeyboardInterrupt
+    assert [(one.name, one.read_bytes()) for one in tmp_path.iterdir()] == [("1.log", b"old")]
+    with files.replacing(path) as file:
+        file.write(b"x" * 100_000)
+        assert path.read_bytes() == b"old"
+    assert [(one.name, one.read_bytes()) for one in tmp_path.iterdir()] == [("1.log", b"x" * 100_000)]
+
+
+def test_a_created_file_spares_one_that_came_meanwhile(tmp_path: Path) -> None:
+    path = tmp_path / "plant.tar"
+    with pytest.raises(FileExistsError), files.creating(path) as file:
+        file.write(b"ours")
+        path.write_bytes(b"theirs")
+    assert [(one.name, one.read_bytes()) for one in tmp_path.iterdir()] == [("plant.tar", b"theirs")]
+
+
+def test_a_created_file_is_not_written_through_a_link(tmp_path: Path) -> None:
+    path, other = tmp_path / "plant.tar", tmp_path / "other"
+    other.write_bytes(b"other")
+    files.own_name(path).symlink_to(other)
+    with files.creating(path) as file:
+        file.write(b"ours")
+    assert {one.name: one.read_bytes() for one in tmp_path.iterdir()} == {"plant.tar": b"ours", "other": b"other"}

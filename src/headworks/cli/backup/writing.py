@@ -30,7 +30,7 @@ from headworks.client import AWAY_S, Client
 from headworks.client.boot import pid_of
 from headworks.client.find_home import shown_name
 from headworks.errors import Error, Refused
-from headworks.files import sync
+from headworks.files import creating
 from headworks.home import Layout
 from headworks.model.releases import OF_PLATFORM
 from headworks.store.sqlite.backup import StoreSnapshot
@@ -55,29 +55,19 @@ def back_up(home: Path, target: Path, *, overwrite: bool) -> dict[str, Any]:
         )
     if target.exists() and not overwrite:
         raise exists(target)
-    descriptor, name = tempfile.mkstemp(prefix=f".{target.name[:200]}.", dir=target.parent)  # mode 0600
-    new = Path(name)
     try:
-        with open(descriptor, "wb") as file:
-            with instant_of(home) as instant:
-                description = describe(home, instant)
-                with _archive(file, is_compressed=target.name.endswith(COMPRESSED)) as archive:
-                    _Writer(archive, target.parent).write(home, instant, description)
-            file.flush()
-            os.fsync(file.fileno())
-        if overwrite:
-            new.replace(target)
-        else:
-            _put(new, target)
-        sync(target.parent)
+        with creating(target, overwrite=overwrite) as file, instant_of(home) as instant:
+            description = describe(home, instant)
+            with _archive(file, is_compressed=target.name.endswith(COMPRESSED)) as archive:
+                _Writer(archive, target.parent).write(home, instant, description)
     except OSError as error:
+        if isinstance(error, FileExistsError) and error.filename == str(target):
+            raise exists(target) from None
         about = f": {error.filename}" if error.filename else ""
         raise Error(
             f"cannot write the backup {target}{about}: {(error.strerror or str(error)).lower()}",
             hint="there is no new backup, and older ones are unchanged",
         ) from error
-    finally:
-        new.unlink(missing_ok=True)
     return {**description, "file": str(target), "size_bytes": target.stat().st_size}
 
 
@@ -87,18 +77,6 @@ def _archive(file: IO[bytes], *, is_compressed: bool) -> Iterator[tarfile.TarFil
         if is_compressed:
             file = cast(IO[bytes], stack.enter_context(gzip.GzipFile("", "wb", 1, file)))
         yield stack.enter_context(tarfile.open(fileobj=file, mode="w|", format=tarfile.PAX_FORMAT))
-
-
-def _put(new: Path, target: Path) -> None:
-    """Give the file its name, unless another file has it."""
-    try:
-        os.link(new, target)
-    except FileExistsError:
-        raise exists(target) from None
-    except OSError:  # a file system without hard links
-        if target.exists():
-            raise exists(target) from None
-        new.replace(target)
 
 
 def exists(target: Path) -> Refused:

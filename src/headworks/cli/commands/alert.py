@@ -11,7 +11,6 @@ import re
 import socket
 import time
 from collections.abc import Callable
-from ipaddress import ip_address
 from typing import Any, Literal, TypeVar
 
 import click
@@ -22,6 +21,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, known_names, of_platform
 from headworks.client import ANY_BYTES
 from headworks.errors import Error, Refused
+from headworks.sockets import is_loopback
 
 Encryption = Literal["none", "starttls", "tls"]
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -144,16 +144,9 @@ def _server(place: str, *, starttls: bool, tls: bool, user: str, password_file: 
     password = secret_in(password_file) if password_file else os.environ.get("SMTP_PASSWORD", "")
     if user and not password:
         raise Refused(f"cannot log in as {user} without a password", hint="set SMTP_PASSWORD, or --password-file FILE")
-    if user and encryption == "none" and not _is_here(host):
+    if user and encryption == "none" and not is_loopback(host):
         raise Refused(f"cannot send a password to {host} unencrypted", hint="add --starttls or --tls")
     return MailServer(host, port, encryption, user, password)
-
-
-def _is_here(host: str) -> bool:
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 @alert.command()

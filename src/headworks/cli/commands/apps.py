@@ -27,7 +27,7 @@ from headworks.host.platform_versions import HEALTHY_FOR_S, note, versions_of
 from headworks.host.platform_versions import history as platform_history
 from headworks.model.limits import NAME
 from headworks.model.releases import OF_PLATFORM
-from headworks.names import short_names
+from headworks.names import short_names, without_app
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 APP_OR_VERSION = "[APP|VERSION|WHEEL]"
@@ -349,7 +349,7 @@ def plan_lines(answer: Answer, display: Display) -> list[str]:
     for place, wave in enumerate(answer["waves"], start=1):
         for change in wave["changes"]:
             step = display.paint(change["step"], STEP_COLOURS[change["step"]])
-            rows.append([str(place), step, change["unit"].partition("/")[2], "; ".join(change["why"])])
+            rows.append([str(place), step, without_app(change["unit"]), "; ".join(change["why"])])
     return [head, *columns(["WAVE", "STEP", "UNIT", "WHY"], rows, display)] if rows else [f"{head}: no unit changes"]
 
 

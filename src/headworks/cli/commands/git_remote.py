@@ -5,7 +5,6 @@ Read next: `cli/releases/git_hooks.py`.
 
 from __future__ import annotations
 
-import getpass
 import shlex
 import shutil
 import socket
@@ -18,6 +17,7 @@ import click
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
 from headworks.errors import Error, NotFound, Refused
+from headworks.host.accounts import login_name
 from headworks.model.limits import NAME
 
 BRANCH = "main"
@@ -58,7 +58,7 @@ def git_remote(cli: CliContext, app: str) -> None:
         path = folder.repository / "hooks" / hook
         path.write_text(HOOK.format(python=shlex.quote(sys.executable), hook=hook, app=app))
         path.chmod(0o755)
-    url = f"{getpass.getuser()}@{socket.gethostname()}:{folder.repository}"
+    url = f"{login_name()}@{socket.gethostname()}:{folder.repository}"
     answer = {"schema": "hw.git-remote/1", "app": app, "path": str(folder.repository), "url": url, "branch": BRANCH}
     cli.show(answer, lambda shown, _: _lines(shown, cli.platform), lambda shown: [shown["path"]])
 

@@ -17,7 +17,6 @@ names that it does not have.
 
 from __future__ import annotations
 
-import getpass
 import os
 import re
 import subprocess
@@ -32,7 +31,7 @@ from headworks.cli.platform_start import system_argv
 from headworks.client.find_home import command, not_running, shown_name
 from headworks.errors import NotFound, Refused
 from headworks.home import Layout
-from headworks.host.accounts import acting_as, closed_code, user_of
+from headworks.host.accounts import acting_as, closed_code, login_name, user_of
 from headworks.host.platform_versions import launcher_argv
 
 SYSTEM_UNITS = Path("/etc/systemd/system")
@@ -198,7 +197,7 @@ def _enable(cli: CliContext, unit: str) -> None:
     except Refused as error:
         hint = f"by hand: {by_hand}"
         if (variable := _missing_variable()) and not os.path.isdir(variable["XDG_RUNTIME_DIR"]):
-            start = f"sudo loginctl enable-linger {getpass.getuser()}"
+            start = f"sudo loginctl enable-linger {login_name()}"
             hint = f"no systemd runs for this user: `{start}` starts it, then repeat `hw install-service`"
         raise Refused(error.message, hint=hint) from None
     cli.message(f"{unit} starts with the machine")
@@ -211,5 +210,5 @@ def next_steps(home: Path, unit: str) -> Iterator[str]:
     start = _by_hand("start", unit)
     yield f"to hand a running platform over to it: {command(home)} down; {start}"
     if _scope():
-        by_root = f"sudo loginctl enable-linger {getpass.getuser()}"
+        by_root = f"sudo loginctl enable-linger {login_name()}"
         yield f"to keep it running when you log out: loginctl enable-linger; if that is refused: {by_root}"

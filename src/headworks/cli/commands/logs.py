@@ -31,7 +31,7 @@ from headworks.client.find_home import not_running
 from headworks.errors import Error, NotFound, Refused
 from headworks.host.output.levels import LEVELS, LevelPattern
 from headworks.model.selection import Selector
-from headworks.names import EVERY, instance_of, on_node, resolve_all, run_number, short, split_node
+from headworks.names import EVERY, on_node, resolve_all, run_number, short, split_node, split_run
 
 if TYPE_CHECKING:
     from headworks.client.node_output import AllFollower
@@ -187,7 +187,7 @@ def _run(names: tuple[str, ...], chosen: list[str]) -> str | None:
 
 def _see_that_it_was(cli: CliContext, run: str) -> None:
     """Raises NotFound for a run that never was: of one that was and said nothing there is nothing to show either."""
-    name, number = instance_of(run), split_node(run)[0].partition("#")[2]
+    name, number = split_run(run)
     try:
         known = [one for one in cli.client().at_once().unit(name)["instances"] if name_of(one["unit"]) == name]
     except Error:

@@ -21,6 +21,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from headworks import files
 from headworks.errors import Refused
 from headworks.model.releases import OF_PLATFORM
 
@@ -137,7 +138,6 @@ def relocate_scripts(environment: Path) -> None:
             continue
         data = script.read_bytes()
         if found := _SHEBANG.match(data):
-            new = script.with_name(f".{script.name}")  # the old file may be a link to that of another environment
-            new.write_bytes(_RELOCATABLE + data[found.end() :])
-            new.chmod(0o755)
-            new.replace(script)
+            # The old file may be a link to that of another environment.
+            files.replace(script, _RELOCATABLE + data[found.end() :], shared=True)
+            script.chmod(0o755)

@@ -8,7 +8,6 @@ Who calls this: `cli/commands/apps.py`.
 
 from __future__ import annotations
 
-import getpass
 import os
 import time
 from contextlib import suppress
@@ -30,6 +29,7 @@ from headworks.durations import span
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
 from headworks.home import Layout
 from headworks.host import launcher
+from headworks.host.accounts import login_name
 from headworks.host.boot_client_blocking import ask
 from headworks.host.boot_process import hello, saved_env, system_argv
 from headworks.host.platform_versions import (
@@ -81,7 +81,9 @@ def upgrade(cli: CliContext, text: str, how: How) -> None:
             for line in plan_lines(answer):
                 cli.message(line)
         number, python = max(one.number for one in found.versions) + 1, f"version/{made.name}/bin/python"
-        new = Version(number, made.name, python, "trial", text or "the newest", _user(), time.time(), how.healthy_for_s)
+        new = Version(
+            number, made.name, python, "trial", text or "the newest", login_name(), time.time(), how.healthy_for_s
+        )
         _begin(home, found, running, new)
     except BaseException:
         made.folder.discard()
@@ -128,7 +130,7 @@ def _take_back(cli: CliContext, how: How) -> None:
     """End the trial of the current version now."""
     with changed(cli.home) as record:
         if launcher.current(record)["state"] == "trial":
-            launcher.reject(record, f"taken back by {_user()}", time.time())
+            launcher.reject(record, f"taken back by {login_name()}", time.time())
     _restart(cli.home)
     found, running = _versions(cli.home)
     _follow(cli, _plan(cli.home, found.versions[-1], running.name, _format(cli.home)), running, how)
@@ -270,10 +272,3 @@ class _Follower:
         if text not in self._told:
             self._told.add(text)
             self._cli.message(text)
-
-
-def _user() -> str:
-    try:
-        return getpass.getuser()
-    except (KeyError, OSError):
-        return str(os.geteuid())

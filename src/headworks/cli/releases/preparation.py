@@ -9,7 +9,6 @@ Read next: `build_account.py`, `host/releases/folders.py`.
 
 from __future__ import annotations
 
-import getpass
 import hashlib
 import os
 import shlex
@@ -30,6 +29,7 @@ from headworks.config.run_environment import own_programs, search_path
 from headworks.core.upgrade_waves import needs
 from headworks.durations import span
 from headworks.errors import Error, Refused
+from headworks.host.accounts import login_name
 from headworks.host.releases.build_commands import BuildLog, BuildPlace, run_command
 from headworks.host.releases.build_records import copy_release, record_build
 from headworks.host.releases.folders import AppFolder, ReleaseFolder, remove_interrupted
@@ -216,7 +216,7 @@ class _Preparation:
             spec = with_content(loaded.spec, name, lambda files: f"{content(files)} {name}")
         else:
             spec = with_content(loaded.spec, name, content)
-        release = Release(app.name, name, digest_of(manifest), spec, source=self.source.origin, by=_user())
+        release = Release(app.name, name, digest_of(manifest), spec, source=self.source.origin, by=login_name())
         return CompleteRelease(release, loaded.settings.keep)
 
 
@@ -337,10 +337,3 @@ def _link_shared(folder: Path, data: Path, shared: Sequence[str], account: Build
             place.unlink(missing_ok=True)
         place.parent.mkdir(parents=True, exist_ok=True)
         place.symlink_to(os.path.relpath(target, place.parent))
-
-
-def _user() -> str:
-    try:
-        return getpass.getuser()
-    except (KeyError, OSError):
-        return str(os.geteuid())

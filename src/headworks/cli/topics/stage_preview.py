@@ -14,6 +14,7 @@ from headworks.cli.topics.as_read import TopicReader
 from headworks.cli.topics.records import newest_records, print_records
 from headworks.errors import NotFound, Refused
 from headworks.model.stages import StageSpec, parse_address
+from headworks.names import short
 from headworks.stage.transform import transform_of
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
@@ -58,7 +59,7 @@ def _stage(cli: CliContext, name: str) -> StageSpec:
     found = {full: one["stage"] for full, one in units.items() if one.get("stage")}
     full = name if "/" in name else f"main/{name}"
     if full not in found:
-        known = ", ".join(one.removeprefix("main/") for one in sorted(found)) or "none"
+        known = ", ".join(short(one) for one in sorted(found)) or "none"
         raise NotFound(f"cannot find the stage {name}", hint=f"there are: {known}")
     return msgspec.convert(found[full], StageSpec)
 

@@ -19,6 +19,7 @@ from headworks.config.building.private_files import pem_problems, secret_referen
 from headworks.config.reading.yaml_nodes import MappingNode, SequenceNode
 from headworks.config.schema.streams import Sasl, Streams, Tls
 from headworks.config.schema.validate import find_node
+from headworks.sockets import is_loopback
 from headworks.streams.kafka.connection import SCHEME, ClusterConnection
 
 PLACE = ("engines", "streams")
@@ -87,16 +88,12 @@ def _check_address(declared: Declared, address: str) -> None:
         declared.refuse(PLACE, "the embedded broker has one address", f"write embedded://{host.partition(',')[0]}")
     elif server_problem(host):
         declared.refuse(PLACE, f"`{host}` is not an address", "write HOST:PORT, such as embedded://127.0.0.1:9092")
-    elif not _is_loopback(host.rpartition(":")[0].strip("[]")):
+    elif not is_loopback(host.rpartition(":")[0].strip("[]")):
         declared.warn(
             PLACE,
             "the embedded broker asks for no password: every program that reaches this address can use all topics",
             "use 127.0.0.1; `broker: {listen: …}` serves other machines with TLS and passwords",
         )
-
-
-def _is_loopback(host: str) -> bool:
-    return host in {"localhost", "::1"} or host.startswith("127.")
 
 
 def server_problem(text: str) -> tuple[str, str] | None:

@@ -11,6 +11,7 @@ from headworks.config.building.declared import Declared
 from headworks.config.building.policies import zone_exists, zone_hint
 from headworks.config.schema.console import Console, Proxy
 from headworks.model.specs import ConsoleSpec, ProxySpec
+from headworks.sockets import is_loopback
 
 ORIGIN = re.compile(r"https?://(\*\.)?[\w.-]+(:\d{1,5})?|https?://\[[0-9a-fA-F:.]+\](:\d{1,5})?", re.ASCII)
 
@@ -43,7 +44,7 @@ def _check_listen(declared: Declared, settings: Console) -> None:
     at = ("console", "listen") if settings != Console(listen=settings.listen) else ("console",)
     if not host or not (port.isdecimal() and is_port(port)) or not (is_host(host) or _ip(host.strip("[]"))):
         declared.refuse(at, f"`{settings.listen}` is not an address", "write HOST:PORT, such as 127.0.0.1:8470")
-    elif host != "localhost" and not ((found := _ip(host.strip("[]"))) and found.is_loopback):
+    elif not is_loopback(host.strip("[]")):
         hint = "listen on 127.0.0.1, and put a reverse proxy with TLS in front"
         declared.warn(at, "others in the network can read what the console and its users send", hint)
 

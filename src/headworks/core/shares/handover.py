@@ -17,6 +17,7 @@ from headworks.core.shares.cluster import NOTHING, Cluster
 from headworks.core.shares.releases import BACK
 from headworks.model.placement import Here
 from headworks.model.shares import AppShare, NodeShare, PlacedUnit, SharedApp, Units
+from headworks.names import split_app
 
 WHOLE = frozenset({0})  # all of a unit, where its instances are not placed one by one
 Placed = Mapping[str, Units]  # what each node is to run, by the full names of the units
@@ -59,7 +60,7 @@ class Handover:
         """What a node runs now."""
         targets: dict[str, dict[str, Here]] = {}
         for full, here in self.placed.get(node, {}).items():
-            app, _, unit = full.partition("/")
+            app, unit = split_app(full)
             targets.setdefault(app, {})[unit] = here
         found, before = {}, self.cluster.shares.get(node, NodeShare())
         for name in sorted({*before.apps, *targets, *self._brought.get(node, ())} & self.apps.keys()):

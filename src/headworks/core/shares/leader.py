@@ -23,6 +23,7 @@ from headworks.model.placement import Here, Shares
 from headworks.model.shares import NodeShare, SharedApp, Units
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Now
+from headworks.names import app_of, split_app
 
 STEPS_MAX = 100  # that may follow from one change; more is a bug of ours
 REASONS_MAX = 100  # of one app
@@ -126,7 +127,7 @@ def _with_old_places(cluster: Cluster, placed: Shares, names: Set[str]) -> Share
                 leaving.setdefault(f"{app}/{unit}", set()).update(_numbers(here))
     found = {}
     for node, units in placed.by_node.items():
-        found[node] = {full: here for full, here in units.items() if full.partition("/")[0] not in names}
+        found[node] = {full: here for full, here in units.items() if app_of(full) not in names}
         share = cluster.shares.get(node, NodeShare())
         for app in sorted(names & share.apps.keys()):
             for unit, here in share.apps[app].units.items():
@@ -176,7 +177,7 @@ def _targets(placed: Shares, names: Set[str]) -> dict[str, dict[str, dict[str, H
     found: dict[str, dict[str, dict[str, Here]]] = {name: {} for name in names}
     for node, share in placed.by_node.items() if names else ():
         for full, here in share.items():
-            app, _, unit = full.partition("/")
+            app, unit = split_app(full)
             if app in found:
                 found[app].setdefault(node, {})[unit] = here
     return found
@@ -186,7 +187,7 @@ def _reasons(placed: Shares) -> dict[str, dict[str, str]]:
     """Why instances are not where they should be, by app and instance."""
     found: dict[str, dict[str, str]] = {}
     for full, reason in sorted(placed.reasons.items()):
-        app, _, instance = full.partition("/")
+        app, instance = split_app(full)
         if len(some := found.setdefault(app, {})) < REASONS_MAX:
             some[instance] = reason
     return found

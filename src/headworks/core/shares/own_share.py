@@ -23,7 +23,7 @@ from headworks.model.placement import Here, Node
 from headworks.model.releases import Deployment, Release
 from headworks.model.shares import AppReport, AppShare, NodeShare, SharedApp, SharedRelease, Wanted
 from headworks.model.state import Now, Request, State
-from headworks.names import number_of
+from headworks.names import app_of, number_of, split_app
 
 REQUEST_CHARS_MAX = 64
 ENDING_MAX = 100  # instances in a report
@@ -177,7 +177,7 @@ def still_ending(state: State, known: KnownShare) -> tuple[str, ...]:
     for instance in state.instances.values():
         if instance.run is None:
             continue
-        app, _, unit = instance.unit.partition("/")
+        app, unit = split_app(instance.unit)
         if app in apps:
             here = known.share.apps[app].units.get(unit, ()) if app in known.share.apps else ()
             stays = here is None or number_of(instance.name) in here
@@ -192,7 +192,7 @@ def own_services(state: State, known: KnownShare) -> int:
     """How many instances of services this node is to run for itself. No drain moves them."""
     apps = {*known.share.apps, *known.leaving}
     wanted = (one.unit for one in state.instances.values() if one.up and not one.held)
-    return sum(unit.partition("/")[0] not in apps and state.unit(unit) is not None for unit in wanted)
+    return sum(app_of(unit) not in apps and state.unit(unit) is not None for unit in wanted)
 
 
 def to_prepare(node: Node, app: SharedApp, wanted: Wanted | None, known: Mapping[int, SharedRelease]) -> Iterator[int]:

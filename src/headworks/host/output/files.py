@@ -23,7 +23,7 @@ from typing import NamedTuple
 from headworks.errors import Refused, Unavailable
 from headworks.files import link
 from headworks.home import Layout
-from headworks.names import instance_of, is_instance, run_number
+from headworks.names import instance_of, is_instance, run_number, split_app, split_instance
 
 STDOUT, STDERR = "stdout", "stderr"
 SUFFIXES = {".out": STDOUT, ".err": STDERR}
@@ -48,10 +48,9 @@ class RawFile(NamedTuple):
 @lru_cache(maxsize=20_000)
 def folder_of(home: Path, instance: str) -> Path:
     """The folder of an instance: `main/web.1` lies in `main/web/1`, `main/report` in `main/report/0`."""
-    app, _, unit = instance.partition("/")
-    name, dot, index = unit.rpartition(".")
-    if not (dot and index.isdigit()):
-        name, index = unit, "0"
+    app, unit = split_app(instance)
+    name, index = split_instance(unit)
+    index = index or "0"
     if not app or not name or ".." in (app, name) or "/" in name:
         raise Refused(
             f"cannot use {instance!r} as the name of an instance", hint="an instance is named like main/web.1"

@@ -10,7 +10,6 @@ Who calls this: `cli/releases/preparation.py`. Who sends them: `system/api/share
 
 from __future__ import annotations
 
-import os
 import tarfile
 from pathlib import Path
 
@@ -36,13 +35,11 @@ def keep_source(app: AppFolder, release: str, source: Path, note: SourceNote) ->
     app.sources.mkdir(mode=0o755, exist_ok=True)
     files.replace(app.sources / f"{release}{NOTE}", msgspec.json.encode(note))
     archive = app.sources / f"{release}{ARCHIVE}"
-    new = archive.with_name(f".{archive.name}.{os.getpid()}")
-    try:
-        with tarfile.open(new, "w:gz", compresslevel=COMPRESSION) as packed:
-            packed.add(source, arcname=".", filter=_without_owner)
-        new.replace(archive)
-    finally:
-        new.unlink(missing_ok=True)
+    with (
+        files.creating(archive, overwrite=True, mode=0o666) as file,
+        tarfile.open(fileobj=file, mode="w:gz", compresslevel=COMPRESSION) as packed,
+    ):
+        packed.add(source, arcname=".", filter=_without_owner)
 
 
 def is_kept(app: AppFolder, release: str) -> bool:

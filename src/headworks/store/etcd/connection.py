@@ -10,10 +10,9 @@ import asyncio
 import select
 import ssl
 from collections.abc import AsyncGenerator
-from io import BytesIO
 
 from headworks.errors import Unavailable
-from headworks.http_client import ANSWER_BYTES_MAX, read_head, request_head
+from headworks.http_client import ANSWER_BYTES_MAX, is_chunked, receive_chunks, receive_head, request_head
 from headworks.store.etcd.address import EtcdMember
 
 BUFFER_BYTES = 1 << 20
@@ -44,30 +43,21 @@ class EtcdConnection:
         self._writer.close()
 
     async def send(self, path: str, body: bytes, token: str) -> int:
-        """Send a request and return the status of the answer. `parts` or `lines` must read the rest."""
+        """Send a request and return the status of the answer. `body` or `lines` must read the rest."""
         login = {"Authorization": token} if token else {}
         head = request_head("POST", path, {"Host": self.member, **login, "Content-Length": len(body)})
         self._writer.write(head + body)
         await self._writer.drain()
         try:
-            status, fields = read_head(BytesIO(await self._reader.readuntil(b"\r\n\r\n")))
+            status, fields = await receive_head(self._reader)
         except Unavailable:
             raise ValueError("this is not HTTP") from None
-        is_chunked = fields.get(b"transfer-encoding", b"").lower() == b"chunked"
-        self._length = None if is_chunked else int(fields.get(b"content-length", b""))
+        self._length = None if is_chunked(fields) else int(fields.get(b"content-length", b""))
         return status
-
-    async def parts(self) -> AsyncGenerator[bytes, None]:
-        """The body of an answer in chunks, as it comes."""
-        while size_bytes := int((await self._reader.readline()).partition(b";")[0], 16):
-            yield await self._reader.readexactly(size_bytes)
-            await self._reader.readexactly(2)
-        while (await self._reader.readline()).strip():
-            pass  # fields after the body
 
     async def body(self) -> bytes:
         if self._length is None:
-            return b"".join([part async for part in self.parts()])
+            return b"".join([part async for part in receive_chunks(self._reader)])
         if self._length > ANSWER_BYTES_MAX:
             raise ValueError("the answer is too long")
         return await self._reader.readexactly(self._length)
@@ -75,7 +65,7 @@ class EtcdConnection:
     async def lines(self) -> AsyncGenerator[bytes, None]:
         """The body of an answer that goes on for as long as both ends like."""
         rest = b""
-        async for part in self.parts():
+        async for part in receive_chunks(self._reader):
             *lines, rest = (rest + part).split(b"\n")
             for line in lines:
                 yield line

@@ -10,7 +10,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from headworks.files import replace
+from headworks.files import lines_of, replace
 from headworks.home import Layout
 from headworks.streams.address import folder_lock
 from headworks.streams.log.open_files import SpareDescriptors
@@ -18,24 +18,17 @@ from headworks.streams.log.open_files import SpareDescriptors
 
 def damages(home: Path) -> dict[str, str]:
     """What the broker has found damaged: by partition (`orders-0`), or by topic when its description is."""
-    return {place: told for place, _, told in (line.partition(": ") for line in _lines(home / Layout.BROKER_DAMAGES))}
+    return {place: told for place, _, told in (line.partition(": ") for line in lines_of(home / Layout.BROKER_DAMAGES))}
 
 
 def shortages(home: Path) -> list[str]:
     """The resources that this home's broker lacks now, so that clients have to wait: open files, memory."""
-    return _lines(home / Layout.BROKER_SHORTAGES)
+    return lines_of(home / Layout.BROKER_SHORTAGES)
 
 
 def listener_problems(home: Path) -> list[str]:
     """What keeps users of other machines out: a taken port, an expired certificate, a missing password."""
-    return _lines(home / Layout.BROKER_LISTENER)
-
-
-def _lines(path: Path) -> list[str]:
-    try:
-        return path.read_text().splitlines()
-    except OSError:
-        return []
+    return lines_of(home / Layout.BROKER_LISTENER)
 
 
 class ProblemReports:

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from headworks import procfs
-from headworks.files import replace
+from headworks.files import replace, replacing
 from headworks.streams.log import index
 from headworks.streams.log.open_files import open_file
 from headworks.streams.log.record_batch import BatchHeader, Buffer
@@ -294,12 +294,9 @@ class ActiveSegment:
     def restore(self) -> None:
         """The file was removed, but it is still open here: write it again. Indexes are built at the next start."""
         path, position = path_of(self.folder, self.base_offset), 0
-        with path.with_name(path.name + ".new").open("wb") as fresh:
+        with replacing(path, durable=True, mode=0o640) as fresh:
             while position < self.size:
                 position += os.sendfile(fresh.fileno(), self.fd, position, self.size - position)
-            os.fdatasync(fresh.fileno())
-            Path(fresh.name).replace(path)
-        sync_folder(self.folder)
         fd = self._open(LOG)
         os.dup2(fd, self.fd, inheritable=False)
         os.close(fd)

@@ -119,7 +119,7 @@ async def _last(context: ApiContext, targets: tuple[str, ...]) -> RunInput:
 async def _of_run(context: ApiContext, targets: tuple[str, ...], word: str) -> RunInput:
     """`main/load#5`, `load#5` or `5`."""
     state = context.controller.state
-    about, _, number = word.rpartition("#")
+    about, number = names.split_run(word if "#" in word else f"#{word}")
     if not number.isdecimal():
         hint = "write it as `hw events` does: main/load#5"
         raise Refused(f"cannot read the name of the run {word!r}", hint=hint, code="bad_run")

@@ -12,6 +12,7 @@ import msgspec
 
 from headworks.errors import NotFound, from_dict
 from headworks.model.shares import NodeReport
+from headworks.names import unit_of
 from headworks.nodes.identity import Peer
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
@@ -66,7 +67,7 @@ async def shares(context: ApiContext, http: Http) -> Shares:
             for app, one in sorted(share.apps.items())
             for name in one.instances()
         }
-        units = {name.partition(".")[0] for name in instances}
+        units = {unit_of(name) for name in instances}
         instances |= dict.fromkeys(sorted(several.leases.units_of(node) - units), "")  # they still end there
         report = reports.get(node, NodeReport())
         is_up, is_taken = several.is_up(node), report.share >= revision

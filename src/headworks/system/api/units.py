@@ -20,7 +20,7 @@ from headworks.model.selection import Selector
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Exit, Instance, Run, Status
 from headworks.model.unit_list import ExitShape, ListedUnit, UnitQuery, UnitShape, select, with_texts
-from headworks.names import number_of, split_node, unit_of
+from headworks.names import number_of, split_app, split_node, unit_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.hanging_tasks import why_hanging
@@ -213,7 +213,7 @@ def unit_shape(snapshot: Snapshot, instance: Instance) -> UnitShape:
     spec = snapshot.state.spec_of(instance)
     kind = spec.kind if spec is not None else "service"
     update = rollout.update_progress(snapshot.state, instance, snapshot.now)
-    app, _, name = instance.unit.partition("/")
+    app, name = split_app(instance.unit)
     number = instance.name.removeprefix(instance.unit).removeprefix(".")
     run, last = instance.run, instance.last
     cpu_percent, rss_bytes = snapshot.usage.get(run.id, (None, None)) if run is not None else (None, None)

@@ -23,6 +23,7 @@ from typing import Any
 import msgspec
 
 from headworks.errors import NotFound
+from headworks.sizes import batches
 from headworks.streams.log.journal import Journal, Keep
 from headworks.streams.log.journal_reader import JournalReader
 from headworks.streams.log.record_batch import Record
@@ -149,13 +150,4 @@ def _encoded(value: Any) -> bytes | None:
 
 def cut(whole: Mapping[str, Any]) -> Iterator[list[tuple[str, Any]]]:
     """The entries, in parts that fit into one batch."""
-    some: list[tuple[str, Any]] = []
-    size = 0
-    for key, value in whole.items():
-        some.append((key, value))
-        size += len(key) + len(_encoded(value) or b"")
-        if size > BATCH_BYTES_MAX:
-            yield some
-            some, size = [], 0
-    if some:
-        yield some
+    return batches(whole.items(), lambda entry: len(entry[0]) + len(_encoded(entry[1]) or b""), BATCH_BYTES_MAX)

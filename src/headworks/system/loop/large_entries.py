@@ -23,9 +23,9 @@ from hashlib import blake2b
 import msgspec
 
 from headworks.errors import Corrupt
+from headworks.model.keys import CHUNKS, entry_of_chunk
 from headworks.store import Delete, Op, Put
 
-PREFIX = "/platform/chunks"
 CHUNK_BYTES = 64 * 1024
 _BEGINNING = b'{"chunks":'  # no other value of the platform's own begins like this
 
@@ -39,7 +39,7 @@ class Contents(msgspec.Struct, frozen=True):
 
 def prefix_of(key: str) -> str:
     """The key prefix for the chunks of an entry."""
-    return f"{PREFIX}{key}"
+    return f"{CHUNKS}{key}"
 
 
 def is_chunked(value: bytes) -> bool:
@@ -71,9 +71,9 @@ class Chunks:
         plain: list[tuple[str, bytes]] = []
         chunks: dict[str, bytes] = {}
         for key, value in entries:
-            if key.startswith(f"{PREFIX}/"):
+            if key.startswith(f"{CHUNKS}/"):
                 chunks[key] = value
-                self._digests.setdefault(key.removeprefix(PREFIX).rpartition("/")[0], []).append(_digest(value))
+                self._digests.setdefault(entry_of_chunk(key), []).append(_digest(value))
             else:
                 plain.append((key, value))
         return [(key, joined(key, value, chunks)) for key, value in plain]

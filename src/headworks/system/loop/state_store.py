@@ -27,8 +27,9 @@ from headworks.errors import Unavailable
 from headworks.host.process_log import log
 from headworks.model import codec
 from headworks.model.events import HistoryEvent
-from headworks.model.keys import OUTBOX, OWN, request_in
+from headworks.model.keys import OUTBOX, OWN, outbox_key, request_in, turn_in
 from headworks.model.state import Request, State
+from headworks.sizes import batches
 from headworks.store import Op, Put, Store
 from headworks.store.errors import NotSent
 from headworks.system.journals.history import Batch, History
@@ -74,7 +75,7 @@ class StateStore:
         turns: dict[int, dict[str, Part]] = {}
         for key, value in entries:
             if key.startswith(f"{OUTBOX}/"):
-                turns.setdefault(int(key.split("/")[2]), {})[key] = msgspec.json.decode(value, type=Part)
+                turns.setdefault(turn_in(key), {})[key] = msgspec.json.decode(value, type=Part)
         for number, parts in sorted(turns.items()):
             self._outbox.append(_batch(number, parts))
             self._turn = max(self._turn, number)
@@ -89,7 +90,7 @@ class StateStore:
         self._history.synced.clear()
         for some in _grouped(_parts(turn.events, self._to_publish(turn)), TURN_BYTES_MAX):
             self._turn += 1
-            parts = {f"{OUTBOX}/{self._turn:016d}/{place:04d}": part for place, part in enumerate(some)}
+            parts = {outbox_key(self._turn, place): part for place, part in enumerate(some)}
             changes += [self._chunks.write(key, msgspec.json.encode(part)) for key, part in parts.items()]
             self._outbox.append(_batch(self._turn, parts))
         changes += [self._chunks.write(key, codec.encode_entry(turn.state, key)) for key in sorted(turn.writes)]
@@ -163,14 +164,4 @@ def _parts(notes: list[HistoryEvent], requests: tuple[Request, ...]) -> Iterator
 
 def _grouped(items: Iterable[T], bytes_max: int) -> Iterator[list[T]]:
     """The items in groups of at most so many bytes; a larger one is alone."""
-    some: list[T] = []
-    size = 0
-    for item in items:
-        length = len(msgspec.json.encode(item))
-        if some and size + length > bytes_max:
-            yield some
-            some, size = [], 0
-        some.append(item)
-        size += length
-    if some:
-        yield some
+    return batches(items, lambda item: len(msgspec.json.encode(item)), bytes_max)

@@ -25,6 +25,7 @@ from headworks.host.process_log import log
 from headworks.nodes import own_address
 from headworks.nodes.calls import call
 from headworks.nodes.identity import Identity, host_and_port, joined
+from headworks.sockets import is_loopback
 from headworks.store import Store
 from headworks.system.nodes.members import Member, joining_key, update
 from headworks.system.nodes.peers import Membership, Peers, Question
@@ -78,7 +79,7 @@ class Addresses:
         """The first machine that joins has reached this node there. So that address is better than a guess."""
         identity, members, host = self._nodes.identity, self._nodes.members, host_and_port(address)[0]
         is_first = identity is not None and identity.follows and members is not None and len(members.seen) <= 1
-        if is_first and own_address.is_here(host) and not own_address.is_loopback(host):
+        if is_first and own_address.is_here(host) and not is_loopback(host):
             self._take(host)
             await self.announce()
 
@@ -150,4 +151,4 @@ def host_seen_by(others: list[str]) -> str:
             found.append(own_address.on_the_way_to(other))
     if not found:
         raise OSError("no other node can be reached")
-    return min(found, key=own_address.is_loopback)  # some nodes may run on this machine, too
+    return min(found, key=is_loopback)  # some nodes may run on this machine, too

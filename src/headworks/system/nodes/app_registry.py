@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from headworks.errors import Conflict
 from headworks.model.shares import Ended, Hold, SharedApp, SharedRelease, Wanted
 from headworks.model.state import Request
+from headworks.names import app_of
 from headworks.store import NotExists, Op, Put, Store
 from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.controller import Controller
@@ -64,7 +65,7 @@ class AppRegistry:
         apps, wanted, releases = dict[str, SharedApp](), dict[str, Wanted](), dict[str, dict[int, SharedRelease]]()
         holds = dict[str, Hold]()
         for name, value in self.mirror.values.items():
-            app = name.partition("/")[0]
+            app = app_of(name)
             if isinstance(value, SharedApp):
                 apps[app] = value
             elif isinstance(value, Wanted):

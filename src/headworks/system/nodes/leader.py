@@ -23,6 +23,7 @@ from headworks.core.shares.leader import Plan, decide
 from headworks.errors import Error
 from headworks.host.process_log import log
 from headworks.model.elsewhere import AWAITED, REACHED
+from headworks.model.keys import name_in
 from headworks.model.placement import Node
 from headworks.model.shares import NodeReport, NodeShare, SharedApp
 from headworks.store import Delete, Leadership, Op, Put
@@ -120,7 +121,7 @@ class Leader:
     async def _read(self) -> None:
         """What the leader before has written: from now on only this one changes it."""
         entries = (await self._store.list(SHARES)).entries
-        names = {entry.key: entry.key.split("/")[2] for entry in entries}
+        names = {entry.key: name_in(entry.key) for entry in entries}
         self._shares = {names[entry.key]: decode(entry.value, NodeShare) for entry in entries}
         self._revisions = {names[entry.key]: entry.mod_rev for entry in entries}
         self._apps = {}

@@ -42,8 +42,8 @@ from headworks.model.keys import PLATFORM_KEY
 from headworks.model.state import State
 from headworks.nodes import identity as identities
 from headworks.nodes.identity import Identity, KeyFiles, Peer, checked_name, host_and_port, joined, usual_name
-from headworks.nodes.own_address import is_loopback
 from headworks.procfs import boot_id
+from headworks.sockets import is_loopback
 from headworks.store import Delete, Store
 from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.controller import Controller

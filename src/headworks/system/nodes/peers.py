@@ -16,12 +16,11 @@ import time
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from io import BytesIO
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 from urllib.parse import quote
 
 from headworks.errors import NODE_AWAY, Error, NotFound, Unavailable
-from headworks.http_client import read_head, request_head
+from headworks.http_client import receive_head, request_head
 from headworks.nodes.calls import ASKED_BY, context_of, unreachable
 from headworks.nodes.identity import Identity, Peer, host_and_port, server_name
 from headworks.system.nodes.members import not_found
@@ -228,7 +227,7 @@ async def _sent(connection: _Connection, question: Question) -> tuple[int, int]:
     try:
         connection.writer.write(request_head(method, target, fields) + body)
         await connection.writer.drain()
-        status, answered = read_head(BytesIO(await connection.reader.readuntil(b"\r\n\r\n")))
+        status, answered = await receive_head(connection.reader)
         size = int(answered.get(b"content-length", b"0"))
         if size > ANSWER_BYTES_MAX:
             raise EOFError

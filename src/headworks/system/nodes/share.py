@@ -38,6 +38,7 @@ from headworks.model.releases import Release
 from headworks.model.shares import AppReport, AppShare, NodeReport, NodeShare
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import State
+from headworks.names import app_of
 from headworks.system.loop.tasks import repeat
 from headworks.system.nodes.app_registry import ThisNode
 from headworks.system.nodes.leader import REPORTS, SHARES
@@ -73,7 +74,7 @@ class OwnShare:
     def on_commit(self, _: State, keys: set[str]) -> None:
         """What happens to instances and upgrades may be worth a report."""
         names, apps = names_in(keys, "upgrade", "releases", "processes", "armed"), self.apps()
-        if any(name.partition("/")[0] in apps for name in names) or not names.isdisjoint(self._ending):
+        if any(app_of(name) in apps for name in names) or not names.isdisjoint(self._ending):
             self._wake.set()
 
     def apps(self) -> set[str]:

@@ -28,6 +28,7 @@ from headworks.core.placement import needs_lease
 from headworks.core.upgrade_waves import needs
 from headworks.errors import Conflict, Error, Refused
 from headworks.model.events import ReleasePrepared
+from headworks.model.keys import name_in
 from headworks.model.leases import UnitHolder
 from headworks.model.placement import may_move, same_place
 from headworks.model.releases import Release
@@ -36,6 +37,7 @@ from headworks.model.specs import UnitSpec
 from headworks.model.state import Request, State
 from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.model.triggers import After, Cron, Data, Every, File, StoreChange, Trigger
+from headworks.names import split_app, unit_of, without_app
 from headworks.procfs import boot_id
 from headworks.system.nodes.app_registry import SEEN_S, AppRegistry, ThisNode
 from headworks.system.nodes.awaited_units import AwaitedUnits
@@ -109,11 +111,11 @@ class SharedApps:
         if not kept or deployment is None:
             return share
         share = share or AppShare(deployment.current, {}, self.registry.apps.get(app, SharedApp()).request)
-        return replace(share, units={**share.units, **{name.partition("/")[2]: None for name in kept}})
+        return replace(share, units={**share.units, **{without_app(name): None for name in kept}})
 
     def _is_removed(self, unit: str) -> bool:
         """Whether an app does not have this unit any more, on any node."""
-        app, _, name = unit.partition("/")
+        app, name = split_app(unit)
         if (current := self.registry.apps.get(app)) is None:
             return False  # nothing is known yet
         release = self.registry.releases.get(app, {}).get(current.goal)
@@ -146,7 +148,7 @@ class SharedApps:
             with suppress(Error, TimeoutError):
                 async with asyncio.timeout(LIST_S):
                     entries = (await self._store.list(prefix)).entries
-                return {entry.key.split("/")[2]: (decode(entry.value, kind), entry.mod_rev) for entry in entries}
+                return {name_in(entry.key): (decode(entry.value, kind), entry.mod_rev) for entry in entries}
         return {}
 
     @property
@@ -164,7 +166,7 @@ class SharedApps:
 
     def reason(self, app: str, instance: str, node: str) -> str:
         """Why an instance stays on a node that is drained; empty while it may leave it."""
-        state, unit = self.registry.apps.get(app, SharedApp()), instance.partition(".")[0]
+        state, unit = self.registry.apps.get(app, SharedApp()), unit_of(instance)
         release = self.registry.releases.get(app, {}).get(state.current)
         placed = release.units.get(unit) if release is not None else None
         if placed is not None and placed.node is not None and placed.node.every:
@@ -247,7 +249,7 @@ def problems(release: Release) -> Iterator[str]:
     """What several nodes could not do with a release."""
     units = release.spec.units
     for name, unit in units.items():
-        short, others = name.partition("/")[2], {one for one in needs(unit) if one in units}
+        short, others = without_app(name), {one for one in needs(unit) if one in units}
         for other in sorted(one for one in others if not same_place(unit.node, units[one].node)):
             if reason := _bound_together(unit, units[other]):
                 yield f"{short} {reason}"

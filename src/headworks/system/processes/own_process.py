@@ -28,7 +28,7 @@ from headworks.host.boot_process import preserved_environment
 from headworks.host.process_log import log
 from headworks.model.keys import PLATFORM_KEY
 from headworks.model.state import State
-from headworks.names import run_number
+from headworks.names import app_of, run_number, split_run
 from headworks.system.boot.connection import BootConnection
 from headworks.system.boot.messages import OWN
 from headworks.system.loop.tasks import repeat
@@ -221,7 +221,7 @@ class OwnProcess:
 
 def _kind(run: str) -> str:
     """`session` for `@session/ab12#1`."""
-    return run.removeprefix(OWN).partition("#")[0].partition("/")[0]
+    return app_of(split_run(run.removeprefix(OWN))[0])
 
 
 def _owner(run: str, spec: ProcessSpec) -> str:

@@ -45,15 +45,13 @@ def write_run_input(
     path = _path(streams.home, run)
     try:
         path.parent.mkdir(mode=0o711, parents=True, exist_ok=True)
-        new = path.with_name(path.name + ".new")
         count = 0
-        with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600), "wb") as file:
+        with files.replacing(path) as file:
             if owner is not None:
                 os.fchown(file.fileno(), *owner)
             for line in _lines(streams, trigger_input) if trigger_input is not None else causes:
                 file.write(line + b"\n")
                 count += 1
-        new.replace(path)
     except OSError as error:
         raise Unavailable(f"cannot write the records of {run}: {error.strerror}", hint="is the disk full?") from error
     if trigger_input is not None and trigger_input.items and not count:

@@ -25,12 +25,20 @@ from headworks.host.damage_list import describe_entry, keep_entry
 from headworks.host.output.files import folder_of, raw_files
 from headworks.host.process_log import log
 from headworks.model import codec
-from headworks.model.keys import OUTBOX, OWN, PLATFORM_KEY, deployment_key, instance_key, trigger_state_key
+from headworks.model.keys import (
+    CHUNKS,
+    OUTBOX,
+    OWN,
+    PLATFORM_KEY,
+    deployment_key,
+    instance_key,
+    trigger_state_key,
+    turn_in,
+)
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, State, TriggerState
 from headworks.model.triggers import OnStart
 from headworks.store import Delete, Entry, Store, open_store
-from headworks.system.loop.large_entries import PREFIX as CHUNKS
 from headworks.system.loop.large_entries import joined, prefix_of
 from headworks.system.loop.state_store import Part, StateStore
 
@@ -94,7 +102,7 @@ def _fault(key: str, value: bytes, chunks: Mapping[str, bytes]) -> str:
     try:
         value = joined(key, value, chunks)
         if key.startswith(f"{OUTBOX}/"):
-            int(key.split("/")[2])
+            turn_in(key)
             msgspec.json.decode(value, type=Part)
         else:
             codec.decode_state([(key, value)])

@@ -26,7 +26,7 @@ from headworks.model.events import ProbeAnswered, RunReady, RunStatus
 from headworks.model.keys import names_in, request_in, request_key
 from headworks.model.report_limits import DETAIL_MAX
 from headworks.model.state import Run, State
-from headworks.names import instance_of
+from headworks.names import app_of, instance_of
 from headworks.store import Store
 from headworks.system.boot.messages import is_accepted
 from headworks.system.loop.controller import Controller
@@ -85,7 +85,7 @@ class Tokens:
                 code="no_such_run",
             )
         instance = instance_of(run)
-        return CallingRun(run, instance, instance.partition("/")[0])
+        return CallingRun(run, instance, app_of(instance))
 
 
 class UnitData:

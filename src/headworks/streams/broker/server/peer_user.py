@@ -14,6 +14,8 @@ import struct
 from contextlib import suppress
 from typing import NamedTuple
 
+from headworks.procfs import tcp_sockets
+
 NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST = 4, 20, 1
 ALL_STATES = 0xFFFFFFFF
 _HEAD = struct.Struct("=IHHII")  # nlmsghdr: size, kind, flags, number, sender
@@ -67,17 +69,12 @@ def _query(family: int, theirs: End, ours: End) -> int | None:
 
 
 def _listed(family: int, theirs: End, ours: End) -> int | None:
-    wanted = [_spelled(family, end) for end in (theirs, ours)]
-    with open("/proc/net/tcp6" if family == socket.AF_INET6 else "/proc/net/tcp") as table:
-        for line in table:
-            fields = line.split()
-            if fields[1:3] == wanted:
-                return int(fields[7]) if int(fields[9]) else None
-    return None
+    wanted = (*_spelled(family, theirs), *_spelled(family, ours))
+    return next((one.uid for one in tcp_sockets() if one[:4] == wanted and one.inode), None)
 
 
-def _spelled(family: int, end: End) -> str:
-    """As in /proc/net: words of four bytes in the machine's order, in hexadecimal."""
+def _spelled(family: int, end: End) -> End:
+    """As a `TcpSocket` has it."""
     packed = socket.inet_pton(family, end[0])
     words = struct.unpack(f">{len(packed) // 4}I", packed)
-    return "".join(struct.pack("=I", word).hex().upper() for word in words) + f":{end[1]:04X}"
+    return "".join(struct.pack("=I", word).hex().upper() for word in words), end[1]

@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from headworks.files import replacing
 from headworks.streams.log.record_batch import BatchHeader, read_header
 from headworks.streams.log.recovery.scan import (
     CHUNK_BYTES,
@@ -29,7 +30,7 @@ from headworks.streams.log.recovery.scan import (
     scan,
     scan_past_damage,
 )
-from headworks.streams.log.segment import INDEX, TIMES, base_offsets, path_of, reading, sync_folder
+from headworks.streams.log.segment import INDEX, TIMES, base_offsets, path_of, reading
 
 SUFFIX = ".damaged"
 REQUEST_NAME = "heal"  # this file marks found damage: the next writer checks all segments
@@ -124,23 +125,19 @@ def quarantine_damage(folder: Path, end_offset: int) -> None:
 
 def _heal(folder: Path, base: int, end_offset: int) -> None:
     path = path_of(folder, base)
-    fresh = path.with_name(path.name + ".new")
     with path.open("rb", buffering=0) as old:
         read = reading(old.fileno())
         if not any(isinstance(piece, DamagedRange) for piece in scan_journal(read, base, end_offset)):
             return
-        with os.fdopen(_create(fresh), "wb") as new:
+        with replacing(path, durable=True, mode=0o640) as new:
             for piece in scan_journal(read, base, end_offset):
                 if isinstance(piece, DamagedRange):
                     _keep(folder, piece, old.fileno())
                 if isinstance(piece, ScannedBatch) or piece.offsets:
                     new.write(piece.data if isinstance(piece, ScannedBatch) else piece.batch().data)
             new.flush()
-            os.fdatasync(new.fileno())
-    for suffix in (INDEX, TIMES):  # first, or a reader would look up places of the old file in the new one
-        path_of(folder, base, suffix).unlink(missing_ok=True)
-    fresh.replace(path)
-    sync_folder(folder)
+            for suffix in (INDEX, TIMES):  # first, or a reader would look up places of the old file in the new one
+                path_of(folder, base, suffix).unlink(missing_ok=True)
 
 
 def _keep(folder: Path, hole: DamagedRange, fd: int) -> None:

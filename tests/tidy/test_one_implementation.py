@@ -1,0 +1,43 @@
+"""What has one implementation is not written a second time. Boot has its own, since it imports nothing of ours."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+import pytest
+
+from support.tidy import ROOT
+from support.tidy_names import sources
+
+
+class Concern(NamedTuple):
+    """`sign`: what an implementation contains. `places`: the module that has it, then those that cannot use it: a
+    socket is no file to write to, and the launcher runs alone.
+    """
+
+    sign: str
+    places: tuple[str, ...]
+
+
+CONCERNS = {
+    "HTTP on the wire": Concern(r'HTTP/1\.1\\r|startswith\(b?"HTTP/|b"transfer-encoding"', ("http_client.py",)),
+    "replacing a file": Concern(
+        r"os\.replace\(new|os\.fsync\(file|(new|fresh)\.replace\(", ("files.py", "sockets.py", "host/launcher.py")
+    ),
+    "tables of the machine": Concern(r'"/proc/(net/tcp|self/mountinfo|sys/kernel/random/boot_id)', ("procfs.py",)),
+    "the state of a process": Concern(r'/proc/{\w+}/stat"', ("host/processes.py",)),
+    "waits that double": Concern(r"(\w+_s) = min\((2 \* \1|\1 \* 2)|first_s \* 2", ("durations.py",)),
+    "the number of a run": Concern(r'(run|word|name|id)\.r?partition\("#"\)', ("names.py",)),
+    "the app of a unit": Concern(
+        r'app, _, \w+ = \S+\.partition\("/"|(unit|instance|full)\.partition\("/"', ("names.py",)
+    ),
+    "keys of the store": Concern(r'key\.split\("/"', ("model/keys.py",)),
+}
+SOURCES = sources(ROOT / "src/headworks")
+
+
+@pytest.mark.parametrize("name", CONCERNS)
+def test_it_is_implemented_once(name: str) -> None:
+    sign, places = CONCERNS[name]
+    assert {path for path, text in SOURCES.items() if re.search(sign, text)} == set(places), f"use {places[0]}"
