@@ -15,6 +15,7 @@ from headworks.core.fire_times import firings
 from headworks.model import codec
 from headworks.model.state import Status
 from headworks.model.triggers import Cron, Every, OnStart
+from headworks.names import instance_of, run_number, unit_of
 from support.simulated import Machine
 
 FINISH_EVERY_S = 15  # as in `workloads.py`
@@ -35,8 +36,23 @@ def always(machine: Machine) -> Iterator[str]:
             if started_at < ended_at:
                 yield f"{instance}: {second} was started while {first} lived"
     yield from _instants(machine)
+    yield from _unsafe_reruns(machine)
     late = Counter((note.about, note.data["due"]) for note in machine.notes if note.kind == "FinishMissed")
     yield from (f"{unit} was late {count} times for {due}" for (unit, due), count in late.items() if count > 1)
+
+
+def _unsafe_reruns(machine: Machine) -> Iterator[str]:
+    """A task whose end is unknown may have done its work: only `rerun_safe` lets it run again for the same reason."""
+    spec = codec.decode_state(machine.store.items()).spec
+    unsafe = {
+        name for name, unit in (spec.units if spec else {}).items() if unit.kind == "task" and not unit.rerun_safe
+    }
+    for note in machine.notes:
+        if note.kind == "RunFailed" and "end unknown" in note.text and unit_of(note.about) in unsafe:
+            run = note.data["run"]
+            following = machine.runs.get(f"{instance_of(run)}#{run_number(run) + 1}")
+            if following is not None and following.attempt > 1:
+                yield f"{following.id} repeats {run}, whose end is unknown"
 
 
 def _instants(machine: Machine) -> Iterator[str]:
