@@ -1,5 +1,5 @@
-"""What commands answer as data, and what a unit finds in its environment, as lines of text to compare with an older
-version: `hw ps --json units[].pid int`.
+"""What commands answer as data, what a unit finds in its environment and gets from its channel, as lines of text to
+compare with an older version: `hw ps --json units[].pid int`.
 
 `python -m support.answers` starts a platform of its own and prints the lines.
 """
@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 from support.cli import Site, site
@@ -27,6 +28,8 @@ tasks:
   bad: {{command: [sh, -c, "echo wrong >&2; exit 3"]}}
   nightly: {{{NAMES}, trigger: {{cron: "0 0 * * *"}}}}
   taker: {{{NAMES}, trigger: {{data: {{topic: orders}}}}}}
+  filer: {{{NAMES}, trigger: {{file: {{path: "inbox/*", stable: 1s}}}}}}
+  caller: {{command: [{sys.executable}, -P, {Path(__file__).with_name("channel_calls.py")}]}}
 """
 PREPARED = (
     ("topic", "produce", "orders", '{"n": 1}'),
@@ -53,9 +56,11 @@ def lines(here: Site) -> list[str]:
     """The answers of a platform with the units above."""
     here.starts = True  # here every command is started once
     here.up(UNITS)
+    (here.folder / "inbox").mkdir()
+    (here.folder / "inbox/file").touch()
     for words in PREPARED:
         here.hw(*words)
-    found: set[str] = set()
+    found = channel_lines(here.hw("run", "caller").good().out)
     for words in ASKED:
         done = here.hw(*words.split(), "--json")
         found.add(f"hw {words} --json exit {done.code}")
@@ -65,9 +70,14 @@ def lines(here: Site) -> list[str]:
     return sorted(found | {f"environment {one}" for one in names})
 
 
+def channel_lines(output: str) -> set[str]:
+    """The answers that `channel_calls.py` has printed."""
+    return {f"{what} {one}" for what, answer in map(json.loads, output.splitlines()) for one in shape(answer)}
+
+
 def _names(here: Site) -> set[str] | None:
-    """The variables of a service, a backfilled task and one that took records, once all have said theirs."""
-    names = {one: here.hw("logs", one, "--raw").out.split() for one in ("shown", "nightly", "taker")}
+    """The variables of a service and of tasks for a past time, for records and for a file, once all are printed."""
+    names = {one: here.hw("logs", one, "--raw").out.split() for one in ("shown", "nightly", "taker", "filer")}
     return {name for some in names.values() for name in some} if all(names.values()) else None
 
 

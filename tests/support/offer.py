@@ -23,7 +23,7 @@ import click
 
 ROOT = Path(__file__).parents[2]
 OLDER = Path(__file__).parent / "offers"
-MODULES = ("headworks.unit", "headworks.unit.aio", "headworks.client", "headworks.errors")
+MODULES = ("headworks.unit", "headworks.unit.aio", "headworks.unit.topics", "headworks.client", "headworks.errors")
 NEEDS = " needs "  # between a thing and what its caller has to give
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import tarfile
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -85,3 +86,31 @@ def test_topics_have_their_records_and_readers_their_place(opened: tuple[Site, d
     (lag,) = here.hw("topic", "lag", "billing", "--json").json["partitions"]
     assert [lag["group"], lag["partition"], lag["offset"], lag["lag"]] == before["lag"][0]
     assert here.hw("topic", "produce", "recipes", "[]").code == 2, "its schema is kept, too"
+
+
+def test_shared_data_reports_and_sessions_are_there(opened: tuple[Site, dict[str, Any]]) -> None:
+    here = opened[0]
+    client = Client(here.home)
+    record = client.call("GET", "/v1/shared/main/menu")["records"][0]
+    assert (record["id"], record["sent_by"], record["data"]) == (1, "main/talker", '{"name": "Stout"}')
+    reports = client.call("GET", "/v1/reports/talker")["reports"]
+    assert [one["kind"] for one in reports if one["run"] == "main/talker#1"] == ["spawn", "own", "exit"]
+    (session,) = client.call("GET", "/v1/sessions?all=1")["sessions"]
+    assert (session["id"], session["by"]) == ("a186f1", "root")
+    requests = here.hw("requests", "--sessions", "-a", "--json").good().json["requests"]
+    assert {one["id"]: one["result"] for one in requests}["a186f1-2"] == "south"
+
+
+def test_schedules_go_on_where_they_were(opened: tuple[Site, dict[str, Any]]) -> None:
+    """`often` runs every hour: the first hour that the older version has not covered is the first one on record."""
+    here, covered_until = opened[0], 1798064261.92
+
+    def firsts() -> list[float]:
+        events = here.hw("events", "often", "-n", "1000", "--json").json["events"]
+        return [one["data"]["first"] for one in events if one["kind"] in ("ScheduleFired", "ScheduleSkipped")]
+
+    due_at = (covered_until // 3600 + 1) * 3600
+    if time.time() > due_at:
+        assert min(wait_for(firsts, "the missed hours")) == due_at
+    else:  # this clock is behind the one that wrote the home
+        assert firsts() == []
