@@ -51,7 +51,7 @@ SMALL: dict[str, tuple[str, ...]] = {  # what to run: lines that must be in the 
     "streams_engine --seconds 0.1": ("compaction",),
     "conversion --records 1000 --rounds 1": ("| two converters |",),
     "placement --nodes 20 --units 500": ("| one more unit |",),
-    "shared_store --rounds 1": ("PostgreSQL",),
+    "shared_store --rounds 1": ("| writers | transactions ÷ inserts |", "| 16 |"),
 }
 
 
