@@ -15,7 +15,7 @@ from headworks.home import Layout
 
 def secret_problem(home: str, name: str) -> str:
     """Why a secret cannot be used, or an empty text."""
-    path = Path(home, "secrets", name)
+    path = Path(home, Layout.SECRETS, name)
     try:
         mode = path.stat().st_mode
     except OSError:
@@ -32,7 +32,7 @@ def read_secret(home: str, name: str) -> str | None:
     problem = secret_problem(home, name)
     if problem.startswith("there is no"):
         return None
-    path = Path(home, "secrets", name)
+    path = Path(home, Layout.SECRETS, name)
     if problem:
         raise Refused(f"cannot use a secret: {problem}", hint=f"chmod 600 {path}")
     text = read_text(path, f"secret `{name}`")

@@ -28,7 +28,7 @@ import msgspec
 from msgspec import Struct
 
 from headworks.core.upgrade_waves import awaited_for, needs
-from headworks.model.placement import NODE_LEASE_S, Here, Node, NodeChoice, Shares, may_move
+from headworks.model.placement import NODE_LEASE_S, Here, Node, NodeChoice, Shares, is_placed_singly, may_move
 from headworks.model.specs import UnitSpec
 from headworks.sizes import size
 
@@ -149,8 +149,8 @@ def _cost(unit: UnitSpec) -> Cost:
 
 def _numbers(unit: UnitSpec) -> Iterable[int]:
     """The instances that are placed one by one."""
-    is_whole = unit.instances is None or unit.concurrency is not None or _is_everywhere(unit)
-    return (WHOLE,) if is_whole else range(1, (unit.instances or 0) + 1)
+    is_singly = is_placed_singly(unit.node, unit.instances, unit.concurrency)
+    return range(1, (unit.instances or 0) + 1) if is_singly else (WHOLE,)
 
 
 def _is_everywhere(unit: UnitSpec) -> bool:

@@ -35,6 +35,11 @@ def may_move(node: NodeChoice | None) -> bool:
     return node is not None and not node.every and len(node.names) != 1
 
 
+def is_placed_singly(node: NodeChoice | None, instances: int | None, concurrency: int | None) -> bool:
+    """Whether the instances of a unit are placed one by one. Else a node gets all of the unit, or nothing."""
+    return instances is not None and concurrency is None and not (node is not None and node.every)
+
+
 def same_place(one: NodeChoice | None, other: NodeChoice | None) -> bool:
     """Whether two units run on the same nodes, whatever happens."""
     return one == other and not may_move(one)

@@ -29,6 +29,7 @@ from headworks.config.reading.variables import secrets_in
 from headworks.config.run_environment import SYSTEM_PATH, Finder, ProgramFinder, search_path, user_path
 from headworks.config.secrets import secret_problem
 from headworks.errors import Error, Unavailable
+from headworks.home import Layout
 from headworks.model.specs import EnvFile, UnitSpec
 from headworks.streams.kafka.connection import ClusterConnection
 
@@ -102,7 +103,7 @@ def _check_secrets(declared: Declared, spec: UnitSpec, home: str) -> None:
         for secret in secrets_in(text) if "${secret:" in text else ():
             problem = secret_problem(home, secret)
             if problem and not (":-" in text and problem.startswith("there is no")):
-                path = os.path.join(home, "secrets", secret)
+                path = os.path.join(home, Layout.SECRETS, secret)
                 declared.refuse(
                     ("env", name), problem, f"it is the file {path}, readable by its owner only: chmod 600 {path}"
                 )

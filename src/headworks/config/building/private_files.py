@@ -11,6 +11,7 @@ from headworks.config.building.declared import Declared
 from headworks.config.building.host_checks import Checks
 from headworks.config.reading.variables import Reference, VariableError, parse
 from headworks.config.secrets import private_problem, secret_problem
+from headworks.home import Layout
 
 _PEM = re.compile(rb"-----BEGIN [A-Z ]+-----")
 
@@ -54,7 +55,7 @@ def secret_reference(declared: Declared, text: str, at: tuple[str, ...], checks:
         )
     else:
         problem = secret_problem(checks.home, ref.name) if checks.home is not None else ""
-        hint = f"it is the file {checks.home}/secrets/{ref.name}, readable by its owner only"
+        hint = f"it is the file {checks.home}/{Layout.SECRETS}/{ref.name}, readable by its owner only"
     if problem:
         declared.refuse(at, problem, hint)
     return resolved

@@ -9,6 +9,7 @@ from headworks.config.building.host_checks import Checks
 from headworks.config.reading.variables import late_references
 from headworks.config.secrets import private_problem, secret_problem
 from headworks.config.store_address import address_problems, missing_client
+from headworks.home import Layout
 
 PLACE = ("engines", "store")
 
@@ -25,7 +26,7 @@ def build_store(declared: Declared, written: str, checks: Checks) -> str:
         for kind, name in late_references(address):
             problem = secret_problem(checks.home, name) if kind == "secret" else private_problem(Path(name))
             if problem:
-                path = f"{checks.home}/secrets/{name}" if kind == "secret" else name
+                path = f"{checks.home}/{Layout.SECRETS}/{name}" if kind == "secret" else name
                 hint = f"write the password into {path}, readable by its owner only: chmod 600 {path}"
                 declared.refuse(PLACE, problem, hint)
     return address

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from headworks.core.shares.cluster import NOTHING, Cluster
 from headworks.core.shares.releases import BACK
-from headworks.model.placement import Here
+from headworks.model.placement import Here, is_placed_singly
 from headworks.model.shares import AppShare, NodeShare, PlacedUnit, SharedApp, Units
 from headworks.names import split_app
 
@@ -143,8 +143,8 @@ def _includes(here: Here, number: int) -> bool:
 
 def all_numbers(unit: PlacedUnit) -> frozenset[int]:
     """The instances that are placed one by one, as `core/placement.py` numbers them."""
-    is_whole = unit.instances is None or unit.concurrency is not None or (unit.node is not None and unit.node.every)
-    return WHOLE if is_whole else frozenset(range(1, (unit.instances or 0) + 1))
+    is_singly = is_placed_singly(unit.node, unit.instances, unit.concurrency)
+    return frozenset(range(1, (unit.instances or 0) + 1)) if is_singly else WHOLE
 
 
 def _numbers(unit: PlacedUnit, here: Here) -> frozenset[int]:
