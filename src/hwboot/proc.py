@@ -169,7 +169,7 @@ class Processes:
     def of(self, run: Run) -> list[tuple[int, int]]:
         """The living processes of a run as (pid, start), its main process included."""
         leader = self.all.get(run.session, NO_PROCESS)
-        session = run.session if leader[3] in (0, run.session_start) else 0  # else the number is a stranger's by now
+        session = run.session if leader[3] in (0, run.session_start) else 0  # else another process has the number now
         found = {pid for pid, start in run.left if self.all.get(pid, NO_PROCESS)[3] == start}
         found |= self.by_session.get(session, set()) if session else set()
         found |= self.by_run.get(run.name, set())

@@ -46,7 +46,7 @@ class Visitors:
         self._known: dict[str, tuple[float, Visitor]] = {}  # by digest: when it was asked for
 
     async def who(self, http: HTTPConnection) -> Visitor:
-        """The visitor; raises Denied for a stranger, Unavailable when the platform cannot tell."""
+        """The visitor; raises Denied for an unknown one, Unavailable when the platform cannot tell."""
         if (named := _named_by(self._proxy, http)) is not None:
             return named
         scheme, _, token = http.headers.get("authorization", "").partition(" ")

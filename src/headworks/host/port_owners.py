@@ -5,7 +5,7 @@ process. A process belongs to a run when it descends from the run's main process
 in the environment, or the lock that all processes of a run inherit.
 
 The listener need not belong to the run: a container engine holds the port of a container, and a reverse proxy may
-answer for a server. So another process counts as a stranger only without such an explanation (`_may_forward`).
+answer for a server. So another process counts as unrelated only without such an explanation (`_may_forward`).
 
 Who calls this: `probe.py`, `run_connection.py`. All functions read files: call them in a thread.
 """
@@ -39,9 +39,9 @@ class CheckedRun(NamedTuple):
 
 
 class Listener(NamedTuple):
-    """The listener on a port: the run alone, the run and others, a stranger, or unknown."""
+    """The listener on a port: the run alone, the run and others, an unrelated process, or unknown."""
 
-    who: Literal["run", "both", "stranger", "unknown"]
+    who: Literal["run", "both", "unrelated", "unknown"]
     name: str = ""
 
 
@@ -83,7 +83,7 @@ class Processes:
             is_forwarder = uid in self._uids() or any(_word(pid).startswith(FORWARDERS) for pid in all_pids())
         if is_forwarder or self._may_forward(found):
             return Listener("unknown", name)
-        return Listener("stranger", name)
+        return Listener("unrelated", name)
 
     def has(self, inode: int) -> bool | None:
         """Whether a process of the run has this socket; None when we may not inspect it."""

@@ -75,7 +75,7 @@ async def run_probe(probe: Probe, around: ProbeContext) -> ProbeResult:
         listener = await asyncio.to_thread(Processes(checked).listener, port)
         if listener.who == "both":
             return await _ask_run(probe, checked, around)
-        if listener.who == "stranger":
+        if listener.who == "unrelated":
             return ProbeResult(False, f"{listener.name} listens on port {port}, not this run", is_costly=True)
         return ProbeResult(True, answer.detail + (f", through {listener.name}" if listener.name else ""))
     except TimeoutError:

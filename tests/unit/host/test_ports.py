@@ -55,7 +55,7 @@ def test_the_listening_process_is_found() -> None:
         assert Processes(run_of(os.getpid())).listener(port) == Listener("run")
         assert asked(port, run_of(os.getpid())) == ProbeResult(True, "connected")
         with process(WAITS) as other:
-            assert Processes(run_of(other)).listener(port) == Listener("stranger", me)
+            assert Processes(run_of(other)).listener(port) == Listener("unrelated", me)
             expected = f"{me} listens on port {port}, not this run"
             assert asked(port, run_of(other)) == ProbeResult(False, expected, is_costly=True)
         with process([*SHELL, *WAITS], pass_fds=[server.fileno()]) as parent:
@@ -91,7 +91,7 @@ def test_a_proxy_before_a_run_that_serves_elsewhere_is_no_stranger() -> None:
         process(WAITS, pass_fds=[server.fileno()]) as run,
     ):
         port = proxy.getsockname()[1]
-        assert Processes(run_of(run)).listener(port).who == "stranger"
+        assert Processes(run_of(run)).listener(port).who == "unrelated"
         with socket.create_connection(server.getsockname()):
             assert Processes(run_of(run)).listener(port).who == "unknown"
 

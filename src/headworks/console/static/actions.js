@@ -156,10 +156,10 @@ async function patiently(call, told) {
 }
 
 /** Have a request carried out, and tell what became of it: `{ verb, targets, args }`. */
-export async function carryOut(wish, what) {
-  const title = `${capital(wish.verb)} ${what}`;
+export async function carryOut(wanted, what) {
+  const title = `${capital(wanted.verb)} ${what}`;
   const told = notice(`${title} …`);
-  const body = { id: newId(), ...wish }; // sent again with the same id, it is the same request
+  const body = { id: newId(), ...wanted }; // sent again with the same id, it is the same request
   try {
     let request = await patiently(() => post("v1/requests", body), told);
     const several = request.targets.length > 1;
@@ -167,9 +167,9 @@ export async function carryOut(wish, what) {
       [request] = (await patiently(() => get(`v1/requests/${request.id}?wait=${several ? 2 : WAIT_S}`), told)).requests;
       if (several && request.status === "open") told.busy(`${title}: ${count((await resultsOf(request)).filter((one) => one.status !== "open").length)} done …`);
     }
-    if (several) tellEach(told, wish.verb, title, await resultsOf(request), request);
+    if (several) tellEach(told, wanted.verb, title, await resultsOf(request), request);
     else if (request.status === "failed") told.fail(`${title}: failed`, short(request.result));
-    else told.done(`${capital(what)} ${VERBS[wish.verb][1]}`, short(request.result));
+    else told.done(`${capital(what)} ${VERBS[wanted.verb][1]}`, short(request.result));
   } catch (fault) {
     if (!(fault instanceof Fault)) throw fault;
     told.fail(`${title}: ${fault.message}`, fault.hint, fault);

@@ -1,4 +1,4 @@
-// All schedules at once: paused with a reason that everybody sees, and resumed.
+// All schedules at once: paused with a reason that all users see, and resumed.
 
 import { button, carryOut, confirm, quoted } from "./actions.js";
 import { get, known } from "./connection.js";
@@ -23,7 +23,7 @@ export const about = ({ by, at, until, reason }) => [by && ` by ${by}`, at > 0 &
 function askToPause() {
   let reason = "";
   const line = h("div", {}, command("hw pause --all"));
-  const field = h("label", {}, "Reason, for everybody who opens the console", h("input", { maxlength: REASON_CHARS_MAX, oninput: (event) => {
+  const field = h("label", {}, "Reason, for all who open the console", h("input", { maxlength: REASON_CHARS_MAX, oninput: (event) => {
     reason = event.currentTarget.value.trim();
     line.replaceChildren(command(`hw pause --all${reason && ` --reason ${quoted(reason)}`}`));
   } }));

@@ -64,15 +64,15 @@ function arrange(nodes, links) {
   const levels = [];
   for (const spot of spots) (levels[spot.level] ??= []).push(spot);
   for (const group of levels.filter(Boolean)) {
-    const wishes = new Map(group.map((spot) => {
+    const ideals = new Map(group.map((spot) => {
       const before = spot.before.filter((other) => other.place !== undefined);
       return [spot, before.length ? before.reduce((sum, other) => sum + other.place, 0) / before.length : Infinity];
     }));
-    group.sort((a, b) => wishes.get(a) - wishes.get(b) || 0);
+    group.sort((a, b) => ideals.get(a) - ideals.get(b) || 0);
     let free = null;
     for (const spot of group) {
-      const wish = Number.isFinite(wishes.get(spot)) ? wishes.get(spot) : 0;
-      spot.place = free === null ? wish : Math.max(wish, free + spot.size / 2);
+      const ideal = Number.isFinite(ideals.get(spot)) ? ideals.get(spot) : 0;
+      spot.place = free === null ? ideal : Math.max(ideal, free + spot.size / 2);
       free = spot.place + spot.size / 2;
     }
   }

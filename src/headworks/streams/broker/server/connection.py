@@ -111,7 +111,7 @@ class SocketConnection:
         if isinstance(error, Unavailable) and error.code == "broken":
             raise error
         if isinstance(error, Error):
-            if self.login is not None or not self.secure:  # strangers could fill the disk with these lines
+            if self.login is not None or not self.secure:  # unknown clients could fill the disk otherwise
                 self._complain(str(error))
         elif not isinstance(error, OSError):
             self._complain("".join(traceback.format_exception(error)))

@@ -41,7 +41,7 @@ class TlsProxy:
         self._listener, self._deliver = listener, deliver
         self._clients: set[asyncio.Task[None]] = set()
         listener.setblocking(False)
-        logging.getLogger("asyncio").setLevel(logging.CRITICAL)  # strangers could fill the disk with its warnings
+        logging.getLogger("asyncio").setLevel(logging.CRITICAL)  # any client could fill the disk with its warnings
         self._loop = asyncio.new_event_loop()
         self._main = self._loop.create_task(self._accept())
         self._thread = threading.Thread(target=self._run, name="tls", daemon=True)
