@@ -13,6 +13,7 @@ if __name__ == "__main__":
     gc.disable()  # modules leave hardly any garbage, and the first unit waits for them
 
 import asyncio
+import importlib
 import os
 import resource
 import signal
@@ -30,10 +31,11 @@ from headworks.host.launcher import REHEARSAL
 from headworks.host.process_log import log, log_error
 from headworks.model.state import State
 from headworks.sd_notify import Notify
-from headworks.system.api.context import ApiContext
-from headworks.system.assemble import assemble, serve, server_for_nodes, start
+from headworks.system.assemble import assemble, start
+from headworks.system.context import SystemContext
 from headworks.system.loop.loop import run
 from headworks.system.loop.tasks import start_task
+from headworks.system.startup.next_config import wait_for_next_config
 from headworks.system.startup.predecessor import replace_predecessor
 from headworks.system.triggers.time_zone_updates import watch_rules
 
@@ -51,10 +53,25 @@ def raise_limit() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
-def leave(context: ApiContext, turning: asyncio.Task[State]) -> None:
+def leave(context: SystemContext, turning: asyncio.Task[State]) -> None:
     """End now. In a shutdown, first wait until the loop has recorded the ends of all runs."""
     wait_s = LAST_WORDS_S if context.controller.state.shutting_down else 0.0
     asyncio.get_running_loop().call_later(wait_s, turning.cancel)
+
+
+async def open_api(context: SystemContext, closing: AsyncExitStack) -> None:
+    """Add what no start depends on. Its modules take a while to import: units start meanwhile, and their calls wait."""
+    await context.controller.effects.finish(FIRST_STARTS_S)
+    imported = asyncio.ensure_future(asyncio.to_thread(importlib.import_module, "headworks.system.serving"))
+    await wait_for_next_config(context, imported)
+    await imported
+    from headworks.system.serving import serve, server_for_nodes, start_observers, with_observers
+
+    whole = with_observers(context, closing)
+    start_observers(whole, closing)
+    await serve(whole, closing)
+    await context.nodes.start(partial(server_for_nodes, whole))
+    closing.push_async_callback(context.nodes.close)
 
 
 async def main(home: Path) -> None:
@@ -70,10 +87,7 @@ async def main(home: Path) -> None:
         with suppress(TimeoutError):  # answers should show the current state, not that of the previous process
             async with asyncio.timeout(LOOK_S_MAX):
                 await context.controller.first_turn_done.wait()
-        await context.controller.effects.finish(FIRST_STARTS_S)
-        await serve(context, closing)
-        await context.nodes.start(partial(server_for_nodes, context))
-        closing.push_async_callback(context.nodes.close)
+        await open_api(context, closing)
         notify.send("READY=1")
         folder = home / Layout.SYSTEM_FOLDER
         start_task(asyncio.to_thread(installed_code.record, folder, installed_code.EVERYTHING, str(os.getpid())))
@@ -90,10 +104,12 @@ async def main(home: Path) -> None:
 
 async def rehearse(home: Path) -> None:
     """`hw upgrade` tries this version with a copy of the state: load all, take one turn in thought, serve the API."""
+    from headworks.system.serving import serve, with_observers
+
     async with AsyncExitStack() as closing:
         context = await assemble(home, closing)
         step(context.controller.state, [], context.clock.now())
-        await serve(context, closing)
+        await serve(with_observers(context, closing), closing)
         Notify().send("READY=1")
 
 

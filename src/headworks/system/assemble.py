@@ -3,22 +3,20 @@
     store ─► state store ─► state ─► controller ◄─ boot connection · probes · triggers · unit data · clock · API
                                      └────► effects ─► boot
 
-The exit stack closes everything in reverse order. Who calls this: `__main__.py`.
+The exit stack closes everything in reverse order. Who calls this: `__main__.py`. What comes after the first turn:
+`serving.py`.
 """
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import Coroutine
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
-from types import ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from headworks import files
-from headworks.config.known_secrets import KnownSecrets
 from headworks.core.apply_config import with_derived
 from headworks.home import Layout
 from headworks.host import processes
@@ -28,15 +26,10 @@ from headworks.host.permissions import close_to_others
 from headworks.model.events import ClockSet
 from headworks.model.keys import PLATFORM_KEY
 from headworks.model.state import State
-from headworks.system.api.context import ApiContext
 from headworks.system.api.sockets import ApiSockets
 from headworks.system.boot.connection import BootConnection
-from headworks.system.cleanup.disk_cleaner import DiskCleaner
-from headworks.system.health.alerts import AlertWatch
-from headworks.system.health.monitor import HealthMonitor, Watched
-from headworks.system.health.platform import StoreHealth, TopicsHealth
+from headworks.system.context import SystemContext
 from headworks.system.journals.boot_journal import BootJournal
-from headworks.system.journals.damage_scan import DamageScan
 from headworks.system.journals.history import History
 from headworks.system.journals.runtime_plans import RuntimePlans
 from headworks.system.journals.store_journal import StoreJournal
@@ -56,7 +49,7 @@ from headworks.system.runs.smoke_tests import SmokeTests
 from headworks.system.runs.spawn_request import Installation, installation_of
 from headworks.system.runs.usage_meter import Meter
 from headworks.system.startup import store_repair
-from headworks.system.startup.next_config import apply_next_config, wait_for_next_config
+from headworks.system.startup.next_config import apply_next_config
 from headworks.system.startup.steady_clock import clock_of
 from headworks.system.startup.version_trial import OwnVersion
 from headworks.system.triggers.changed_files import FileWatcher
@@ -64,12 +57,9 @@ from headworks.system.triggers.input_watcher import InputWatcher
 from headworks.system.triggers.store_changes import StoreWatcher
 from headworks.system.unit_data.unit_data import UnitData
 
-if TYPE_CHECKING:
-    from headworks.system.api.server import Server
 
-
-async def assemble(home: Path, closing: AsyncExitStack) -> ApiContext:
-    """Read the state and connect all context. Nothing runs yet."""
+async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
+    """Read the state and connect the parts. Nothing runs yet."""
     folder = home / Layout.SYSTEM_FOLDER
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     close_to_others(home)
@@ -97,14 +87,9 @@ async def assemble(home: Path, closing: AsyncExitStack) -> ApiContext:
     api_sockets = ApiSockets(installation)
     boot_connection.on_seen.append(api_sockets.boot_seen)
     closing.callback(api_sockets.close)
-    topics, damage = DeclaredTopics(home, controller, broker), DamageScan(home, store)
-    disk = DiskCleaner(home, controller, log_subscriptions.output, history)
-    own_parts = StoreHealth(store, state_store, damage, disk), TopicsHealth(home, broker, topics)
+    topics = DeclaredTopics(home, controller, broker)
     nodes = Nodes(str(home), store, controller, boot_connection)
-    own_parts[0].unit_data, own_parts[0].shared_trouble = unit_data, nodes.store_trouble
-    health = HealthMonitor(home, Watched(controller, state_store, boot_connection, clock, *own_parts))
-    closing.callback(health.history.close)
-    return ApiContext(
+    return SystemContext(
         str(home),
         controller,
         history,
@@ -119,18 +104,14 @@ async def assemble(home: Path, closing: AsyncExitStack) -> ApiContext:
         installation,
         broker,
         topics,
-        damage,
         api_sockets,
         Console(str(home), controller, boot_connection),
-        health,
-        KnownSecrets(home, lambda: () if (spec := controller.state.spec) is None else spec.units.values()),
-        disk,
         version,
         nodes,
     )
 
 
-async def start(context: ApiContext, closing: AsyncExitStack) -> None:
+async def start(context: SystemContext, closing: AsyncExitStack) -> None:
     """Start everything except the loop itself. The first event that the loop gets is `BootSeen`."""
     controller, state = context.controller, context.controller.state
     probes, changes = (
@@ -148,8 +129,6 @@ async def start(context: ApiContext, closing: AsyncExitStack) -> None:
         context.boot_connection.plans.on_commit,
     ]
     controller.on_commit.append(arrivals.on_commit)
-    alerts = AlertWatch(controller, context.health)
-    controller.on_commit.append(alerts.on_commit)
     arrivals.start(state)
     closing.callback(arrivals.close)
     naming = partial(note_name, context.installation)
@@ -180,24 +159,19 @@ async def start(context: ApiContext, closing: AsyncExitStack) -> None:
         context.console.process.follow(),
         *releases,
         context.topics.follow(),
-        context.disk.follow(),
         told.run(),
-        context.damage.run(),
-        context.health.history.run(),
-        context.health.run(),
-        alerts.run(),
     ):
         closing.callback(start_task(work).cancel)
 
 
-def follow_releases(context: ApiContext) -> list[Coroutine[Any, Any, None]]:
+def follow_releases(context: SystemContext) -> list[Coroutine[Any, Any, None]]:
     """What happens to deployed apps by itself. Releases that were moved are found now, before a unit starts."""
     moved = MovedReleases(context.home, context.controller, context.boot_connection)
     moved.find(context.controller.state)
     return [moved.follow(), DroppedArchives(context.home, context.boot_connection).follow()]
 
 
-def clock_set(context: ApiContext) -> None:
+def clock_set(context: SystemContext) -> None:
     """Schedules read the wall clock again; durations are not affected."""
     context.clock.keep(Path(context.home))
     context.controller.report(ClockSet(context.clock.jumped_s()))
@@ -210,35 +184,3 @@ def note_name(installation: Installation, state: State, keys: set[str]) -> None:
         with suppress(OSError):  # a full disk: the folder's name does as well
             if not file.exists() or file.read_text().strip() != state.spec.name:
                 files.replace(file, f"{state.spec.name}\n".encode())
-
-
-def _web_server() -> tuple[ModuleType, ModuleType]:
-    from headworks.system.api import application, server
-
-    return application, server
-
-
-async def serve(context: ApiContext, closing: AsyncExitStack) -> None:
-    """Serve the API. Its modules take a while to import: units start meanwhile, and their calls wait."""
-    modules = asyncio.ensure_future(asyncio.to_thread(_web_server))
-    await wait_for_next_config(context, modules)
-    application, serving = await modules
-    server = serving.Server(application.application(context))
-    closing.push_async_callback(context.unit_data.close)  # last: until then it accepts data from units
-    closing.push_async_callback(server.close)
-    closing.callback(context.history.wake_readers)
-    closing.callback(
-        context.unit_data.release_waiters
-    )  # before: callers that wait for something new get their answer now
-    closing.callback(context.controller.release_waiters)
-    for door in context.api_sockets.open:
-        await server.listen(door.sock)
-
-
-def server_for_nodes(context: ApiContext) -> Server:
-    """What answers other nodes. Their number and haste take nothing from the users of this machine."""
-    from headworks.nodes.calls import MESSAGE_BYTES_MAX
-
-    application, serving = _web_server()
-    server: Server = serving.Server(application.for_nodes(context), MESSAGE_BYTES_MAX)
-    return server

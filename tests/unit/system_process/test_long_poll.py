@@ -14,8 +14,8 @@ from starlette.requests import Request as Http
 
 from headworks.errors import NotFound
 from headworks.system.api.long_poll import long_poll
-from headworks.system.assemble import serve
 from headworks.system.journals.history import History
+from headworks.system.serving import serve
 
 LONG_S = 300
 

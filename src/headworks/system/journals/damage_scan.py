@@ -8,7 +8,7 @@ It runs in the background: it reads one segment at a time and pauses in between.
 
 A store whose history is damaged forgets that history. `startup/store_repair.py` has checked its entries before.
 
-Who calls this: `assemble.py`, `api/platform.py`.
+Who calls this: `serving.py`, `api/platform.py`.
 """
 
 from __future__ import annotations

@@ -25,7 +25,6 @@ from headworks.model.escaping import unescape
 from headworks.model.trigger_input import EVENTS_TOPIC, TriggerInput
 from headworks.streams.record_fields import text_of
 from headworks.system.runs.causes import with_output
-from headworks.system.triggers.topic_records import read_again
 from headworks.system.triggers.topic_source import StreamsEngine
 
 
@@ -78,6 +77,8 @@ def _path(home: str, run: str) -> Path:
 def _lines(streams: StreamsEngine, trigger_input: TriggerInput) -> Iterator[bytes]:
     if trigger_input.is_files:
         return _files(trigger_input)
+    from headworks.system.triggers.topic_records import read_again  # most platforms have no data trigger
+
     lines = read_again(streams, trigger_input)
     return with_output(Path(streams.home), lines) if trigger_input.source == EVENTS_TOPIC else lines
 

@@ -29,7 +29,7 @@ from headworks.host.process_log import log
 from headworks.model.events import ConfigApplied
 from headworks.model.keys import PLATFORM_KEY
 from headworks.model.state import State
-from headworks.system.api.context import ApiContext
+from headworks.system.context import SystemContext
 from headworks.system.requests import validate
 from headworks.system.requests.new_config import NewConfig
 from headworks.system.requests.request_chain import apply_request, request_chain
@@ -38,7 +38,7 @@ LOOK_S = 0.005
 WRITTEN_S_MAX = 5.0
 
 
-async def wait_for_next_config(context: ApiContext, until: asyncio.Future[Any]) -> None:
+async def wait_for_next_config(context: SystemContext, until: asyncio.Future[Any]) -> None:
     """Where nothing was ever applied: take over what comes before `until` is done, and see it written down."""
     while context.controller.state.spec is None and not until.done():
         if apply_next_config(context):
@@ -48,7 +48,7 @@ async def wait_for_next_config(context: ApiContext, until: asyncio.Future[Any]) 
         await asyncio.wait({until}, timeout=LOOK_S)
 
 
-def apply_next_config(context: ApiContext) -> bool:
+def apply_next_config(context: SystemContext) -> bool:
     """Tell the loop of the configuration that was handed over; whether there was one."""
     file, state = Path(context.home, Layout.NEXT_CONFIG), context.controller.state
     try:

@@ -29,11 +29,11 @@ from headworks.model.triggers import Data, File
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import start_task
 from headworks.system.triggers.new_files import FolderWatch, clear
-from headworks.system.triggers.topic_records import TopicWatch
 from headworks.system.triggers.topic_source import StreamsEngine
 
 if TYPE_CHECKING:
     from headworks.streams.client.connect import LastingClient
+    from headworks.system.triggers.topic_records import TopicWatch
 
 LOOK_S = 1.0  # at least so often
 REST_S = 0.01  # between two looks, however much is written
@@ -134,6 +134,8 @@ class InputWatcher:
             self._notices.close()
 
     async def _watch(self, key: Key, wake: asyncio.Event) -> None:
+        from headworks.system.triggers.topic_records import TopicWatch  # most platforms have no data trigger
+
         unit, trigger = key
         watch: InputWatch = (
             TopicWatch(self._streams, unit, trigger)

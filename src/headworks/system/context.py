@@ -1,0 +1,45 @@
+"""SystemContext: what the system process needs to run units. Created by `assemble.py`."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from headworks.host.clock import Clock
+from headworks.store import Store
+from headworks.system.api.sockets import ApiSockets
+from headworks.system.boot.connection import BootConnection
+from headworks.system.journals.history import History
+from headworks.system.loop.controller import Controller
+from headworks.system.loop.state_store import StateStore
+from headworks.system.nodes.membership import Nodes
+from headworks.system.processes.broker import Broker
+from headworks.system.processes.console import Console
+from headworks.system.processes.declared_topics import DeclaredTopics
+from headworks.system.runs.log_subscriptions import LogSubscriptions
+from headworks.system.runs.spawn_request import Installation
+from headworks.system.runs.usage_meter import Meter
+from headworks.system.startup.version_trial import OwnVersion
+from headworks.system.unit_data.unit_data import UnitData
+
+
+class SystemContext(Struct, frozen=True):
+    """The parts that the first turn may need. `serving.py` adds the others."""
+
+    home: str
+    controller: Controller
+    history: History
+    state_store: StateStore
+    boot_connection: BootConnection
+    clock: Clock
+    store: Store
+    meter: Meter
+    log_subscriptions: LogSubscriptions
+    started_at: float
+    unit_data: UnitData
+    installation: Installation
+    broker: Broker
+    topics: DeclaredTopics
+    api_sockets: ApiSockets
+    console: Console
+    version: OwnVersion
+    nodes: Nodes

@@ -1,0 +1,68 @@
+"""Serving: the second half of the system process's start. It adds the observers (health, alerts, damage, disk usage)
+and starts the web servers of the API.
+
+No start of a unit depends on these, so this module is loaded while the first units run already. Who calls this:
+`__main__.py`. The first half: `assemble.py`.
+"""
+
+from __future__ import annotations
+
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+from msgspec.structs import asdict
+
+from headworks.config.known_secrets import KnownSecrets
+from headworks.system.api.application import application, for_nodes
+from headworks.system.api.context import ApiContext
+from headworks.system.api.server import Server
+from headworks.system.cleanup.disk_cleaner import DiskCleaner
+from headworks.system.context import SystemContext
+from headworks.system.health.alerts import AlertWatch
+from headworks.system.health.monitor import HealthMonitor, Watched
+from headworks.system.health.platform import StoreHealth, TopicsHealth
+from headworks.system.journals.damage_scan import DamageScan
+from headworks.system.loop.tasks import start_task
+
+
+def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContext:
+    """Create the observers. None of them runs yet."""
+    home, controller = Path(context.home), context.controller
+    damage = DamageScan(home, context.store)
+    disk = DiskCleaner(home, controller, context.log_subscriptions.output, context.history)
+    store = StoreHealth(context.store, context.state_store, damage, disk)
+    store.unit_data, store.shared_trouble = context.unit_data, context.nodes.store_trouble
+    topics = TopicsHealth(home, context.broker, context.topics)
+    watched = Watched(controller, context.state_store, context.boot_connection, context.clock, store, topics)
+    health = HealthMonitor(home, watched)
+    closing.callback(health.history.close)
+    secrets = KnownSecrets(home, lambda: () if (spec := controller.state.spec) is None else spec.units.values())
+    return ApiContext(**asdict(context), damage=damage, health=health, secrets=secrets, disk=disk)
+
+
+def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
+    """Let them look, from now on."""
+    alerts = AlertWatch(context.controller, context.health)
+    context.controller.on_commit.append(alerts.on_commit)
+    health = context.health
+    for work in (context.disk.follow(), context.damage.run(), health.history.run(), health.run(), alerts.run()):
+        closing.callback(start_task(work).cancel)
+
+
+async def serve(context: ApiContext, closing: AsyncExitStack) -> None:
+    """Serve the API. Calls that came earlier have waited at its sockets."""
+    server = Server(application(context))
+    closing.push_async_callback(context.unit_data.close)  # last: until then it accepts data from units
+    closing.push_async_callback(server.close)
+    closing.callback(context.history.wake_readers)
+    closing.callback(context.unit_data.release_waiters)  # before: callers that wait get their answer now
+    closing.callback(context.controller.release_waiters)
+    for door in context.api_sockets.open:
+        await server.listen(door.sock)
+
+
+def server_for_nodes(context: ApiContext) -> Server:
+    """What answers other nodes. Their number and haste take nothing from the users of this machine."""
+    from headworks.nodes.calls import MESSAGE_BYTES_MAX
+
+    return Server(for_nodes(context), MESSAGE_BYTES_MAX)

@@ -1,0 +1,14 @@
+"""The first unit waits for the modules that the system process loads before its first turn."""
+
+import subprocess
+import sys
+
+LATER = ("system.health", "system.cleanup", "system.api.endpoints", "core.health", "host.machine", "streams.client.c")
+
+
+def test_observers_and_the_api_are_not_loaded_before_the_first_turn():
+    program = "import sys, headworks.system.__main__; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
+    assert "headworks.system.loop.loop" in loaded
+    assert [name for name in loaded if name.removeprefix("headworks.").startswith(LATER)] == []
+    assert {"pydantic", "tarfile", "yaml"}.isdisjoint(loaded)
