@@ -383,8 +383,8 @@ async def test_a_malformed_message_closes_its_connection_only(name: str) -> None
         await raw.send(message)
         async with asyncio.timeout(60):
             await raw.wait_closed()
-        assert raw.close_code == 1002
-        assert reason in (raw.close_reason or "")
+        assert raw.protocol.close_code == 1002
+        assert reason in (raw.protocol.close_reason or "")
         await until(lambda: site.ends)
         assert (await client.get("/a")).value == b"1"
         assert len(site.ends) == 1, "the other client is still connected"
