@@ -48,6 +48,19 @@ class _Partition:
         self.active.close()
 
 
+@pytest.mark.parametrize("is_open", [True, False])
+def test_records_are_on_the_disk_before_the_recovery_point_says_so(tmp_path: Path, is_open: bool) -> None:
+    """The tests that cut the power believe that point."""
+    partition = _Partition(tmp_path / "t-0")
+    partition.sync()
+    partition.written = LogEnd(1, LogPosition(0, 70), partition.active)
+    if not is_open:
+        partition.active.release()
+    partition.sync()
+    assert partition.calls == ["fdatasync", "pwrite"]
+    partition.close()
+
+
 def test_the_recovery_point_is_synced_with_each_new_segment(tmp_path: Path) -> None:
     """Else a power failure could leave one that names a segment of long ago, and all since then would be read."""
     partition = _Partition(tmp_path / "t-0")
