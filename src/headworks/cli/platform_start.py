@@ -1,7 +1,7 @@
 """Starts boot and the system process of a home, for `hw up`.
 
-Reading a configuration takes about as long as starting an empty platform. A new home has nothing to run yet, so `Early`
-starts its boot while the configuration is read; if the configuration has a mistake, `Early` removes everything again.
+Reading a configuration takes about as long as starting an empty platform. A new home has nothing to run yet, so
+`EarlyBoot` starts its boot while the configuration is read, and removes everything again if that has a mistake.
 In any other home a start would bring back the units of the last configuration, so there the file is read first.
 """
 

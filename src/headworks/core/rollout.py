@@ -7,7 +7,7 @@ and one that has failed for the time after which its failures are forgiven. So a
 the others keep the working configuration until it is healthy or another configuration is applied.
 
 The last instance is updated first, because fewer `instances:` remove the last ones. So lowering the number while an
-update is stopped removes the failing instance. The others keep what works for them: `Previous.rejected` records the
+update is stopped removes the failing instance. The others keep what works for them: `PreviousSpec` records the
 failure, and a failing instance that remains takes over the configuration of a healthy one that is removed.
 
 Instances that have nothing to lose are updated at once: one that did not work with the previous configuration, and the

@@ -62,8 +62,8 @@ class StopSettings:
         self.command_of: Callable[[State, str], tuple[list[str], dict[str, str]]]  # set by `EffectRunner`
 
     async def boot_seen(self, boot: BootClient, alive: set[str]) -> None:
-        """A new connection: boot reports its settings. See `BootLink.on_seen`. Stop commands are sent again, because a
-        new boot has lost their environment.
+        """A new connection (`BootConnection.on_seen`): boot reports its settings. Stop commands are sent again,
+        because a new boot has lost their environment.
         """
         listed = (await boot.call("list"))["runs"]
         self._unasked = frozenset(run["run"] for run in listed if run["state"] == "running")
