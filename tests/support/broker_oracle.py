@@ -12,9 +12,16 @@ import uuid
 from functools import cache
 from typing import Any
 
+from headworks.streams.protocol import administration
 from headworks.streams.protocol.groups import ConsumerGroupHeartbeat
 
-UNKNOWN = {ConsumerGroupHeartbeat}  # to the other implementation
+UNKNOWN = {  # to the other implementation; franz-go sends those about tokens in its journey
+    ConsumerGroupHeartbeat,
+    administration.CreateDelegationToken,
+    administration.RenewDelegationToken,
+    administration.ExpireDelegationToken,
+    administration.DescribeDelegationToken,
+}
 _MODULES = [
     "kafka.protocol.producer",
     "kafka.protocol.consumer",

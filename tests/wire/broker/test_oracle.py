@@ -126,5 +126,7 @@ def test_what_is_advertised() -> None:
         "ElectLeaders": (0, 2), "ListPartitionReassignments": (0, 0), "DescribeAcls": (1, 3), "CreateAcls": (1, 3),
         "DeleteAcls": (1, 3), "DescribeClientQuotas": (0, 1), "ConsumerGroupHeartbeat": (0, 1),
         "WriteTxnMarkers": (1, 1), "DescribeUserScramCredentials": (0, 0), "SaslHandshake": (0, 1),
-        "SaslAuthenticate": (0, 2),
+        "SaslAuthenticate": (0, 2), "AlterReplicaLogDirs": (1, 2), "AlterPartitionReassignments": (0, 0),
+        "AlterClientQuotas": (0, 1), "AlterUserScramCredentials": (0, 0), "CreateDelegationToken": (1, 3),
+        "RenewDelegationToken": (1, 2), "ExpireDelegationToken": (1, 2), "DescribeDelegationToken": (1, 3),
     }  # fmt: skip

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from headworks.streams.broker.administration import AdministrationHandler
 from headworks.streams.broker.authorizer import Authorizer
 from headworks.streams.broker.configs import ConfigHandler
 from headworks.streams.broker.fetch import FetchHandler
@@ -60,6 +61,7 @@ class Broker:
             transactions,
             self._logins,
             inspection,
+            AdministrationHandler(log),
         )
         journals.refresh()
         transactions.load()

@@ -8,6 +8,7 @@ from __future__ import annotations
 from types import ModuleType
 
 from headworks.streams.protocol import (
+    administration,
     api,
     configs,
     fetch,
@@ -39,6 +40,6 @@ APIS: dict[int, type[Api]] = {
             _declared(api, configs, fetch, groups, login, produce, records, topics, transactions),
             key=lambda kind: kind.key,
         ),
-        *_declared(inspection),
+        *_declared(inspection, administration),
     )
 }

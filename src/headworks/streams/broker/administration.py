@@ -1,0 +1,122 @@
+"""Answers to requests that would move replicas or change quotas, passwords and tokens. They change nothing.
+
+An assignment that is in effect already succeeds, so tools that apply a declared state can run again and again.
+Why these requests are advertised: `protocol/administration.py`.
+"""
+
+from __future__ import annotations
+
+from headworks.errors import Error
+from headworks.home import Layout
+from headworks.streams.broker.pending_request import PendingRequest, handles
+from headworks.streams.broker.topics import NODE
+from headworks.streams.log.log import Log
+from headworks.streams.protocol import error_codes
+from headworks.streams.protocol.administration import (
+    AlterClientQuotas,
+    AlterPartitionReassignments,
+    AlterReplicaLogDirs,
+    AlterUserScramCredentials,
+    CreateDelegationToken,
+    DescribeDelegationToken,
+    ExpireDelegationToken,
+    RenewDelegationToken,
+    TokenExpiry,
+)
+from headworks.streams.protocol.api import PartitionResult, TopicResult
+
+Reassigned = AlterPartitionReassignments.Response.Topic
+ONE_NODE = f"cannot place replicas there: this broker has only the node {NODE}"
+NO_QUOTAS = "cannot change quotas: this broker has none"
+DECLARED_USERS = "cannot change a password here: `broker:` in platform.yaml declares the users"
+
+
+class AdministrationHandler:
+    """Refuses with the error codes of Apache Kafka."""
+
+    def __init__(self, log: Log) -> None:
+        self._log = log
+
+    def _missing(self, topic: str, number: int) -> int:
+        """Why this client cannot use a partition; 0 when it can."""
+        try:
+            self._log.partition(topic, number)
+        except Error as error:
+            return error_codes.code_of(error)
+        return error_codes.NONE
+
+    @handles(AlterReplicaLogDirs)
+    def move_to_folders(self, pending: PendingRequest) -> AlterReplicaLogDirs.Response:
+        request: AlterReplicaLogDirs.Request = pending.request
+        own, topics = str(self._log.home / Layout.TOPICS), []
+        for folder in request.folders:
+            error = error_codes.NONE if folder.path == own else error_codes.LOG_DIR_NOT_FOUND
+            for one in folder.topics:
+                found = [
+                    PartitionResult(number=at, error=self._missing(one.name, at) or error) for at in one.partitions
+                ]
+                topics.append(TopicResult(name=one.name, partitions=found))
+        return AlterReplicaLogDirs.Response(topics=topics)
+
+    @handles(AlterPartitionReassignments)
+    def move_to_nodes(self, pending: PendingRequest) -> AlterPartitionReassignments.Response:
+        request: AlterPartitionReassignments.Request = pending.request
+        return AlterPartitionReassignments.Response(
+            topics=[
+                Reassigned(
+                    name=topic.name,
+                    partitions=[self._reassigned(topic.name, one.number, one.replicas) for one in topic.partitions],
+                )
+                for topic in request.topics
+            ]
+        )
+
+    def _reassigned(
+        self, topic: str, number: int, replicas: list[int] | None
+    ) -> AlterPartitionReassignments.Response.Topic.Partition:
+        if error := self._missing(topic, number):
+            return Reassigned.Partition(number=number, error=error)
+        if replicas is None:
+            return Reassigned.Partition(number=number, error=error_codes.NO_REASSIGNMENT_IN_PROGRESS)
+        if list(replicas) != [NODE]:
+            return Reassigned.Partition(number=number, error=error_codes.INVALID_ASSIGNMENT, message=ONE_NODE)
+        return Reassigned.Partition(number=number)
+
+    @handles(AlterClientQuotas)
+    def change_quotas(self, pending: PendingRequest) -> AlterClientQuotas.Response:
+        request: AlterClientQuotas.Request = pending.request
+        refused = error_codes.POLICY_VIOLATION
+        return AlterClientQuotas.Response(
+            entries=[
+                AlterClientQuotas.Response.Entry(error=refused, message=NO_QUOTAS, entities=one.entities)
+                for one in request.entries
+            ]
+        )
+
+    @handles(AlterUserScramCredentials)
+    def change_passwords(self, pending: PendingRequest) -> AlterUserScramCredentials.Response:
+        request: AlterUserScramCredentials.Request = pending.request
+        users = [one.user for one in request.deletions] + [one.user for one in request.upsertions]
+        refused = error_codes.POLICY_VIOLATION
+        return AlterUserScramCredentials.Response(
+            results=[
+                AlterUserScramCredentials.Response.Result(user=user, error=refused, message=DECLARED_USERS)
+                for user in dict.fromkeys(users)
+            ]
+        )
+
+    @handles(CreateDelegationToken)
+    def create_token(self, _: PendingRequest) -> CreateDelegationToken.Response:
+        return CreateDelegationToken.Response(error=error_codes.DELEGATION_TOKENS_DISABLED)
+
+    @handles(RenewDelegationToken)
+    def renew_token(self, _: PendingRequest) -> TokenExpiry:
+        return TokenExpiry(error=error_codes.DELEGATION_TOKENS_DISABLED)
+
+    @handles(ExpireDelegationToken)
+    def expire_token(self, _: PendingRequest) -> TokenExpiry:
+        return TokenExpiry(error=error_codes.DELEGATION_TOKENS_DISABLED)
+
+    @handles(DescribeDelegationToken)
+    def describe_tokens(self, _: PendingRequest) -> DescribeDelegationToken.Response:
+        return DescribeDelegationToken.Response(error=error_codes.DELEGATION_TOKENS_DISABLED)
