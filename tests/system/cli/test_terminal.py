@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+import re
+
+import pyte
+
+from headworks.cli.top.screen import GIVE_BACK, TAKE
 from support.cli import SLEEPER, site
 from support.processes import alive, end_tree
 from support.terminal import Terminal
@@ -46,3 +51,32 @@ def test_the_live_view_is_left_or_stops_everything() -> None:
             assert here.hw("ps").code == 69
         finally:
             end_tree(terminal.pid)
+
+
+def behind_the_view(terminal: Terminal, columns: int) -> list[str]:
+    """The lines with text on the terminal's ordinary screen; the view draws on the other one."""
+    screen = pyte.Screen(columns, 24)
+    view = f"{re.escape(TAKE)}.*?(?:{re.escape(GIVE_BACK)}|$)"
+    pyte.Stream(screen).feed(re.sub(view, "", terminal.written.decode(errors="replace"), flags=re.DOTALL))
+    return [line.strip() for line in screen.display if line.strip()]
+
+
+def test_the_question_breaks_no_word_and_is_on_the_screen_only_while_it_is_asked() -> None:
+    question = "d, Ctrl-C leave, all keeps running s stop everything other keys back"
+    with site() as here:
+        here.up()
+        for columns in (80, 40):
+            terminal = Terminal(here, "up", columns=columns, lines=24)
+            try:
+                for key in "xxd":
+                    terminal.until("q leaves")
+                    terminal.type("q")
+                    terminal.until("back\r\n")
+                    lines = behind_the_view(terminal, columns)
+                    assert " ".join(lines).split() == question.split()
+                    assert columns < 80 or len(lines) == 1
+                    terminal.type(key)
+                assert terminal.ended() == 0
+                assert behind_the_view(terminal, columns)[0].startswith("test keeps running")
+            finally:
+                end_tree(terminal.pid)

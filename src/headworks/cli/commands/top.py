@@ -22,6 +22,7 @@ from headworks.cli.context import CliContext, cannot_write, trouble_of
 from headworks.cli.exit_codes import Exit
 from headworks.cli.options import of_platform
 from headworks.cli.progress import Progress
+from headworks.cli.text import wrapped
 from headworks.client import Client
 from headworks.client.find_home import command
 from headworks.errors import Error, Refused
@@ -81,6 +82,7 @@ def stay(cli: CliContext, client: Client) -> None:
             key = _key()
         except KeyboardInterrupt:
             key = "d"
+        _erase_question(cli)
         if key in ("d", "s", "\x03"):  # a Ctrl-C that was typed while the view still had the terminal is a sign
             break
     else:
@@ -92,6 +94,14 @@ def stay(cli: CliContext, client: Client) -> None:
         stop_platform(cli)
     else:
         goes_on(cli)
+
+
+def _erase_question(cli: CliContext) -> None:
+    """Else it would stay on the screen once for each time that it was asked."""
+    if sys.stderr.isatty():
+        width = cli.display(sys.stderr).width
+        lines = sum(len(wrapped(line, width)) for line in QUESTION.split("\n"))
+        print(f"\r\x1b[{lines}A\x1b[J", end="", file=sys.stderr, flush=True)
 
 
 def _key() -> str:
