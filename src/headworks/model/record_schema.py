@@ -13,6 +13,7 @@ versions, as texts under a word that JSON Schema does not know, and a record is 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from functools import cached_property, lru_cache
 from typing import Any
@@ -25,6 +26,15 @@ from headworks.model.wire_format import without_schema_id
 
 CONVERTED = "hw-converted"  # by version, the schemas of records that readers convert; empty: it is not known
 TYPES = ("null", "boolean", "integer", "number", "string", "array", "object")
+CONSTRAINTS = frozenset({  # the keywords that can refuse a record
+    "type", "enum", "const", "minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf", "minLength",
+    "maxLength", "pattern", "format", "required", "properties", "additionalProperties", "patternProperties",
+    "propertyNames", "minProperties", "maxProperties", "dependencies", "items", "additionalItems", "minItems",
+    "maxItems", "uniqueItems", "contains", "allOf", "anyOf", "oneOf", "not", "if",
+})  # fmt: skip
+_DATA = ("enum", "const", "default", "examples")  # what stands there is no schema
+_BY_NAME = ("properties", "patternProperties", "dependencies", "definitions", "$defs")  # their keys are no keywords
+_OLD_DRAFT = re.compile(r"/draft-0\d/")
 
 
 class RecordSchema:
@@ -39,7 +49,7 @@ class RecordSchema:
         import fastjsonschema  # only who has schemas pays for it
 
         schemes = dict.fromkeys(("http", "https", "ftp", "file", ""), _refuse_reference)
-        return fastjsonschema.compile(self._schema, handlers=schemes, use_default=False)
+        return fastjsonschema.compile(as_draft_7(self._schema), handlers=schemes, use_default=False)
 
     def fault(self, value: bytes | memoryview | None, version: str = "") -> str:
         """Why a record's value does not fit; empty when it does. None (a tombstone) always fits. `version`: what the
@@ -59,6 +69,36 @@ class RecordSchema:
         except ValueError as error:  # JsonSchemaValueException is one
             return str(error).removeprefix("data.").replace("data ", "it ", 1)
         return ""
+
+
+def names_old_draft(schema: Any) -> bool:
+    """Whether its `$schema` is draft 7 or an older one, in which keywords beside a `$ref` mean nothing."""
+    return isinstance(schema, dict) and _OLD_DRAFT.search(str(schema.get("$schema", ""))) is not None
+
+
+def as_draft_7(schema: Any) -> Any:
+    """The same schema for a reader that ignores keywords beside a `$ref`. They count since draft 2019-09, and pydantic
+    writes them without naming a draft.
+    """
+    return schema if names_old_draft(schema) else _references_apart(schema)
+
+
+def _references_apart(schema: Any) -> Any:
+    """Each `$ref` with constraints beside it goes to the end of `allOf`, so that pointers into the schema stay valid."""
+    if isinstance(schema, list):
+        return [_references_apart(one) for one in schema]
+    if not isinstance(schema, dict):
+        return schema
+    found = dict(schema)
+    for key, value in schema.items():
+        if key in _BY_NAME and isinstance(value, dict):
+            found[key] = {name: _references_apart(one) for name, one in value.items()}
+        elif key not in _DATA:
+            found[key] = _references_apart(value)
+    others = found.get("allOf", [])
+    if isinstance(found.get("$ref"), str) and isinstance(others, list) and not CONSTRAINTS.isdisjoint(found):
+        found["allOf"] = [*others, {"$ref": found.pop("$ref")}]
+    return found
 
 
 @lru_cache(maxsize=256)
@@ -97,7 +137,7 @@ def _unknown_types(schema: Any, where: str) -> Iterator[str]:
         if key == "properties" and isinstance(value, dict):  # a field may be called `type`
             for name, one in value.items():
                 yield from _unknown_types(one, f"{where}.{key}.{name}".lstrip("."))
-        elif key not in ("enum", "const", "default", "examples"):
+        elif key not in _DATA:
             yield from _unknown_types(value, f"{where}.{key}".lstrip("."))
 
 

@@ -12,7 +12,7 @@ from headworks.config import Checks, load
 from headworks.config.building.schema_evolution import incompatible_changes
 from headworks.config.reading.mistakes import Mistakes
 from headworks.errors import Refused
-from headworks.model.record_schema import RecordSchema, schema_fault
+from headworks.model.record_schema import RecordSchema, as_draft_7, schema_fault
 from headworks.streams.log.record_batch import Record
 from headworks.streams.log.topic_settings import settings_of
 from headworks.streams.log.validation import validate
@@ -162,6 +162,31 @@ def test_schemas_that_refer_to_themselves_are_compared() -> None:
 )
 def test_which_records_fit(value: bytes | None, fits: bool) -> None:
     assert (not RecordSchema(json.dumps(OLD)).fault(value)) is fits
+
+
+def beside_reference(field: str = "level", **keywords: Any) -> dict[str, Any]:
+    return {"properties": {field: {"$ref": "#/$defs/n", **keywords}}, "$defs": {"n": NUMBER}}
+
+
+@pytest.mark.parametrize("draft", [{}, {"$schema": "https://json-schema.org/draft/2020-12/schema"}])
+@pytest.mark.parametrize("field", ["level", "default", "properties"])
+@pytest.mark.parametrize("keywords", [{"maximum": 5}, {"not": {"const": 99}}, {"allOf": [{"maximum": 5}]}])
+def test_keywords_beside_a_reference_count(draft: dict[str, str], field: str, keywords: dict[str, Any]) -> None:
+    schema = RecordSchema(json.dumps(draft | beside_reference(field, **keywords)))
+    faults = [bool(schema.fault(json.dumps({field: value}).encode())) for value in (5, 99, "five")]
+    assert faults == [False, True, True]
+
+
+def test_a_schema_that_names_draft_7_and_constants_keep_their_meaning() -> None:
+    named = {"$schema": "http://json-schema.org/draft-07/schema#", **beside_reference(maximum=5)}
+    assert not RecordSchema(json.dumps(named)).fault(b'{"level": 99}')
+    constant = {"$ref": "#", "maximum": 5}
+    assert as_draft_7({"const": constant}) == {"const": constant}
+
+
+def test_keywords_beside_a_reference_are_compared_between_versions() -> None:
+    assert incompatible_changes("backward", beside_reference(maximum=9), beside_reference(maximum=5))
+    assert not incompatible_changes("backward", beside_reference(maximum=5), beside_reference(maximum=9))
 
 
 def test_a_schema_loads_no_other_document() -> None:

@@ -20,6 +20,8 @@ from collections.abc import Iterator, Mapping
 from math import inf
 from typing import Any
 
+from headworks.model.record_schema import as_draft_7
+
 Schema = Mapping[str, Any]
 
 DEPTH_MAX = 32
@@ -47,6 +49,7 @@ def incompatible_changes(kind: str, old: Schema, new: Schema) -> list[str]:
 
 def unreadable_records(reader: Schema, writer: Schema) -> list[str]:
     """Why a record that fits `writer` may not fit `reader`."""
+    reader, writer = as_draft_7(reader), as_draft_7(writer)
     return list(dict.fromkeys(_Pair(reader, writer).compare(reader, writer, "", 0)))
 
 

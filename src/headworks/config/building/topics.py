@@ -26,7 +26,7 @@ from headworks.config.building.topic_settings import build_settings
 from headworks.config.reading.regular_files import decoded, read_regular_file
 from headworks.config.schema.topics import RecordSchema, Topic
 from headworks.home import Layout
-from headworks.model.record_schema import schema_fault
+from headworks.model.record_schema import CONSTRAINTS, names_old_draft, schema_fault
 from headworks.model.schema_versions import VERSION, converters_for, ordered
 from headworks.model.specs import TopicSchema, TopicSpec
 from headworks.streams.log.topic_settings import SCHEMA_BYTES_MAX
@@ -39,12 +39,6 @@ _WITH_CONVERTERS: dict[str, Literal["backward", "forward", "full", "none"]] = { 
 UNKNOWN_WORDS = (  # of later drafts: to pass over them in silence would let wrong records in
     "prefixItems", "unevaluatedProperties", "unevaluatedItems", "dependentRequired", "dependentSchemas", "minContains",
     "maxContains", "$dynamicRef", "$recursiveRef",
-)  # fmt: skip
-IGNORED_BESIDE_REF = (  # draft 7 looks at `$ref` alone; later drafts, and most people, mean all of them
-    "type", "enum", "const", "minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf", "minLength",
-    "maxLength", "pattern", "format", "required", "properties", "additionalProperties", "patternProperties",
-    "propertyNames", "minProperties", "maxProperties", "dependencies", "items", "additionalItems", "minItems",
-    "maxItems", "uniqueItems", "contains", "allOf", "anyOf", "oneOf", "not", "if",
 )  # fmt: skip
 
 
@@ -127,8 +121,8 @@ def _schema(declared: Declared, name: str, settings: RecordSchema, home: str | N
     if fault:
         declared.refuse(path, f"`{settings.file}` is no schema: {fault}", "it must be a JSON Schema (draft 7)")
         return None
-    if word := next(_ignored_words(schema), ""):
-        hint = 'draft 7 looks at `$ref` alone: write "allOf": [{"$ref": …}] in place of the `$ref`'
+    if names_old_draft(schema) and (word := next(_ignored_words(schema), "")):
+        hint = 'the draft in its `$schema` looks at `$ref` alone: remove `$schema`, or write "allOf": [{"$ref": …}]'
         declared.warn(path, f"`{word}` is not checked in `{settings.file}`: it stands beside a `$ref`", hint)
     text = json.dumps(schema, separators=(",", ":"), ensure_ascii=False)
     made = TopicSchema(text, str(schema.get("version", "1.0")), settings.compatibility, settings.violation)
@@ -184,7 +178,7 @@ def _json_fault(text: str, at: int, message: str) -> str:
 def _ignored_words(value: Any) -> Iterator[str]:
     """What stands beside a reference, and would refuse records elsewhere."""
     if isinstance(value, dict) and isinstance(value.get("$ref"), str):
-        yield from (word for word in value if word in IGNORED_BESIDE_REF)
+        yield from (word for word in value if word in CONSTRAINTS)
     for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
         yield from _ignored_words(inner)
 
