@@ -15,6 +15,7 @@ from confluent_kafka.admin import AdminClient
 from support.apache import FIRST_S, java, why_not
 from support.cli import Site, site
 from support.kafka_cluster import NODES, PASSWORD, USER, KafkaCluster, kafka_cluster
+from support.ports import free_port
 from support.waiting import TIMEOUT_S, wait_for
 
 pytestmark = [pytest.mark.timeout(2 * FIRST_S), pytest.mark.long]
@@ -131,11 +132,26 @@ def test_topics_get_copies_settings_and_the_declared_retention(cluster: KafkaClu
     wait_for(lambda: "max.message.bytes" not in about("safe")["settings"], "the default of a setting")
 
 
+def test_status_counts_the_dead_letters_of_declared_topics(cluster: KafkaCluster, here: Site) -> None:
+    (here.folder / "cook.py").write_text(
+        "from headworks.unit import topics\ntopics.write('meals', 'soup')\ntopics.each('meals', lambda _: 1 / 0)\n"
+    )
+    engine = sasl(cluster, "SCRAM-SHA-512", "${file:password}")
+    (here.folder / "password").write_text(PASSWORD)
+    here.up(f"{engine}services: {{cook: {{command: [python, cook.py]}}}}\ntopics: {{meals: {{attempts: 1}}}}\n")
+    wait_for(lambda: "1 record of meals could not be handled" in here.hw("status").out, "`hw status` to say it")
+    here.up(f"{engine}topics: {{drinks: {{}}}}\n")
+    assert "could not be handled" not in here.hw("status").out, "topics of others are not its business"
+
+
 def test_a_single_copy_is_a_warning_and_can_be_mended(cluster: KafkaCluster, here: Site, tmp_path: Path) -> None:
     cluster.run("org.apache.kafka.tools.TopicCommand", "--create", "--topic", "lonely", "--replication-factor", "1")
     here.up(f"{plain(cluster)}topics: {{lonely: {{}}}}\n")
     status = here.hw("status")
     assert "lonely has one copy" in status.out and status.code == 0
+    here.write(f"engines: {{streams: 'kafka://127.0.0.1:{free_port()}'}}\ntopics: {{other: {{}}}}\n")
+    here.hw("apply").good()
+    assert "lonely" not in here.hw("status", "--json").json["topics_warning"], "released, while no cluster answers"
     here.up(f"{plain(cluster)}topics: {{lonely: {{replicas: 2}}}}\n")
     wait_for(lambda: "it has 1 copy, not 2" in here.hw("status").out, "what is not as declared")
     planned = here.hw("topic", "replicas", "lonely").good()

@@ -69,6 +69,16 @@ def test_a_plan_names_the_settings_that_differ(tmp_path: Path) -> None:
     assert load.step == "reload"
 
 
+def test_a_plan_names_the_authority_by_its_key(tmp_path: Path) -> None:
+    text = "version: 1\nplatform: p\nservices: {web: {command: [x]}}\n"
+    text += "engines: {streams: {servers: 'a:9093', tls: {ca: NAME}}}\n"
+    for name in ("a.pem", "b.pem"):
+        (tmp_path / name).touch()
+    first, second = (loaded_from(tmp_path, text.replace("NAME", name)).spec for name in ("a.pem", "b.pem"))
+    (web,) = plan(first, second).changes
+    assert [reason.partition(":")[0] for reason in web.why] == ["engines.streams.tls.ca"]
+
+
 def test_the_embedded_broker_has_only_an_address(tmp_path: Path) -> None:
     assert connection_of(tmp_path, "embedded") is None
     assert place_of(tmp_path, "embedded://127.0.0.1:9092") == "127.0.0.1:9092"

@@ -77,7 +77,7 @@ def _more(client: Client, name: str | None, answer: Answer) -> Answer:
     if name is None:
         more |= {"label": label(client.home), "outdated": [*outdated(client), *without_folder(client.home)]}
         more["older"] = older_system(client.home, answer.get("system_pid"))
-        more["unhandled"] = _unhandled(client.home, answer)
+        more["unhandled"] = _unhandled(client, answer)
     try:
         about = client.unit(name)["name"] if name else None
         more["events"] = client.events(limit=EVENTS, about=about)["events"]
@@ -98,19 +98,28 @@ def _more(client: Client, name: str | None, answer: Answer) -> Answer:
     return more
 
 
-def _unhandled(home: Path, answer: Answer) -> list[str]:
-    """A sentence for each topic with dead letters. Only the embedded broker is asked, and only if it has such topics:
-    the screen waits for no cluster."""
-    address = "" if answer.get("cluster") or "stale" in answer else answer.get("bootstrap")
-    if not address or not any((home / Layout.TOPICS).glob("*.dlq-0")):
+def _unhandled(client: Client, answer: Answer) -> list[str]:
+    """A sentence for each topic with dead letters. The embedded broker is asked only if it has such topics; a cluster
+    only while it answers, and about declared topics, since others may belong to anyone.
+    """
+    home, cluster = client.home, answer.get("cluster")
+    if "stale" in answer or not answer.get("bootstrap"):
+        return []
+    if not (cluster == "reached" if cluster else any((home / Layout.TOPICS).glob("*.dlq-0"))):
         return []
     from headworks.cli.topics.tables import unhandled
+    from headworks.config.cluster_connection import connection_of
     from headworks.file_timeouts import in_time
     from headworks.streams.client.connect import connect
 
     def ask() -> list[str]:
-        with connect(address, 0.0) as broker:
-            return [f"{text}; {fix}" for text, fix in islice(unhandled(broker), UNMET_MAX)]
+        declared = client.call("GET", "/v1/topics") if cluster else {}
+        if cluster and not declared["topics"]:
+            return []
+        where = connection_of(home, declared["engine"]) if cluster else None
+        with connect(where or answer["bootstrap"], 0.0) as broker:
+            found = unhandled(broker, declared.get("topics"))
+            return [f"{text}; {fix}" for text, fix in islice(found, UNMET_MAX)]
 
     try:
         return in_time(ask, BROKER_S)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 
 from headworks.cli.text import Display, columns, many
 from headworks.client import Answer
@@ -51,11 +51,15 @@ def dead_letters_left(cluster: KafkaClient, topic: str) -> dict[TopicPartition, 
     return {**cluster.offsets(own, START), **{one: at for one, at in done.items() if one in own}}
 
 
-def unhandled(cluster: KafkaClient) -> Iterator[tuple[str, str]]:
-    """For each topic with dead letters that were not sent back: a sentence, and the commands that deal with them."""
+def unhandled(cluster: KafkaClient, only: Container[str] | None = None) -> Iterator[tuple[str, str]]:
+    """For each topic with dead letters that were not sent back: a sentence, and the commands that deal with them.
+    `only`: the topics that are of interest.
+    """
     from headworks.streams.client.dead_letters import DEAD
 
     for name in (name for name in cluster.topics() if name.endswith(DEAD)):
+        if only is not None and name.removesuffix(DEAD) not in only:
+            continue
         left = dead_letters_left(cluster, name)
         ends = cluster.offsets(list(left), END)
         if count := sum(ends[one] - at for one, at in left.items()):

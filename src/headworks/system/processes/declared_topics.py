@@ -272,16 +272,19 @@ class DeclaredTopics:
 
     def warning(self) -> str:
         """What may go wrong with the topics of a cluster; empty when there is nothing to tell."""
-        if not self._single_copies:
+        specs = self.specs if self._broker.external else {}  # they may have changed since the cluster last answered
+        single = [name for name in self._single_copies if name in specs and specs[name].replicas is None]
+        if not single:
             return ""
-        first, *more = self._single_copies
+        first, *more = single
         named = f"{first} and {len(more)} more have" if more else f"{first} has"
         return f"{named} one copy in the cluster, which a node may take along: `hw topic replicas {first}`"
 
     def faults_now(self) -> dict[str, str]:
         """With what was removed since we looked last."""
         if self._broker.external:
-            return {**self._wrong_copies, **self.faults}
+            found = {**self._wrong_copies, **self.faults}
+            return {name: fault for name, fault in found.items() if name in self.specs}
         if (self._broker.bootstrap(), self.specs) != self._done:
             return self.faults
         removed = [name for name in self._made if not (self._home / Layout.TOPIC_SETTINGS / f"{name}.json").exists()]
