@@ -214,12 +214,12 @@ def older_system(home: Path, pid: int | None) -> str:
     folder = home / Layout.SYSTEM_FOLDER
     if (
         pid is None
-        or _is_of_another_installation(home)
+        or is_of_another_installation(home)
         or _is_young(folder / "pid")
         or installed_code.is_current(folder, installed_code.EVERYTHING, str(pid))
     ):
         return ""
-    return "the system process runs older code than this `hw`: `hw debug system restart` replaces it, units run on"
+    return "the system process runs older code than this `hw`: `hw upgrade --installed` replaces it, units run on"
 
 
 def other_version(home: Path) -> str:
@@ -228,7 +228,7 @@ def other_version(home: Path) -> str:
 
     found = versions_of(home)
     own = found.get(found.current) if found is not None else None
-    if own is None or not _is_of_another_installation(home):
+    if own is None or not is_of_another_installation(home):
         return ""
     if installed_code.recorded(home / Layout.SYSTEM_FOLDER)[0] == installed_code.digest(installed_code.EVERYTHING):
         return ""
@@ -236,7 +236,7 @@ def other_version(home: Path) -> str:
     return f"{what}; this `hw` is {headworks.__version__} and does not change that"
 
 
-def _is_of_another_installation(home: Path) -> bool:
+def is_of_another_installation(home: Path) -> bool:
     """Whether `hw upgrade` has chosen a version that is not the one of this command."""
     from headworks.host.platform_versions import environment, versions_of
 
@@ -247,7 +247,7 @@ def _is_of_another_installation(home: Path) -> bool:
 
 def older_sessions(home: Path) -> Iterator[str]:
     """The ids of living sessions that run older code than the command, or than the platform's own version."""
-    is_other, system = _is_of_another_installation(home), home / Layout.SYSTEM_FOLDER
+    is_other, system = is_of_another_installation(home), home / Layout.SYSTEM_FOLDER
     now = installed_code.recorded(system)[0] if is_other else installed_code.digest(installed_code.EVERYTHING)
     for file in sorted((home / Layout.SESSIONS_FOLDER).glob("*/pid")):
         if running_pid(file) is not None and not _is_young(file) and installed_code.recorded(file.parent)[0] != now:

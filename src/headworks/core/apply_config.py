@@ -47,6 +47,9 @@ def config_applied(draft: Draft, event: ConfigApplied, now: Now) -> None:
     before = old.units if old is not None else {}
     changed = _changed(before, event.spec.units)
     text = _difference(before, event.spec.units, len(changed))
+    if old is not None and (settings := _changed_settings(old, event.spec)):
+        units = text.replace(": none changed", " as before")
+        text = f"{', '.join(settings)} changed; {units}"
     if event.rolls_back:
         text = f"platform.yaml has the settings of {event.spec.digest[:8]} again; {text}"
     use_spec(draft, with_deployed(draft, event.spec), now)
@@ -115,6 +118,18 @@ def _difference(old: Units, new: Units, changed: int) -> str:
     counts = {"new": len(new.keys() - old), "changed": changed, "removed": len(old.keys() - new)}
     said = [f"{count} {word}" for word, count in counts.items() if count]
     return f"{len(new)} unit{'' if len(new) == 1 else 's'}: {', '.join(said) or 'none changed'}"
+
+
+def _changed_settings(old: PlatformSpec, new: PlatformSpec) -> list[str]:
+    """The keys at the top of the file, other than units, whose values differ."""
+
+    def value(spec: PlatformSpec, field: str) -> object:
+        if field == "topics":  # the line on which one is declared is no setting
+            return {name: msgspec.structs.replace(topic, origin="") for name, topic in spec.topics.items()}
+        return getattr(spec, field)
+
+    fields = [field for field in new.__struct_fields__ if field not in ("name", "units", "root", "digest")]
+    return [field.removesuffix("_bytes") for field in fields if value(old, field) != value(new, field)]
 
 
 def _changed(old: Units, new: Units) -> list[str]:

@@ -66,8 +66,11 @@ def test_older_code() -> None:
         assert troubles(here, "older-code") == ["the system process runs older code than this `hw`"]
         for words in (("status",), ("up", "-d")):
             done = here.hw(*words).good()
-            assert "`hw debug system restart` replaces it" in done.out + done.err
-        here.hw("debug", "system", "restart").good()
+            assert "`hw upgrade --installed` replaces it" in done.out + done.err
+        system, unit = here.pid("system"), here.units()["sleeper"]["pid"]
+        assert here.hw("upgrade", "--installed", "--plan").code == 2 and here.pid("system") == system
+        assert "as installed; units ran on" in here.hw("upgrade", "--installed").good().out
+        assert here.pid("system") != system and here.units()["sleeper"]["pid"] == unit
         os.utime(wait_for(lambda: (folder / "code").exists() and folder / "pid"), (1.0, 1.0))
         wait_for(lambda: troubles(here, "older-code") == [], "the note of the new process")
         assert "older code" not in here.hw("status").out

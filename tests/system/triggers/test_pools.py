@@ -41,6 +41,8 @@ def test_tasks_wait_for_a_slot_in_the_order_in_which_they_came() -> None:
 
         here.write(PLATFORM.replace("SLOTS", "2"))
         assert "slots: 1 → 2" in here.hw("apply").good().out
+        applied = here.hw("events", "--kind", "ConfigApplied", "--json").json["events"][-1]["text"]
+        assert applied.startswith("pools changed; ") and " units as before, by " in applied
         here.until("c", "ready")
 
         (here.root / "shop").mkdir()

@@ -81,7 +81,7 @@ def older_code(place: CheckedPlatform) -> Iterator[Problem]:
     """The system process and the sessions run the installed code"""
     found = place.hello and place.hello["system"]
     if found and found["state"] == "up" and (told := older_system(place.home, found["pid"])):
-        yield Problem(told.partition(":")[0], "hw debug system restart (units run on)")
+        yield Problem(told.partition(":")[0], "hw upgrade --installed (units run on)")
     for id in older_sessions(place.home):
         yield Problem(f"the session {id} runs older code than this `hw`", "end it at its terminal, and open a new one")
 

@@ -218,6 +218,7 @@ def upgrade_options(function: Function) -> Function:
     help="So long a new version of Headworks must answer until it has proved itself (60).",
 )
 @click.option("--wait", "only_wait", is_flag=True, help="Change nothing: wait, and tell how the last upgrade ended.")
+@click.option("--installed", is_flag=True, help="Use the Headworks that pip, pipx, uv or `git pull` has updated.")
 @upgrade_options
 @click.pass_obj
 def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: str | None, **how: Any) -> None:
@@ -235,6 +236,11 @@ def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: s
     """
     healthy_for_s = how.pop("healthy_for")
     only_wait = how.pop("only_wait")
+    if how.pop("installed"):
+        if app or control or only_wait or how["only_plan"] or how["detach"]:
+            raise Refused("cannot combine `--installed` with this", hint="write `hw upgrade --installed` alone")
+        _use_installed(cli)
+        return
     if app is None or _is_platform(app):
         if control is not None or only_wait:
             control = control or "wait for"
@@ -258,6 +264,22 @@ def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: s
         cli.show(answer, lambda shown, _: [f"the upgrade to {app} {shown['to']} is paused"])
         return
     _change(cli, app, "upgrade", {"control": control} if control else {"release": release}, how)
+
+
+def _use_installed(cli: CliContext) -> None:
+    """Replace the system process, so that it loads the code that is installed now."""
+    from headworks.cli.commands.debug import change_system
+    from headworks.cli.drift import is_of_another_installation
+
+    if is_of_another_installation(cli.home):
+        told = "cannot use the installed Headworks: this platform has a version of its own, from `hw upgrade`"
+        raise Refused(told, hint="name the next one: `hw upgrade VERSION`")
+    found = change_system(cli, "restart")
+    if found["state"] != "up":
+        hint = "units run on; `hw doctor` says why. Install the previous version, and repeat this command"
+        raise Error("cannot start the system process of the installed Headworks", hint=hint)
+    told = f"{cli.platform} runs Headworks {cli.client().platform()['version']} as installed; units ran on"
+    cli.show({"schema": "hw.system/1", **found}, lambda *_: [told])
 
 
 def _wait(cli: CliContext, app: str, release: str | None, timeout_s: float | None) -> None:

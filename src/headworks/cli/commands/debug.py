@@ -39,15 +39,18 @@ def state(cli: CliContext) -> None:
 def system(cli: CliContext, action: str) -> None:
     """Restart the system process, or keep it away. Units keep running.
 
-    After an update of the package `restart` brings the new version in, and returns when that answers.
+    `restart` returns when the new process answers. After an update of the package, use `hw upgrade --installed`.
     """
+    answer = {"schema": "hw.system/1", **change_system(cli, action)}
+    cli.show(answer, lambda shown, display: columns(["WHAT", "VALUE"], flat(shown), display))
+
+
+def change_system(cli: CliContext, action: str) -> Answer:
+    """Have boot do this with the system process; what boot then says of it."""
     with connect_to_boot(cli.home) as boot:
         old = boot.call("hello")["system"]
-        found = boot.call("system", action="stop" if action == "hold" else action)["system"]
-        if action == "restart":
-            found = _replaced(boot, old)
-    answer = {"schema": "hw.system/1", **found}
-    cli.show(answer, lambda shown, display: columns(["WHAT", "VALUE"], flat(shown), display))
+        found: Answer = boot.call("system", action="stop" if action == "hold" else action)["system"]
+        return _replaced(boot, old) if action == "restart" else found
 
 
 def _replaced(boot: BootConnection, old: Answer) -> Answer:
