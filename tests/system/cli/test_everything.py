@@ -122,6 +122,15 @@ def test_an_abbreviated_name_says_first_which_unit_it_means(here: Site) -> None:
     assert "is meant" not in here.hw("restart", "web", "main/db", "db.2").good().err
 
 
+def test_scripts_can_demand_whole_names(here: Site) -> None:
+    exact, before = {"HEADWORKS_EXACT_NAMES": "1"}, pids(here)
+    for words in (("stop", "db", "we"), ("restart", "we"), ("hold", "we"), ("run", "nigh"), ("pause", "nigh")):
+        done = here.hw(*words, env=exact)
+        assert done.code == 4 and "only whole names count" in done.err, words
+    assert pids(here) == before
+    here.hw("restart", "web", "main/db", "db.2", env=exact).good()
+
+
 def test_the_name_of_a_removed_unit_stops_no_other_one(here: Site) -> None:
     """A script may still name it."""
     here.up(f"{UNITS}  ma: {{command: ['true'], trigger: on-start}}\n")

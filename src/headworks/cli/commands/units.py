@@ -7,6 +7,7 @@ What `--all`, `--label` and `--app` mean for each of them: `model/selection.py`.
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 import time
@@ -54,6 +55,7 @@ UNHOLD = """End the hold on units.
 A service that would run without the hold starts; one that was stopped before or meanwhile stays stopped."""
 UNITS_MAX = 1000  # whose schedules are looked at
 NAMED_MAX = 3
+EXACT_NAMES = "HEADWORKS_EXACT_NAMES"  # for scripts: `hw stop db` never means `db-backup`
 LOOKED_AT = ("start", "restart", "reload")  # after these people expect that an edited file is at work
 ALL = {
     "start": "All services that start with the platform.",
@@ -141,6 +143,8 @@ def warn_of_schedules(cli: CliContext, client: Client, targets: Sequence[str], t
 
 def ask(cli: CliContext, client: Client, verb: str, names: Sequence[str], **args: Any) -> Answer:
     """Have the request recorded, and say which unit each abbreviated name means before telling what becomes of it."""
+    if os.environ.get(EXACT_NAMES, "") not in ("", "0") and names:
+        _refuse_abbreviations(cli, client, verb, names)
     request_id = uuid.uuid4().hex[:12]  # sent again with the same id, it is the same request
     asked = partial(client.ask, verb, names, id=request_id, node=cli.node, **args)
     request = retry_while_away(client, asked, final=NODE_AWAY)
@@ -149,6 +153,14 @@ def ask(cli: CliContext, client: Client, verb: str, names: Sequence[str], **args
     for word, name in abbreviations(names, request["targets"]).items():
         cli.message(f"there is no {word}: {short(name)} is meant", "yellow")
     return request
+
+
+def _refuse_abbreviations(cli: CliContext, client: Client, verb: str, names: Sequence[str]) -> None:
+    """Raises NotFound for a word that is only the beginning of a name."""
+    known = client.with_nodes_of(names) if cli.node is None else cli.all_nodes()
+    for word, name in abbreviations(names, retry_while_away(client, partial(known.resolve, *names))).items():
+        hint = f"with {EXACT_NAMES} only whole names count; did you mean {short(name)}?"
+        raise NotFound(f"cannot {verb} {word!r}: there is no such unit", hint=hint, code="no_such_unit")
 
 
 def ask_selected(cli: CliContext, client: Client, verb: str, names: Sequence[str], choice: Selector) -> Answer:
