@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING
 import headworks
 from headworks import files
 from headworks.cli.context import CliContext
-from headworks.cli.machine_hints import folders_of, missing_folders
+from headworks.cli.machine_hints import folders_of, missing_folders, other_cases, patterns_of
 from headworks.client import Answer, Client
 from headworks.config.reading.applied_from import AppliedFrom, FileState, applied_from, as_typed, state_of
 from headworks.errors import Error
@@ -58,7 +58,7 @@ def note_files(home: Path, loaded: Loaded) -> None:
         "release": next((unit.release for unit in units), ""),
     }
     if folders := folders_of(units):
-        about["folders"] = folders
+        about |= {"folders": folders, "patterns": patterns_of(units)}
     if reads := files_read(home, units):
         about |= {"reads": reads, "states": _states(reads)}
     with suppress(OSError):
@@ -204,6 +204,12 @@ def sentences(noted: AppliedFrom, units: Iterable[Answer], restarted: Collection
 def without_folder(home: Path, unit: str = "") -> list[str]:
     """A sentence for each missing folder in which applied units wait for files."""
     return list(missing_folders(applied_from(home).folders, unit))
+
+
+def missed_files(home: Path, unit: str) -> list[str]:
+    """A sentence for each file trigger of a unit that misses a file because of its capitals."""
+    patterns = applied_from(home).patterns.get(unit)
+    return list(other_cases(patterns)) if patterns else []
 
 
 def older_system(home: Path, pid: int | None) -> str:

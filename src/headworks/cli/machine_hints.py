@@ -55,6 +55,35 @@ def missing_folders(folders: Mapping[str, Sequence[str]], unit: str = "") -> Ite
             yield f"there is no folder {shown}, where {waits} for files: {remedy}"
 
 
+def patterns_of(units: Iterable[UnitSpec]) -> dict[str, list[tuple[str, str]]]:
+    """The folders and patterns of file triggers, by the full name of their unit."""
+    from headworks.model.triggers import File
+
+    found = {
+        unit.full_name: [(one.folder, one.pattern) for one in unit.triggers if isinstance(one, File)] for unit in units
+    }
+    return {name: patterns for name, patterns in found.items() if patterns}
+
+
+def other_cases(patterns: Iterable[tuple[str, str]]) -> Iterator[str]:
+    """A sentence for each pattern that misses a file only because of capitals, as devices and Windows write them."""
+    from headworks.file_timeouts import each_in_time  # slow to import
+
+    for found in each_in_time(_missed, list(patterns), LOOK_S):
+        if isinstance(found, str) and found:
+            yield f"{found}: `ignore_case: true` beside the `path:` of the trigger takes such files, too"
+
+
+def _missed(place: tuple[str, str]) -> str:
+    from headworks.host.glob_listing import Listing
+    from headworks.model.triggers import any_case
+
+    folder, pattern = place
+    fitting = {path for path, _ in Listing(folder, pattern)}
+    missed = next((path for path, _ in Listing(folder, any_case(pattern)) if path not in fitting), None)
+    return "" if missed is None else f"{missed} does not match {pattern}"
+
+
 def hints(loaded: Loaded) -> Iterator[str]:
     """What to tell about a configuration that is planned or applied."""
     yield from missing_folders(folders_of(loaded.spec.units.values()))

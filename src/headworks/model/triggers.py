@@ -7,6 +7,7 @@ away, is said by the fields that all timed triggers share. Next: `core/fire_time
 
 from __future__ import annotations
 
+import re
 from typing import Literal
 
 import msgspec
@@ -123,3 +124,18 @@ class File(InputTrigger, frozen=True, tag="file"):
 
 
 Trigger = OnStart | Manual | Cron | Every | Hours | After | StoreChange | Data | File
+
+
+def any_case(pattern: str) -> str:
+    """The glob pattern that matches the same paths in capitals and small letters: `*.[cC][sS][vV]` for `*.csv`."""
+
+    def other(letters: str) -> str:
+        swapped = letters.swapcase()
+        return swapped if letters[0].isalpha() and letters[-1].isalpha() and len(swapped) == len(letters) else ""
+
+    def both(part: re.Match[str]) -> str:
+        if len(text := part[0]) > 1:  # a set: each of its letters and ranges gets its counterpart
+            return "[" + re.sub(r".-.|.", lambda one: one[0] + other(one[0]), text[1:-1]) + "]"
+        return f"[{text}{other(text)}]" if other(text) not in ("", text) else text
+
+    return re.sub(r"\[!?+\]?+[^\]/]*\]|.", both, pattern)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import resource
 import subprocess
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from click.testing import CliRunner
 from headworks.cli.checks import CheckedPlatform, machine
 from headworks.cli.commands.configuration import explain
 from headworks.cli.machine_hints import hints
+from headworks.model.triggers import any_case
 from support.config import loaded_from
 
 WAITS = """version: 1
@@ -78,3 +80,19 @@ def test_shells_complete_the_fields_that_can_be_explained() -> None:
     assert "plain,services.web.restart.policy\n" in completed("services.web.restart.p")
     assert completed("resta") == "plain,restart\n"
     assert completed("no.such.").strip() == ""
+
+
+@pytest.mark.parametrize(
+    ("pattern", "fitting", "other"),
+    [
+        ("*.csv", "DATA.CsV", "data.tsv"),
+        ("[a-c]?.ü", "B1.Ü", "D1.ü"),
+        ("[!a]*", "B", "A"),
+        ("[a-]x", "-X", "bx"),
+        ("[]a]", "A", "b"),
+        ("a[b", "A[B", "ab"),
+        ("ß[0-9]", "ß1", "S1"),
+    ],
+)
+def test_a_pattern_for_any_case(pattern: str, fitting: str, other: str) -> None:
+    assert fnmatchcase(fitting, any_case(pattern)) and not fnmatchcase(other, any_case(pattern))

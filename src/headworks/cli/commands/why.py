@@ -6,7 +6,7 @@ import click
 
 from headworks.cli.commands.history import event_line
 from headworks.cli.context import CliContext
-from headworks.cli.drift import without_folder
+from headworks.cli.drift import missed_files, without_folder
 from headworks.cli.options import answer_options, unit_name, which_node
 from headworks.cli.text import Display, age, cut, without_controls, wrapped
 from headworks.client import Answer, Client
@@ -38,7 +38,8 @@ def why(cli: CliContext, name: str) -> None:
         return
     answer = client.why(instances[0])
     cli.show(answer, view, lambda shown: [shown["instance"]])
-    for line in without_folder(client.home, unit_of(instances[0])) if "@" not in instances[0] else ():
+    unit = unit_of(instances[0])
+    for line in (*without_folder(client.home, unit), *missed_files(client.home, unit)) if "@" not in unit else ():
         cli.message(line, "yellow")
     if len(instances) > 1:
         cli.message(f"there are {len(instances)} instances; this is the first: `hw why {short(instances[1])}`", "dim")

@@ -21,6 +21,7 @@ from headworks.model import triggers
 from headworks.model.predicate import parse
 from headworks.model.specs import UnitSpec, Watch
 from headworks.model.trigger_input import EVENTS_TOPIC
+from headworks.model.triggers import any_case
 
 _OF_A_SHELL = re.compile(r"^~|\$[A-Za-z]|\{[^{}]*,[^{}]*\}")  # what a shell would replace
 _OTHER_SIGNS = re.compile(r"\\|, ")  # a path of Windows, or several in one text
@@ -52,6 +53,7 @@ def build_file_trigger(declared: Declared, settings: Trigger, zone: str, path: P
     path = (*path, "file")
     _check_unit(declared, path)
     folder, pattern = folder_and_pattern(declared, settings.file.path, (*path, "path"))
+    pattern = any_case(pattern) if settings.file.ignore_case else pattern
     _check_input(declared, settings.file, path)
     return (settings.file.to_spec(triggers.File, folder=folder, pattern=pattern),)
 

@@ -48,6 +48,7 @@ class AppliedFrom(NamedTuple):
     states: Mapping[str, FileState] = {}  # of these files, when they were applied or their services were restarted
 
     folders: Mapping[str, tuple[str, ...]] = {}  # in which units wait for files, and these units
+    patterns: Mapping[str, list[tuple[str, str]]] = {}  # by unit: the folders and patterns of its file triggers
 
     @property
     def is_there(self) -> bool:
@@ -74,6 +75,7 @@ def applied_from(home: str | os.PathLike[str]) -> AppliedFrom:
             str(about.get("release", "")), {str(path): tuple(units) for path, units in about.get("reads", {}).items()},
             {str(path): FileState(*state) for path, state in about.get("states", {}).items()},
             {str(path): tuple(units) for path, units in about.get("folders", {}).items()},
+            {unit: [(folder, one) for folder, one in pairs] for unit, pairs in about.get("patterns", {}).items()},
         )  # fmt: skip
     except (OSError, ValueError, LookupError, TypeError, AttributeError):
         return AppliedFrom()

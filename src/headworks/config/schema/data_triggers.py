@@ -9,7 +9,7 @@ from typing import Annotated
 
 from pydantic import Field
 
-from headworks.config.schema.field_types import Constant, Duration, Integer, Size, one_of
+from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Size, one_of
 from headworks.config.schema.section import Section
 from headworks.model.trigger_input import INPUT_ITEMS_MAX
 from headworks.model.triggers import Mode
@@ -51,6 +51,9 @@ class FileTrigger(InputTrigger):
 
     path: Constant = Field(
         description="A pattern for the files: `inbox/*.csv`; `**` is any number of folders. Relative to this file."
+    )
+    ignore_case: Boolean = Field(
+        default=False, description="Capitals do not matter behind the fixed folder: `*.csv` also takes `DATA.CSV`."
     )
     stable: Duration = Field(default=5.0, description="A file is complete when it has not changed for this time.")
     size_min: Size = Field(default=0, description="Smaller files are not complete, however old they are.")
