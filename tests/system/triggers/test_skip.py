@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from support.cli import site
+from support.waiting import wait_for
 
 PLATFORM = """
 tasks:
@@ -29,10 +30,16 @@ def test_the_chain_goes_on_and_the_history_tells_what_was_skipped() -> None:
         assert here.hw("status", "clean", "--json").json["instances"][0]["last"]["skipped"]
         assert "it is skipped, and counts as successful" in here.hw("next", "clean").out
 
+        assert "it was skipped (`skip: true`); `hw run clean` runs it" in here.hw("logs", "clean").good().err
+
         here.hw("run", "clean").good()
+        assert "it was skipped" not in here.hw("logs", "clean").good().err
         assert (here.folder / "cleaned").exists()
 
         (here.root / "shop").mkdir()
         (here.root / "shop/app.yaml").write_text(APP)
         here.hw("deploy", str(here.root / "shop")).good()
         assert here.units()["migrate"]["reason"].startswith("skipped")
+        here.hw("app", "remove", "shop").good()
+        told = "there is no output of shop/migrate, which was removed from the platform\n"
+        wait_for(lambda: here.hw("logs", "shop/migrate").err == told, "`hw logs` to say that it is gone")

@@ -31,7 +31,7 @@ from headworks.client.find_home import not_running
 from headworks.errors import Error, NotFound, Refused
 from headworks.host.output.levels import LEVELS, LevelPattern
 from headworks.model.selection import Selector
-from headworks.names import EVERY, on_node, resolve_all, run_number, short, split_node, split_run
+from headworks.names import EVERY, on_node, resolve_all, run_number, short, split_node, split_run, unit_of
 
 if TYPE_CHECKING:
     from headworks.client.node_output import AllFollower
@@ -141,9 +141,19 @@ def _no_line(cli: CliContext, chosen: list[str], choice: dict[str, Any]) -> str:
         return "no line fits"
     names = ", ".join(map(short, chosen))
     with suppress(Error):
-        units = {name_of(unit): unit for unit in cli.all_nodes().at_once().units()["units"]}
+        client = cli.all_nodes().at_once()
+        answer = client.units()
+        units = {name_of(unit): unit for unit in answer["units"]}
+        if not any(name in units for name in chosen):
+            is_whole = "stale" not in answer and not answer.get("unreachable")
+            return f"there is no output of {names}{', which was removed from the platform' if is_whole else ''}"
         if not any(units[name]["started_at"] or units[name]["exit"] for name in chosen if name in units):
             return f"{names}: has not run yet"
+        if len({unit_of(name) for name in chosen}) == 1:
+            unit = short(unit_of(chosen[0]))
+            runs = [one["last"] for one in client.unit(unit_of(chosen[0]))["instances"] if one["last"]]
+            if runs and all(run.get("skipped") for run in runs):
+                return f"there is no output of {names}: it was skipped (`skip: true`); `hw run {unit}` runs it"
     own = "programs with a log file of their own, or a `>` in their command, write there"
     return f"there is no output of {names}: {own}"
 
