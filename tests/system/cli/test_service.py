@@ -4,6 +4,7 @@ its protocol."""
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -18,7 +19,7 @@ import pytest
 
 from headworks.cli.commands.install_service import SYSTEM_UNITS, unit_name
 from headworks.errors import NotFound
-from support.cli import Site, site
+from support.cli import HW, Site, site
 from support.ports import own_folder
 from support.processes import alive
 from support.systemd import systemd, user_systemd
@@ -200,3 +201,48 @@ def test_kill_boot_under_systemd_and_find_the_same_pids() -> None:
             subprocess.run(["systemctl", "stop", name], check=False)
             file.unlink()
             subprocess.run(["systemctl", "daemon-reload"], check=False)
+
+
+JOURNAL = """
+set -e
+printf '[Journal]\\nStorage=volatile\\nReadKMsg=no\\nAudit=no\\n' > /etc/systemd/journald.conf
+journald=/etc/systemd/system/systemd-journald
+printf '[Socket]\\nListenDatagram=/run/systemd/journal/socket\\nPassCredentials=yes\\n' > $journald.socket
+printf '[Service]\\nType=notify\\nStandardOutput=null\\nExecStart=/lib/systemd/systemd-journald\\n' > $journald.service
+systemctl start systemd-journald.socket systemd-journald.service
+systemctl log-target journal
+mkdir -p /plant /etc/systemd/system/headworks-plant.service.d
+cd /plant
+echo '{version: 1, platform: plant, services: {web: {command: [sleep, "86400"]}}}' > platform.yaml
+"$HW" up . --wait
+"$HW" down
+"$HW" install-service
+for line in "" "$QUIET"; do
+    printf '[Service]\\n%s\\n' "$line" > /etc/systemd/system/headworks-plant.service.d/quiet.conf
+    systemctl daemon-reload
+    systemctl start headworks-plant
+    "$HW" up --wait
+    kill -9 $(systemctl show -P MainPID headworks-plant)
+    until [ "$(systemctl show -P NRestarts headworks-plant)" = 1 ] && systemctl -q is-active headworks-plant; do
+        sleep 0.05
+    done
+    systemctl stop headworks-plant
+    journalctl --sync
+    journalctl --cursor-file=/run/cursor -o cat -u headworks-plant
+    echo ====
+done
+"""
+
+
+@pytest.mark.nightly
+def test_what_systemd_writes_about_a_killed_boot_and_how_the_page_silences_it(tmp_path: Path) -> None:
+    page = (Path(__file__).parents[3] / "docs/how-to/run-as-a-service.md").read_text()
+    quiet = "\n".join(re.findall(r"`((?:LogLevelMax|SyslogLevel)=\w+)`", page))
+    with systemd(tmp_path) as inside:
+        words = [*inside, "env", "-i", "HOME=/plant", f"PATH={os.defpath}", f"HW={HW}", f"QUIET={quiet}", "sh", "-c"]
+        done = subprocess.run([*words, JOURNAL], capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    usual, silenced, _ = done.stdout.split("====")
+    assert "code=killed" in usual and "Found left-over process" in usual and "Found left-over process" in page
+    assert silenced.count("serves /plant") == 2, "both boots are heard"
+    assert "left-over" not in silenced and "remains running" not in silenced
