@@ -203,6 +203,7 @@ def _run_ended(draft: Draft, event: e.RunEnded, now: Now) -> None:
         return
     instance, run = found
     spec = draft.spec_of(instance)
+    event = _without_relay(event) if spec is not None and spec.tty else event
     end = event.exit
     before = (
         run.platform_start != draft.platform_start and event.exit.known
@@ -247,6 +248,12 @@ def _run_ended(draft: Draft, event: e.RunEnded, now: Now) -> None:
     if finished or (is_over and not asked_for):
         conditions = {"completed", "succeeded" if ok else "failed"}
         notify_followers(draft, draft.instances[instance.name], run.id, conditions, now)
+
+
+def _without_relay(event: e.RunEnded) -> e.RunEnded:
+    """The relay of a terminal outlives its program, but is nothing that the program has left behind."""
+    end = msgspec.structs.replace(event.exit, left=max(0, event.exit.left - 1))
+    return msgspec.structs.replace(event, exit=end, survivors_killed=max(0, event.survivors_killed - 1))
 
 
 def _count(spec: UnitSpec, instance: Instance, run: Run, now: Now) -> dict[str, Any]:

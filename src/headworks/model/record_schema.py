@@ -84,7 +84,7 @@ def as_draft_7(schema: Any) -> Any:
 
 
 def _references_apart(schema: Any) -> Any:
-    """Each `$ref` with constraints beside it goes to the end of `allOf`, so that pointers into the schema stay valid."""
+    """Each `$ref` with constraints beside it goes to the end of `allOf`, so pointers into the schema stay valid."""
     if isinstance(schema, list):
         return [_references_apart(one) for one in schema]
     if not isinstance(schema, dict):

@@ -189,6 +189,7 @@ class UnitSpec(msgspec.Struct, frozen=True):
     here: Here = None  # the numbers of the instances that run on this node; without `instances`, any number means it
     pool: str = ""  # each run of a task needs a slot of this pool
     skip: bool = False  # triggers of a task start no program, and each of their starts counts as a successful run
+    tty: bool = False  # its standard streams are a pseudo terminal
 
     @property
     def full_name(self) -> str:
@@ -218,7 +219,7 @@ DEPENDS = "depends_on"  # in `UnitSpec.awaited`
 RUN_FIELDS = (  # what a running process was given: a change of these restarts a service; all others apply in place
     "command", "directory", "env", "vars", "user", "group", "umask", "limits", "nice", "cpus", "stdin", "stderr",
     "listen", "watchdog_s", "version", "zone", "streams", "release", "env_file",
-    "content", "stage", "leased",
+    "content", "stage", "leased", "tty",
 )  # fmt: skip
 
 
@@ -230,7 +231,7 @@ def run_digest(spec: UnitSpec) -> str:
     if spec.stage is not None:  # other stages are no reason for a restart
         fields["stage"] = msgspec.structs.replace(spec.stage, readers={})
     fields["leased"] = spec.leased and spec.exclusive  # a run that has none cannot get one
-    for name in ("release", "env_file", "content", "stage", "leased"):
+    for name in ("release", "env_file", "content", "stage", "leased", "tty"):
         if not fields[name]:
             del fields[name]
     if spec.content:  # the next release restarts only units whose files or settings have changed

@@ -136,6 +136,6 @@ def any_case(pattern: str) -> str:
     def both(part: re.Match[str]) -> str:
         if len(text := part[0]) > 1:  # a set: each of its letters and ranges gets its counterpart
             return "[" + re.sub(r".-.|.", lambda one: one[0] + other(one[0]), text[1:-1]) + "]"
-        return f"[{text}{other(text)}]" if other(text) not in ("", text) else text
+        return f"[{text}{other(text)}]" if text == "[" or other(text) not in ("", text) else text
 
     return re.sub(r"\[!?+\]?+[^\]/]*\]|.", both, pattern)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 import time
 from itertools import islice
-from pathlib import Path
 from typing import Any
 
 import click

@@ -41,7 +41,7 @@ from headworks.cli.text import many
 from headworks.client import Answer, Client, find_home, name_of
 from headworks.errors import NotFound, Refused
 from headworks.home import Layout
-from headworks.names import short, short_names
+from headworks.names import resolve_all, short, short_names
 
 if TYPE_CHECKING:
     from headworks.config import Loaded, Plan
@@ -61,6 +61,13 @@ STOPPED_S = 5.0  # an update stopped for this long counts as failed: the instanc
 @click.option("-d", "--detach", is_flag=True, help="Return once everything is on its way.")
 @click.option("--wait", is_flag=True, help="Return once every service is ready and every on-start task has ended.")
 @click.option("--again", is_flag=True, help="Apply the file also if it was rolled back with `hw rollback`.")
+@click.option(
+    "--exit-with",
+    metavar="NAME",
+    multiple=True,
+    help="Show all output until this unit ends; then stop everything, and exit with its code. May be repeated.",
+)
+@click.option("--exit-with-any", is_flag=True, help="The same for the first service that ends.")
 @timeout
 @answer_options
 @click.pass_obj
@@ -74,6 +81,9 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
 
     With `-d` or `--wait`, `--json` answers as `hw status --json` does.
     """
+    began, is_tied = time.time(), bool(how["exit_with"] or how["exit_with_any"])
+    if is_tied and (detach or wait):
+        raise click.UsageError("`--exit-with` stays until the end: it cannot be combined with `-d` or `--wait`")
     if not cli.is_person and not (detach or wait):
         hint = "`hw up -d --json` answers once everything is on its way, `hw up --wait --json` once it is ready"
         raise Refused("cannot show the platform live and answer with data", hint=hint)
@@ -83,8 +93,12 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
     loaded, early = _load(cli, named) if named else (None, None)
     client = cli.client().at_once()  # `start` waits, and tells why it dies
     has_run = find_home.is_running(client.home)
+    if is_tied and has_run and early is None:
+        hint = f"`{find_home.command(client.home)} down` first; `hw run NAME` runs a task in it"
+        raise Refused("cannot end the platform with a unit: it runs already", hint=hint)
     if loaded is not None:
         with nothing_left(client.home, early):
+            resolve_all(how["exit_with"], (name for one in loaded.spec.units.values() for name in one.instance_names()))
             move_apps(cli, loaded, runs=has_run)
             start_with(client, loaded, _who(), early)
             planned = apply(cli, client, loaded, again=how["again"])
@@ -95,13 +109,22 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
         warn_of_edits(cli, client)
         if has_run:
             warn_of_outdated(cli, client)
+    if is_tied:
+        from headworks.cli.exit_with import ExitWith, run_until_end
+
+        run_until_end(cli, client, ExitWith(how["exit_with"], how["exit_with_any"], began, how["timeout_s"]))
+    _go_on(cli, client, how["timeout_s"], wait=wait, detach=detach)
+
+
+def _go_on(cli: CliContext, client: Client, timeout_s: float | None, *, wait: bool, detach: bool) -> None:
+    """What follows once the configuration is applied: wait, stay, or say that it is up."""
     platform = client.platform()
     _tell_stopped(cli, platform)
     if older := older_system(client.home, platform.get("system_pid")) or other_version(client.home):
         cli.message(older, "yellow")
     if wait:
         try:
-            wait_until_ready(cli, client, how["timeout_s"])
+            wait_until_ready(cli, client, timeout_s)
         except click.exceptions.Exit:
             _answer(cli)
             raise

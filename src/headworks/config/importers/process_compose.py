@@ -32,8 +32,7 @@ from headworks.errors import Error
 
 _OWN = "a setting of process-compose itself"
 _OUTPUT = "the platform keeps the output: `hw logs NAME`; a program that reads this file will miss it"
-_ENDS = "a platform keeps running when a unit ends; `trigger: {after: {NAME: failed}}` starts a task then"
-_TERMINAL = "units have no terminal"
+_ENDS = "a platform keeps running when a unit ends, unless it is started with `hw up --exit-with NAME`"
 _AGENTS = "units are no tools of a language model"
 KEYS = (
     Key("name", "platform"),
@@ -79,9 +78,9 @@ KEYS = (
     Key("processes.launch_timeout_seconds", "", "`ready: {within: …}` limits the start"),
     Key("processes.availability.exit_on_end", "", _ENDS),
     Key("processes.availability.exit_on_skipped", "", _ENDS),
-    Key("processes.shutdown.send_keys", "", _TERMINAL),
-    Key("processes.is_tty", "", _TERMINAL),
-    Key("processes.is_interactive", "", _TERMINAL),
+    Key("processes.shutdown.send_keys", "", "`stop: {command: …}` can write them to the input of `stdin: fifo`"),
+    Key("processes.is_tty", "services.*.tty"),
+    Key("processes.is_interactive", "services.*.tty", "with `stdin: fifo`, a file for its input"),
     Key("processes.is_elevated", "", "`user: root` in a platform that runs as root"),
     Key("processes.watch", "services.*.watch", "without what `exclude` names"),
     Key("processes.is_dotenv_disabled", "", "`env_file: []` leaves `.env` out"),
@@ -266,6 +265,10 @@ class _Process:
         own["depends_on"] = self._waits()
         own["success_exit"] = [int(one.text) for one in entry.texts("success_exit_codes") if one.text.isdecimal()]
         own["stop"] = self._stop()
+        if self._says("is_interactive") == "true":
+            own |= {"tty": True, "stdin": "fifo"}
+        if self._says("is_tty") == "true":
+            own["tty"] = True
         entry.node("extends")
         return filled(own)
 

@@ -240,11 +240,6 @@ def _table(words: Mapping[str, _Key | str]) -> _Table:
 
 _NO_CONTAINERS = "Headworks runs the programs of this machine, without containers: `command` names one"
 _OUTPUT = "the platform keeps the output: `hw logs NAME` shows it, and `logs: {keep: 64MiB}` says how much is kept"
-_NO_TERMINAL = (
-    "units have no terminal; the program `script` can give them one:\n"
-    "command: [script, -qefc, exec PROGRAM ARGUMENTS, /dev/null]\n"
-    "stop: {command: [sh, -c, 'kill $(cat /proc/$MAINPID/task/*/children)']}"
-)
 _NO_MEMORY = "the memory of a unit cannot be limited; `limits: {as: 2GiB}` limits its address space"
 
 _PROBE: dict[str, _Key | str] = {
@@ -295,7 +290,7 @@ _UNIT = _table(
         "ulimits": _Key("limits"),
         "mem_limit memory memory_max memory_limit max_memory_restart resources": _NO_MEMORY,
         "stdout_logfile stderr_logfile logfile log_file out_file error_file log logging standard_output": _OUTPUT,
-        "tty pty is_tty is_interactive terminal": _NO_TERMINAL,
+        "pty is_tty is_interactive terminal": "write `tty: true`",
         "stdin_open": "write `stdin: fifo`",
         "redirect_stderr": "write `stderr: merge`",
         "tags": _Key("labels"),

@@ -308,6 +308,10 @@ class Unit(Section):
     stderr: Annotated[Literal["own", "merge"], one_of] = Field(
         default="own", description="`merge` writes standard error to the same stream as standard output."
     )
+    tty: Boolean = Field(
+        default=False,
+        description="Its standard input, output and error are a terminal, for programs that insist on one.",
+    )
     success_exit: list[Integer] = Field(default=[], description="Exit codes besides 0 that count as success.")
     listen: dict[str, Text] = Field(
         default={},

@@ -170,7 +170,7 @@ def spawn_spec(installation: Installation, spec: UnitSpec, launch: Launch, stdio
     return {
         "run": run,
         "dir": str(installation.folder_of(run)),
-        "argv": list(launch.argv),
+        "argv": [*_on_terminal(), *launch.argv] if spec.tty else list(launch.argv),
         "cwd": launch.directory,
         "env": launch.env,
         "stdin": spec.stdin,
@@ -192,6 +192,13 @@ def spawn_spec(installation: Installation, spec: UnitSpec, launch: Launch, stdio
         "kind": spec.kind,
         "rerun_safe": spec.rerun_safe,
     }
+
+
+def _on_terminal() -> list[str]:
+    """What stands before the command of a unit with `tty: true`."""
+    from headworks.host import terminal_relay
+
+    return [os.path.realpath(sys.executable), "-I", "-S", "-X", "utf8", terminal_relay.__file__]
 
 
 def listener_name(spec: UnitSpec, name: str) -> str:

@@ -1,0 +1,83 @@
+"""`hw up --exit-with`: everything ends when one unit ends, with its exit code."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+
+from headworks.client.boot import pid_of
+from support.cli import HW, site
+from support.waiting import wait_for
+
+DB = """
+services:
+  db:
+    command: [sh, -c, 'trap "echo saved; exit" TERM; echo open; while sleep 0.1; do :; done']
+    ready: {log: open}
+"""
+TESTS = """
+tasks:
+  other: {command: ["false"], trigger: on-start}
+  tests:
+    command: [sh, -c, 'echo x >> tries; echo "try $(wc -l < tries)"; exit $(wc -l < tries)']
+    trigger: on-start
+    depends_on: {db: ready}
+    retries: 1
+    restart: {backoff: 10ms}
+"""
+
+
+def test_the_last_try_of_a_task_gives_the_exit_code_at_each_start() -> None:
+    with site() as here:
+        here.write(DB + TESTS)
+        assert here.hw("up", ".", "--exit-with", "typo").code == 4 and not (here.folder / "tries").exists()
+        for code in (2, 4):
+            done = here.hw("up", ".", "--exit-with", "tests")
+            assert done.code == code, done
+            assert done.out.count("try") == 2 and "open" in done.out and "saved" in done.out
+            assert pid_of(here.home) is None
+
+
+@pytest.mark.parametrize(
+    ("units", "words", "code"),
+    [
+        ("  web: {command: [sh, -c, 'kill -9 $$']}\n" + TESTS, ["--exit-with-any"], 137),
+        (
+            "tasks:\n  setup: {command: ['false'], trigger: on-start}\n"
+            "  tests: {command: ['true'], trigger: on-start, depends_on: {setup: succeeded}}\n",
+            ["--exit-with", "tests"],
+            1,
+        ),
+        (
+            "  web: {command: ['false'], restart: never, ready: {log: never}}\n"
+            "tasks:\n  tests: {command: ['true'], trigger: on-start, depends_on: {web: ready}}\n",
+            ["--exit-with", "tests"],
+            1,
+        ),
+        ("", ["--exit-with", "db", "--timeout", "0.1"], 124),
+    ],
+    ids=["killed", "task failed before", "service failed before", "late"],
+)
+def test_other_ends(units: str, words: list[str], code: int) -> None:
+    with site() as here:
+        here.write(DB + units)
+        done = here.hw("up", ".", *words, timeout_s=60)
+        assert done.code == code, done
+        assert pid_of(here.home) is None
+
+
+def test_a_restart_is_no_end_and_a_signal_stops_everything() -> None:
+    with site() as here:
+        here.write(DB)
+        words = [HW, "up", ".", "--exit-with", "db"]
+        with subprocess.Popen(words, env=here.environment(), cwd=here.folder, stdout=subprocess.PIPE) as command:
+            try:
+                assert command.stdout is not None and b"open" in command.stdout.readline()
+                assert "it runs already" in here.hw("up", ".", "--exit-with-any").err
+                here.hw("restart", "db").good()
+                wait_for(lambda: b"open" in command.stdout.readline(), "the output of the next run")
+            finally:
+                command.terminate()
+            assert command.wait(60) == 143
+        assert pid_of(here.home) is None
