@@ -171,6 +171,7 @@ services:                       # units that are meant to keep running
       core: 0
     cpus: 0                     # processors it may use: 0-3,6
     stdin: "null"               # fifo: others may write to its standard input
+    tty: false                  # true: its standard streams are a terminal
     stderr: merge               # own: errors are a stream of their own
     success_exit: [143]         # exit codes besides 0 that mean it finished well
     labels: {team: plant}       # words of your own, to select units by
@@ -264,3 +265,4 @@ tasks:                          # units that are meant to finish
         path: inbox/*.csv       # `**` is any number of folders
         stable: 5s              # a file is complete when it has not changed for so long …
         size_min: 1KiB          # … and is not smaller than this
+        ignore_case: true       # *.csv also takes DATA.CSV

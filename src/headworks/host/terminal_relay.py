@@ -92,8 +92,8 @@ def main(argv: list[str]) -> int:
         master, slave = open_terminal()
         start_relay(master, slave)
         fcntl.ioctl(slave, termios.TIOCSCTTY, 0)
-        for number in (0, 1, 2):
-            os.dup2(slave, number)
+        for stream in (0, 1, 2):
+            os.dup2(slave, stream)
         os.execvpe(argv[0], argv, given_environment())
     except OSError as error:
         print(f"cannot start {argv[0]} on a terminal: {error.strerror}", file=sys.stderr)

@@ -138,6 +138,7 @@ def test_status_counts_the_dead_letters_of_declared_topics(cluster: KafkaCluster
     )
     engine = sasl(cluster, "SCRAM-SHA-512", "${file:password}")
     (here.folder / "password").write_text(PASSWORD)
+    (here.folder / "password").chmod(0o600)
     here.up(f"{engine}services: {{cook: {{command: [python, cook.py]}}}}\ntopics: {{meals: {{attempts: 1}}}}\n")
     wait_for(lambda: "1 record of meals could not be handled" in here.hw("status").out, "`hw status` to say it")
     here.up(f"{engine}topics: {{drinks: {{}}}}\n")
