@@ -7,7 +7,7 @@ The relay copies the terminal to the run's output, and the run's input to the te
 so outlives boot and the collector. It blocks all signals, and ends when the terminal is closed and boot has asked it
 to. So no last line is lost, and it is always one of the processes that boot finds left (`core/fold.py` subtracts it).
 
-This file is run by its path, with the standard library only. Who starts it: `system/runs/spawn_request.py`.
+It uses only the standard library of Python 3.8. Who starts it: `system/runs/spawn_request.py`.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import fcntl
 import os
 import select
 import signal
+import struct
 import sys
 import termios
 from contextlib import suppress
@@ -35,7 +36,7 @@ def open_terminal() -> tuple[int, int]:
     settings[1] &= ~termios.ONLCR
     settings[3] &= ~termios.ECHO
     termios.tcsetattr(slave, termios.TCSANOW, settings)
-    termios.tcsetwinsize(slave, SIZE)
+    fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", *SIZE, 0, 0))
     return master, slave
 
 

@@ -66,3 +66,9 @@ def test_the_program_has_the_pid_the_input_and_the_signals_and_outlives_boot(her
     assert here.units()["talker"]["pid"] == pid
     here.hw("stop", "talker").good()
     wait_until_said("saved")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root starts programs as other users")
+def test_another_user_gets_a_terminal(here: Site) -> None:
+    here.up(f"{UNITS}  who: {{command: [sh, -c, 'test -t 1 && id -un'], tty: true, user: nobody, directory: /}}\n")
+    assert "nobody" in here.hw("run", "who").good().out

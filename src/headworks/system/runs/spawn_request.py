@@ -40,6 +40,7 @@ from headworks.streams.kafka.connection import ClusterConnection
 from headworks.system.boot.stop_settings import stop_settings
 
 SECRET_BYTES = 32
+MACHINE_PYTHON = "/usr/bin/python3"
 ACCOUNT_S = 10.0  # for so long the account of this process is not read again
 
 
@@ -170,7 +171,7 @@ def spawn_spec(installation: Installation, spec: UnitSpec, launch: Launch, stdio
     return {
         "run": run,
         "dir": str(installation.folder_of(run)),
-        "argv": [*_on_terminal(), *launch.argv] if spec.tty else list(launch.argv),
+        "argv": [*_on_terminal(spec.user), *launch.argv] if spec.tty else list(launch.argv),
         "cwd": launch.directory,
         "env": launch.env,
         "stdin": spec.stdin,
@@ -194,11 +195,18 @@ def spawn_spec(installation: Installation, spec: UnitSpec, launch: Launch, stdio
     }
 
 
-def _on_terminal() -> list[str]:
-    """What stands before the command of a unit with `tty: true`."""
+def _on_terminal(user: str | None) -> list[str]:
+    """What stands before the command of a unit with `tty: true`. A user who may not read the installation gets the
+    machine's Python, and the relay as a text.
+    """
     from headworks.host import terminal_relay
 
-    return [os.path.realpath(sys.executable), "-I", "-S", "-X", "utf8", terminal_relay.__file__]
+    python, code = os.path.realpath(sys.executable), [terminal_relay.__file__]
+    if user and closed_to(user, os.path.dirname(python)):
+        python = MACHINE_PYTHON
+    if user and closed_to(user, os.path.dirname(code[0])):
+        code = ["-c", Path(code[0]).read_text(encoding="utf-8")]
+    return [python, "-I", "-S", "-X", "utf8", *code]
 
 
 def listener_name(spec: UnitSpec, name: str) -> str:
