@@ -11,7 +11,7 @@ from support.broker_talk import create
 from support.foreign_clients import FETCH_S, RUN_S
 from support.kafka_python_suite import KAFKA_VERSION, fetch_kafka_pythons_tests
 
-NOT_THERE = (  # requests that we do not advertise
+NOT_THERE = (  # requests that we do not advertise, or that one node cannot carry out
     "acls", "alter_replica_log_dirs", "metadata_quorum", "alter_partition_reassignments",
     "describe_topic_partitions", "list_config_resources", "ssl", "sasl",
 )  # fmt: skip

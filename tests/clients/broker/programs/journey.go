@@ -52,7 +52,8 @@ func expect(err error, wanted error) {
 func administer(ctx context.Context, admin *kadm.Client) {
 	versions, err := admin.ApiVersions(ctx)
 	must(err)
-	if guess := versions[1].VersionGuess(); guess != "between v3.5 and v3.6" {
+	node := versions[1]
+	if guess := node.VersionGuess(); guess != "between v3.5 and v3.6" {
 		log.Fatal("the broker is taken for ", guess)
 	}
 	for _, move := range []struct {
