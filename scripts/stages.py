@@ -82,6 +82,7 @@ NIGHTLY = {
     "CHANNEL_KILLS": "1000",
     "ETCD_KILLS": "300",
     "BAD_RELEASES": "100",
+    "UPGRADE_BOOT_DEATHS": "100",
     "NODE_FAULTS": "300",
     "NODE_ROUNDS": "400",
     "STAGE_KILLS": "100",

@@ -1,32 +1,43 @@
-"""kill -9 of the system process and of boot at every step of an upgrade and of a rollback, with real processes: in the
-end all that runs is of the new release, or all is of the old one. For thousands of other orders: tests/simulation.
+"""kill -9 of the system process and of boot at every step of a change of release, with real processes: in the end all
+that runs is of the new release, or all is of the old one. For thousands of other orders: tests/simulation.
+
+There are three ways: a `good` release, a `bad` one that is rolled back by itself, and `back` as by `hw rollback`.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import random
 import signal
+import sqlite3
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import msgspec
 import pytest
 
+from headworks.home import Layout
 from headworks.host.boot_process import install_boot, start_boot
+from headworks.model.keys import deployment_key
 from headworks.model.releases import Release, Upgrade
 from headworks.model.specs import PlatformSpec, Probe, Ready, Restart, Stop, UnitSpec
 from headworks.model.triggers import Manual, OnStart
 from support.platform import Platform, running
 from support.ports import own_folder
 from support.processes import with_environment
+from support.sizes import FIRST_SEED, size
 from support.waiting import TIMEOUT_S, wait_for
 
 DEATHS = [f"{point}:{number}" for number in (1, 2) for point in ("before_commit", "after_commit")]
 ROUNDS_MAX = 100  # of these deaths; more than an upgrade can have
 DEATHS_MIN = 8
+WAYS = ("good", "bad", "back")
+POINTS_OF_STOP, POINTS_OF_START = ("in_stop", "before_ended"), ("after_intent", "after_spawn", "after_record")
+BOOT_DEATHS = size("UPGRADE_BOOT_DEATHS", 3)  # of each way; there are at most 24
 NEXT, SOON = "WAIT_S_MAX = 2.0", "WAIT_S_MAX = 0.05"  # how long boot waits before it starts a system process that fails
 
 
@@ -56,6 +67,46 @@ class Shop:
         assert status == 202, answer
         return name
 
+    def prepare(self, way: str) -> None:
+        """The way back needs an earlier release."""
+        if way == "back" and not self.earlier():
+            self.has_exactly(self.deploy("good"))
+
+    def earlier(self) -> list[str]:
+        """The releases that have run before the current one."""
+        known = self.platform.get("/v1/apps/shop/releases")["releases"]
+        current = next(one["number"] for one in known if one["state"] == "current")
+        return [one["name"] for one in known if one["state"] == "released" and one["number"] < current]
+
+    def begin(self, way: str) -> str:
+        """Begin a change; the release that has to run after it."""
+        if way != "back":
+            before, name = self.is_over()["release"], self.deploy(way)
+            return name if way == "good" else before
+        earlier = self.earlier()[-1]
+        status, answer = self.platform.call("POST", "/v1/apps/shop/rollback", {})
+        assert status == 202, answer
+        return earlier
+
+    def begin_with_deaths(self, way: str, deaths: list[str]) -> str:
+        """The same, and the system processes die from its first commit on: until then boot stands still."""
+        boot, system = self.platform.boot_pid(), self.platform.system_pid()
+        os.kill(boot, signal.SIGSTOP)
+        try:
+            expected = self.begin(way)
+            (self.home / "runtime/system/die_at").write_text("\n".join(deaths * ROUNDS_MAX))
+            os.kill(system, signal.SIGKILL)
+        finally:
+            os.kill(boot, signal.SIGCONT)
+        return expected
+
+    def deaths_left(self) -> int:
+        return len((self.home / "runtime/system/die_at").read_text().splitlines())
+
+    def end_deaths(self) -> None:
+        (self.home / "runtime/system/die_at").unlink()
+        self.platform.kill_system()
+
     def is_over(self) -> Any:
         """The app once no upgrade is on its way."""
         (shop,) = [one for one in self.platform.get("/v1/apps")["apps"] if one["name"] == "shop"]
@@ -67,7 +118,8 @@ class Shop:
         assert shop["release"] == name
         wanted = ["shop/api.1", "shop/api.2", "shop/feed"]
         wait_for(lambda: sorted(self._living()) == [(one, name) for one in wanted], f"{wanted} of {name}")
-        assert (self.home / "migrations").read_text().split().count(name) == 1
+        migrations = (self.home / "migrations").read_text().split()
+        assert name in migrations and len(migrations) == len(set(migrations))
 
     def _living(self) -> Iterator[tuple[str, str]]:
         """The instance and the release of each process, by what the kernel says."""
@@ -91,42 +143,88 @@ def shop() -> Iterator[Shop]:
         yield shop
 
 
-@pytest.mark.parametrize("word", ["good", "bad"])
-def test_R3_the_system_process_dies_at_each_commit(shop: Shop, word: str) -> None:
+@pytest.mark.parametrize("way", WAYS)
+def test_R3_the_system_process_dies_at_each_commit(shop: Shop, way: str) -> None:
     """Each takes one step or none: of four that follow each other, two die at their first commit, and two at their
     second.
     """
-    before, untouched = shop.is_over()["release"], shop.platform.instance("shop/api.1")
-    failpoints = shop.home / "runtime/system/die_at"
-    name = shop.deploy(word)
-    failpoints.write_text("\n".join(DEATHS * ROUNDS_MAX))
-    os.kill(shop.platform.system_pid(), signal.SIGKILL)
-    wait_for(shop.is_over, "the end of the upgrade", timeout_s=3 * TIMEOUT_S)
-    deaths = len(DEATHS) * ROUNDS_MAX - len(failpoints.read_text().splitlines())
-    failpoints.unlink()
-    shop.platform.kill_system()
+    shop.prepare(way)
+    untouched = shop.platform.instance("shop/api.1")
+    expected = shop.begin_with_deaths(way, DEATHS)
+    wait_for(shop.is_over, "the end of the upgrade", timeout_s=10 * TIMEOUT_S)
+    deaths = len(DEATHS) * ROUNDS_MAX - shop.deaths_left()
+    shop.end_deaths()
+    print(f"{way}: {deaths} deaths of the system process")
     assert deaths >= DEATHS_MIN
-    shop.has_exactly(name if word == "good" else before)
-    if word == "bad":  # the next system process ends no run that is well
+    shop.has_exactly(expected)
+    if way == "bad":  # the next system process ends no run that is well
         assert shop.platform.instance("shop/api.1")["run"] == untouched["run"]
 
 
-POINTS = ("in_stop", "before_ended", "after_intent", "after_spawn", "after_record")
+@pytest.mark.nightly
+@pytest.mark.parametrize("way", WAYS)
+def test_boot_dies_with_the_system_process_after_each_commit(shop: Shop, way: str) -> None:
+    shop.prepare(way)
+    expected = shop.begin_with_deaths(way, ["after_commit:1", "after_commit:2"])
+    deaths, left = 0, shop.deaths_left()
+    while _is_upgrading(shop.home):
+        boot = shop.platform.boot_pid()
+        os.kill(boot, signal.SIGKILL)
+        _wait_for_end(boot, "boot to die")
+        start_boot(shop.home)
+        deaths += 1
+        wait_for(
+            lambda left=left: 0 < shop.deaths_left() < left or not _is_upgrading(shop.home),  # type: ignore[misc]
+            "the next commit",
+        )
+        left = shop.deaths_left()
+    shop.end_deaths()
+    print(f"{way}: {deaths} deaths of both")
+    assert deaths >= DEATHS_MIN // 2
+    shop.has_exactly(expected)
 
 
-@pytest.mark.parametrize("word", ["good", "bad"])
-def test_boot_dies_at_each_step_of_a_change(shop: Shop, word: str) -> None:
-    """For the bad release: at those of the way back."""
-    for point in POINTS:
-        before = shop.is_over()["release"]
-        run, number = shop.platform.instance("shop/api.2")["run"].split("#")
-        number = int(number) + (word == "bad") + (point not in POINTS[:2])
-        _die_at(shop, f"{point} {run}#{number}")
+def _is_upgrading(home: Path) -> bool:
+    """By the store: no system process may live long enough to answer."""
+    with closing(sqlite3.connect(f"file:{home / Layout.STORE_FILE}?mode=ro", uri=True)) as base:
+        (value,) = base.execute("SELECT value FROM entry WHERE key = ?", (deployment_key("shop"),)).fetchone()
+    return json.loads(value)["rollout"] is not None
+
+
+def _steps(way: str) -> list[tuple[str, str, int]]:
+    """All steps of boot on a way: the point, the instance, and how many of its runs have begun until then."""
+    replaced = {"feed": 1, "api.2": 1, "api.1": 1} if way != "bad" else {"feed": 2, "api.2": 2}
+    steps = [(point, "migrate", 1) for point in (*POINTS_OF_START, "before_ended") if way != "back"]
+    for instance, times in replaced.items():
+        for begun in range(times):
+            steps += [(point, instance, begun) for point in POINTS_OF_STOP]
+            steps += [(point, instance, begun + 1) for point in POINTS_OF_START]
+    return steps
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_boot_dies_at_each_step_of_each_wave(shop: Shop, way: str) -> None:
+    steps = _steps(way)
+    chosen = random.Random(f"{FIRST_SEED} {way}").sample(steps, min(BOOT_DEATHS, len(steps)))
+    for point, name, begun in chosen:
+        shop.prepare(way)
+        run, number = _newest_run(shop, name).split("#")
+        _die_at(shop, f"{point} {run}#{int(number) + begun}")
         old = shop.platform.boot_pid()
-        name = shop.deploy(word)
-        wait_for(lambda old=old: not Path(f"/proc/{old}/exe").exists(), f"boot to die: {point}")  # type: ignore[misc]
+        expected = shop.begin(way)
+        _wait_for_end(old, f"boot to die: {point} of {name}")
         _die_at(shop, "")
-        shop.has_exactly(name if word == "good" else before)
+        shop.has_exactly(expected)
+    print(f"{way}: {len(chosen)} of {len(steps)} deaths of boot")
+
+
+def _newest_run(shop: Shop, name: str) -> str:
+    found = shop.platform.get(f"/v1/units/shop/{name}?brief=1")["instances"][0]
+    return str((found["run"] or found["last"])["id"])
+
+
+def _wait_for_end(pid: int, what: str) -> None:
+    wait_for(lambda: not Path(f"/proc/{pid}/exe").exists(), what)
 
 
 def _die_at(shop: Shop, point: str) -> None:
