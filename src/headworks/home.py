@@ -19,6 +19,7 @@ class Layout:
     TOPIC_SETTINGS = "metadata"  # `TOPIC.json` for each topic
     TOPIC_SCHEMAS = "metadata/schemas"  # `TOPIC/VERSION.json` for each schema that was ever applied
     APPS = "modules"  # one folder for each app that `hw deploy` has released: its releases, their data and logs
+    PLUGINS = "modules/plugins.d"  # one folder for each package that `hw plugin add` has installed
     PLATFORM_VERSIONS = "modules/headworks"  # versions of Headworks that `hw upgrade` has installed, and the launcher
     RUNTIME = "runtime"  # what Headworks itself writes, apart from topics
 
@@ -61,7 +62,7 @@ class Layout:
     SYSTEM_PID = "runtime/system/pid"  # its pid, its start time and the machine's boot id
     SYSTEM_SECRET = "runtime/system/secret"  # the key that the tokens of runs are made with
     SYSTEM_CLOCK = "runtime/system/clock"  # the clock that all durations are measured on
-    BACKUP_RUN = "runtime/system/backup-run"  # in a restored home: the run that wrote the backup
+    RESTORED_START = "runtime/system/restored"  # in a restored home: the platform start in which the backup was made
     SYSTEM_SOCKET = "runtime/system/sock"  # the API, for the user of the platform
     CHANNEL_SOCKET = "runtime/channel/sock"  # the API for units that run as other users; it takes tokens only
     NEXT_CONFIG = (
@@ -115,3 +116,11 @@ def apps_folder(home: str | os.PathLike[str]) -> str:
         return os.readlink(modules)
     except OSError:
         return modules
+
+
+def watched_path(home: str | os.PathLike[str], folder: str) -> str:
+    """Where a folder of a file trigger or of `watch:` is. Those of deployed apps are kept as `modules/APP/…`, so they
+    stay true when the home or the folder of the apps moves.
+    """
+    inner = folder.removeprefix(f"{Layout.APPS}/")
+    return folder if inner == folder else f"{apps_folder(home)}/{inner}"

@@ -63,6 +63,7 @@ COMMANDS: dict[str, dict[str, tuple[str, str]]] = {
         "upgrade": ("apps", "Upgrade an app to one of its releases, or Headworks itself."),
         "rollback": ("apps", "Return an app to an earlier release."),
         "app": ("apps", "List, start, stop and remove apps."),
+        "plugin": ("plugin", "Install, list and remove plugins for stages."),
         "node": ("node", "Join several machines to one platform, and list them."),
         "hold": ("units", "Stop units and prevent further starts."),
         "unhold": ("units", "End the hold on units."),

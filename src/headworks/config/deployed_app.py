@@ -3,7 +3,7 @@
 An app is loaded like the units of platform.yaml, with two differences. It knows the platform only as it is applied now:
 its variables, and the names of its other units, topics and pools. And its texts must not name the folder of the home,
 which may be moved: where they do, they become `${version_dir}` and `${data_dir}`, which are replaced when a run
-starts. Folders of file triggers are the exception, since they are needed earlier.
+starts. Folders that are watched are needed earlier: they become `modules/APP/…` (`home.watched_path`).
 
 Who calls this: `cli/releases/preparation.py`. Read next: `loading.py`.
 """
@@ -13,12 +13,13 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
+from headworks.config.building.declared import Declared
 from headworks.config.building.host_checks import Checks
 from headworks.config.loading import Loading, LoadingApp
 from headworks.config.reading.layers import MAIN, Sources, read_app
@@ -27,12 +28,13 @@ from headworks.config.reading.regular_files import read_regular_file
 from headworks.config.reading.variables import Scope, VariableError
 from headworks.config.reading.yaml_nodes import TEXT_BYTES_MAX, MappingNode, Node, ScalarNode, read, top_scalar
 from headworks.config.schema.platform import Application, ConfigFile
-from headworks.config.schema.validate import find_node, report_variable
+from headworks.config.schema.validate import ValidationContext, find_node, report_variable
 from headworks.errors import NotFound, Refused
 from headworks.home import Layout, apps_folder
 from headworks.model.limits import NAME, RELEASE
 from headworks.model.releases import OF_PLATFORM
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
+from headworks.model.triggers import File
 
 APP_FILES = ("app.yaml", "app.yml")
 NEEDED_EARLY = frozenset({"triggers", "watch", "description", "labels", "content"})  # fields that are never expanded
@@ -54,13 +56,14 @@ class Surroundings:
 @dataclass(frozen=True)
 class LoadedApp:
     """A valid app: its units and topics, and the settings for its deployment. `files` describe it; they are relative to
-    its folder.
+    its folder. `tests`: the commands of each unit, by its short name.
     """
 
     spec: PlatformSpec
     settings: Application
     files: tuple[str, ...]
     warnings: tuple[Mistake, ...] = ()
+    tests: Mapping[str, Sequence[Sequence[str]]] = field(default_factory=dict)
 
 
 def app_name(folder: Path, source: str) -> str:
@@ -95,13 +98,13 @@ def load_app(folder: Path, around: Surroundings, checks: Checks) -> LoadedApp:
     loaded = _AppLoading(sources, report, checks, name, around)
     spec = loaded.run().spec
     known = loaded.topics_around
-    movable = _Movable(folder, around.home, name)
+    assert loaded.settings is not None
+    movable = _Movable(folder, around.home, name, loaded.settings.shared)
     units = {full: movable.unit(unit) for full, unit in spec.units.items()}
     topics = {one: movable.topic(topic) for one, topic in spec.topics.items() if one not in known}
     files = tuple(os.path.relpath(one, folder) for one in sources.files)
     made = PlatformSpec(around.platform.name, units, topics=topics)
-    assert loaded.settings is not None
-    return LoadedApp(made, loaded.settings, files, tuple(sorted(report.warnings)))
+    return LoadedApp(made, loaded.settings, files, tuple(sorted(report.warnings)), loaded.tests)
 
 
 def with_content(spec: PlatformSpec, release: str, digest: Callable[[tuple[str, ...]], str]) -> PlatformSpec:
@@ -143,6 +146,7 @@ class _AppLoading(Loading):
     def __init__(self, sources: Sources, report: Report, checks: Checks, app: str, around: Surroundings) -> None:
         self.app, self.around = app, around
         self.settings: Application | None = None
+        self.tests: dict[str, list[list[str]]] = {}
         platform, own = around.platform, f"{Layout.APPS}/{app}/"
         sources.apps = {MAIN: _tree_of(platform, checks), app: sources.apps[app]}
         super().__init__(sources, report, checks)
@@ -164,19 +168,15 @@ class _AppLoading(Loading):
             self.settings = self._resolved(app, settings)
         return settings, zone
 
+    def built(self, declared: Declared) -> UnitSpec:
+        """Its tests are no part of its spec: a changed test restarts nothing."""
+        self.tests[declared.name] = _commands(declared.settings.test, declared.node, "test", declared.context)
+        return super().built(declared)
+
     def _resolved(self, app: LoadingApp, settings: Application) -> Application:
         """The settings for the deployment, with constants in place of variables."""
         context = self.context(app, MappingNode(app.tree.location), "")
-        made: dict[str, list[list[str]]] = {"build": [], "test": []}
-        for key, commands in made.items():
-            for at, words in enumerate(getattr(settings, key)):
-                commands.append([])
-                for number, word in enumerate(words):
-                    node = find_node(app.tree, (key, at, number))[0]
-                    try:
-                        commands[-1].append(context.scope.constant(word))
-                    except VariableError as error:
-                        report_variable(error, node, context)
+        made = {key: _commands(getattr(settings, key), app.tree, key, context) for key in ("build", "test")}
         if settings.release is not None and not RELEASE.fullmatch(settings.release):
             hint = "use up to 64 letters, digits, `.`, `_`, `+` and `-`, beginning with a letter or digit"
             self._refuse(app.tree, ("release",), f"`{settings.release}` cannot be the name of a release", hint)
@@ -193,6 +193,18 @@ class _AppLoading(Loading):
     def _refuse(self, tree: MappingNode, path: tuple[str | int, ...], message: str, hint: str) -> None:
         _, location, width = find_node(find_node(tree, path)[0], ())
         self.report.add(location, message, hint, width=width)
+
+
+def _commands(commands: Sequence[Sequence[str]], tree: Node, key: str, context: ValidationContext) -> list[list[str]]:
+    """The commands under a key, with constants in place of variables."""
+    made: list[list[str]] = [[] for _ in commands]
+    for at, words in enumerate(commands):
+        for number, word in enumerate(words):
+            try:
+                made[at].append(context.scope.constant(word))
+            except VariableError as error:
+                report_variable(error, find_node(tree, (key, at, number))[0], context)
+    return made
 
 
 def _problem_of_shared(path: str) -> str:
@@ -239,24 +251,40 @@ def _text(text: str, at: Location) -> Node:
 class _Movable:
     """Replaces the paths of a release by variables, so that its specs stay true in a moved home."""
 
-    def __init__(self, folder: Path, home: str, app: str) -> None:
+    def __init__(self, folder: Path, home: str, app: str, shared: Sequence[str]) -> None:
         places = {str(folder): "${version_dir}", f"{apps_folder(home)}/{app}/data": "${data_dir}"}
         self._names = places
         self._pattern = re.compile(f"({'|'.join(map(re.escape, places))})(?![\\w.+-])")
         self._apps = f"{apps_folder(home)}/"
+        inner = [name.rstrip("/") for name in shared]
+        self._shared = {f"{folder}/{name}/": f"{self._apps}{app}/data/{name}/" for name in inner}
 
     def unit(self, unit: UnitSpec) -> UnitSpec:
         """The unit with `${version_dir}` in all texts that are expanded when a run starts."""
-        fields: Mapping[str, Any] = msgspec.to_builtins(unit)
+        fields: Mapping[str, Any] = msgspec.to_builtins(self._with_watched(unit))
         made = {name: value if name in NEEDED_EARLY else self._replaced(value) for name, value in fields.items()}
-        return msgspec.convert({**made, "origin": self._origin(unit.origin)}, UnitSpec)
+        return msgspec.convert({**made, "origin": self._in_home(unit.origin)}, UnitSpec)
+
+    def _with_watched(self, unit: UnitSpec) -> UnitSpec:
+        replace, watch = msgspec.structs.replace, unit.watch
+        triggers = (
+            replace(one, folder=self._watched(one.folder)) if isinstance(one, File) else one for one in unit.triggers
+        )
+        if watch is not None:
+            watch = replace(watch, files=tuple((self._watched(folder), pattern) for folder, pattern in watch.files))
+        return replace(unit, triggers=tuple(triggers), watch=watch)
+
+    def _watched(self, folder: str) -> str:
+        """A shared folder is the same one for all releases, so a new release does not take its files again."""
+        link = next((link for link in self._shared if folder.startswith(link)), None)
+        return self._in_home(folder if link is None else self._shared[link] + folder.removeprefix(link))
 
     def topic(self, topic: TopicSpec) -> TopicSpec:
         """The topic with an origin that is relative to the home."""
-        return msgspec.structs.replace(topic, origin=self._origin(topic.origin))
+        return msgspec.structs.replace(topic, origin=self._in_home(topic.origin))
 
-    def _origin(self, origin: str) -> str:
-        return f"{Layout.APPS}/{origin.removeprefix(self._apps)}" if origin.startswith(self._apps) else origin
+    def _in_home(self, path: str) -> str:
+        return f"{Layout.APPS}/{path.removeprefix(self._apps)}" if path.startswith(self._apps) else path
 
     def _replaced(self, value: Any) -> Any:
         if isinstance(value, str):

@@ -56,6 +56,7 @@ from headworks.model.specs import (
     Kind,
     PlatformSpec,
     TopicSpec,
+    UnitSpec,
 )
 
 _UNITS: tuple[tuple[str, Kind, type[Service | Task]], ...] = (
@@ -330,12 +331,19 @@ class Loading:
                     settings, wrong = validate_section(model, unit, context)
                     calendars = self.calendars[app.name]
                     one = Declared(app.name, name, kind, location, unit, settings, wrong, zone, context, calendars)
-                    self.units.setdefault(one.full_name, (one, build_unit(one)))
+                    self.units.setdefault(one.full_name, (one, self.built(one)))
                 else:
                     self.report.add(location, *_no_map(kind, name, node), width=len(name))
             if merged.entries:
                 tree.entries[key] = merged
         self.trees[app.name] = tree
+
+    def built(self, declared: Declared) -> UnitSpec:
+        """The spec of a unit."""
+        if declared.app == MAIN and declared.settings.test:
+            hint = "it belongs into the `app.yaml` of an app that `hw deploy` releases"
+            declared.warn(("test",), "`test` has no effect in platform.yaml", hint)
+        return build_unit(declared)
 
     def _check_name(self, app: LoadingApp, name: str, location: Location) -> None:
         if not NAME.fullmatch(name):

@@ -8,6 +8,7 @@
               restarts: it starts again
     recreate  it becomes another kind of unit: a task instead of a service, numbered instances instead of one
     remove    the new file does not have it
+    run       only in the plan of an upgrade: a task that runs once for the new release, such as a migration
 
 The first rule that fits wins. A plan has a token that names both sides; applying it later gives a conflict
 when either changed.
@@ -42,7 +43,7 @@ from headworks.model.triggers import After, Cron, Data, Every, File, Hours, Stor
 from headworks.schedules.calendar import Calendar, DayRule
 from headworks.streams.kafka.connection import ClusterConnection
 
-Step = Literal["none", "create", "reload", "restart", "recreate", "remove"]
+Step = Literal["none", "create", "reload", "restart", "recreate", "remove", "run"]
 _NOT_COMPARED = {"origin", "here", "leased", "awaited"}  # a moved line changes nothing; the others follow from nodes
 _WORDS = {  # model fields by the names that they have in the file
     "triggers": "trigger",

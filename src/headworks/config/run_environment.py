@@ -306,7 +306,8 @@ class _Expander:
         made = msgspec.structs.replace(
             stage, source=addresses[0], targets=tuple(addresses[1:]), sql=self.text(stage.sql), program=program
         )
-        return msgspec.json.encode(made).decode()
+        options = {name: self.text(text) for name, text in stage.options.items()}
+        return msgspec.json.encode(msgspec.structs.replace(made, options=options)).decode()
 
     def _quoted(self, ref: Reference) -> str | None:
         value = self._answer(ref)

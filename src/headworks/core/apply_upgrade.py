@@ -33,6 +33,7 @@ from headworks.model.state import Now
 
 NAMED_MAX = 10  # units in a text
 RELEASES_MAX = 20  # of each app
+GOOD_MIN = 2  # the one that runs, and one to return to
 
 
 def enter_wave(draft: Draft, decision: a.EnterWave, now: Now) -> None:
@@ -170,12 +171,16 @@ def _close(draft: Draft, rollout: Rollout, text: str, now: Now) -> None:
 
 
 def _forget_releases(draft: Draft, app: str) -> None:
-    """Keep the newest releases of an app, the current one, and those that users have marked."""
+    """Keep the newest releases of an app, the current one, and those that users have marked. However many have failed
+    since, as many good ones stay as `keep:` asks for.
+    """
     known: list[Release] = sorted(
         (one for one in draft.releases.values() if one.app == app), key=lambda one: one.number, reverse=True
     )
     current = draft.deployments[app].current if app in draft.deployments else 0
+    keep = max([GOOD_MIN, *(one.keep for one in known if one.number == current)])
+    good = {current, *[one.number for one in known if one.outcome == "released"][:keep]}
     for old in known[RELEASES_MAX:]:
-        if old.number != current and not old.kept:
+        if old.number not in good and not old.kept:
             del draft.releases[old.id]
             draft.writes.add(release_key(old.id))

@@ -59,6 +59,17 @@ def topics_of(state: State, deployment: Deployment) -> dict[str, TopicSpec]:
     return {name: topic for release in releases if release is not None for name, topic in release.spec.topics.items()}
 
 
+def topics_by_release(state: State, app: str, version: str) -> tuple[dict[str, TopicSpec], dict[str, TopicSpec]]:
+    """While an app is upgraded: its topics as a run of this version must read them, and as the other release does."""
+    rollout = state.deployments[app].rollout if app in state.deployments else None
+    if rollout is None:
+        return {}, {}
+    old, new = (release_of(state, app, number) for number in (rollout.old, rollout.new))
+    if old is None or new is None:
+        return {}, {}
+    return (new.spec.topics, old.spec.topics) if version == new.name else (old.spec.topics, new.spec.topics)
+
+
 def from_files(state: State) -> PlatformSpec | None:
     """The applied configuration without what was deployed."""
     if state.spec is None or not state.deployments:

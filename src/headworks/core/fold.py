@@ -44,7 +44,7 @@ from headworks.model.alerts import AlertsSeen, AlertTaken
 from headworks.model.keys import PLATFORM_KEY
 from headworks.model.specs import UnitSpec
 from headworks.model.state import NOT_READY, Exit, Instance, Now, Run, State, Status
-from headworks.model.triggers import StoreChange
+from headworks.model.triggers import OnStart, StoreChange
 from headworks.names import instance_of
 
 RECENT_FAILURES_MAX = 1000
@@ -93,22 +93,26 @@ def _boot_seen(draft: Draft, event: e.BootSeen, now: Now) -> None:
         elif (
             run.pid is not None or run.stop_at is not None or run.platform_start != event.platform_start
         ):  # also one that was about to start when the machine lost power: it may have run
-            if run.id == event.backup_run:
-                _stop_backup_run(draft, instance, run, now)
+            if run.platform_start == event.restored_start and run.stop_at is None:
+                _stop_restored(draft, instance, run, now)
             _run_ended(draft, e.RunEnded(run.id, Exit(known=False)), now)
     draft.effects += map(End, sorted(event.alive.keys() - known))
     draft.touched.update(draft.instances, (f"@{unit}" for unit in draft.trigger_states))
 
 
-def _stop_backup_run(draft: Draft, instance: Instance, run: Run, now: Now) -> None:
-    """A task that writes a backup is always running in it. After a restore it counts as stopped: it has not failed, and
-    what follows its success is not due here. One that would be repeated is left to that.
+def _stop_restored(draft: Draft, instance: Instance, run: Run, now: Now) -> None:
+    """A task that ran when a backup was made has not failed. After the restore it counts as stopped, as after a
+    shutdown, and what follows its success is not due here. One that is `rerun_safe` runs again.
     """
     spec = draft.spec_of(instance)
-    if spec is not None and spec.kind == "task" and not spec.rerun_safe and run.stop_at is None:
-        cause = "it wrote the backup that was restored"
-        stopped = msgspec.structs.replace(run, stop_at=now.steady, stop_kind="asked", stop_cause=cause)
-        put_instance(draft, instance, run=stopped)
+    if spec is None or spec.kind != "task":
+        return
+    cause = "it was running when the restored backup was made"
+    run = msgspec.structs.replace(run, stop_at=now.steady, stop_kind="asked", stop_cause=cause)
+    again = restart.after_stop(spec, run, now)
+    if again is None and spec.rerun_safe and OnStart() not in spec.triggers:  # that one starts with the platform
+        again = restart.repeated_start(run, f"run again, {run.id} was stopped: {cause}", now)
+    put_instance(draft, instance, run=run, starts=instance.starts if again is None else (again, *instance.starts))
 
 
 def _boot_lost(draft: Draft, event: e.BootLost, now: Now) -> None:

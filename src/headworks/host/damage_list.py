@@ -144,6 +144,8 @@ def describe_entry(key: str) -> tuple[str, str]:
         what, meaning = describe_entry(whole)
         return f"a part of {what}", meaning
     folder, name = place_in_app(key)
+    if folder in ("deploy", "version") or (folder == "upgrade" and not name.endswith("/state")):
+        return key, "it is written again"  # `system/processes/app_tree.py`
     if folder in KINDS:
         what, meaning = KINDS[folder]
         return what.format(short(name)), meaning

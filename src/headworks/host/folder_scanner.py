@@ -72,10 +72,14 @@ class _Pass(Struct):
 
 
 class FolderScanner:
-    """The files below `folder` that fit `pattern` (as in a shell; `**` is any number of folders)."""
+    """The files below `folder` that fit `pattern` (as in a shell; `**` is any number of folders). `may_move`: the
+    folder may be restored or copied elsewhere, so the inodes of its files are no part of their marks.
+    """
 
-    def __init__(self, folder: str, pattern: str, stable_s: float, size_min: int = 0) -> None:
-        self._folder, self._pattern = folder, pattern
+    def __init__(
+        self, folder: str, pattern: str, stable_s: float, size_min: int = 0, *, may_move: bool = False
+    ) -> None:
+        self._folder, self._pattern, self._may_move = folder, pattern, may_move
         self._stable_s, self._size_min = stable_s, size_min
         self._new: dict[str, _New] = {}
         self._known = NumberSet()  # a hash of name and inode of each checked file …
@@ -167,7 +171,7 @@ class FolderScanner:
         if is_known and waiting is None and (look in self._looks or stat.st_size < self._size_min):
             going.looks.append(look)
             return None
-        mark = mark_of(one.path, stat)
+        mark = mark_of(one.path, stat, may_move=self._may_move)
         if seen(mark):
             going.looks.append(look)
             return None
@@ -207,7 +211,7 @@ class FolderScanner:
         stat = self._stat(path)
         if stat is None:
             return None
-        return _New(stat.st_mtime, path, mark_of(path, stat), stat.st_size, steady, number)
+        return _New(stat.st_mtime, path, mark_of(path, stat, may_move=self._may_move), stat.st_size, steady, number)
 
     def _stat(self, path: str) -> os.stat_result | None:
         try:
@@ -242,11 +246,12 @@ def _number(*facts: str | int) -> int:
     return hash(facts) & 0xFFFF_FFFF_FFFF_FFFF
 
 
-def mark_of(path: str, stat: os.stat_result) -> int:
+def mark_of(path: str, stat: os.stat_result, *, may_move: bool = False) -> int:
     """A mark for this content at this path, which changes when a program writes or replaces the file. It has 53 bits,
     so any program can read it in JSON.
     """
-    told = f"{path}\0{stat.st_ino}\0{stat.st_mtime_ns}\0{stat.st_size}".encode("utf-8", "surrogateescape")
+    inode = 0 if may_move else stat.st_ino
+    told = f"{path}\0{inode}\0{stat.st_mtime_ns}\0{stat.st_size}".encode("utf-8", "surrogateescape")
     lower = int.from_bytes(hashlib.blake2b(told, digest_size=OLD_MARK_BITS // 8).digest(), "big")
     return (zlib.crc32(told) & 0x1FFF) << OLD_MARK_BITS | lower
 

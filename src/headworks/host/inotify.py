@@ -11,7 +11,7 @@ import os
 import struct
 from pathlib import Path
 
-_IN_ATTRIB = 0x4
+_IN_ATTRIB, _IN_MOVED_FROM, _IN_DELETE = 0x4, 0x40, 0x200
 _IN_MODIFY, _IN_MOVED_TO, _IN_CREATE, _IN_Q_OVERFLOW, _IN_IGNORED = 0x2, 0x80, 0x100, 0x4000, 0x8000
 _IN_ONLYDIR = 0x01000000
 _EVENT = struct.Struct("iIII")
@@ -29,9 +29,10 @@ class Inotify:
 
     def watch(self, folder: str | Path, *, touched: bool = False) -> int:
         """Begin to notice new files in `folder`, and writes to files there; with `touched` also when their times or
-        rights are set. Returns the number that `read` will give for it. OSError when not possible.
+        rights are set, or they go. Returns the number that `read` will give for it. OSError when not possible.
         """
-        events = _IN_MODIFY | _IN_MOVED_TO | _IN_CREATE | _IN_ONLYDIR | (_IN_ATTRIB if touched else 0)
+        events = _IN_MODIFY | _IN_MOVED_TO | _IN_CREATE | _IN_ONLYDIR
+        events |= _IN_ATTRIB | _IN_MOVED_FROM | _IN_DELETE if touched else 0
         number = int(_libc.inotify_add_watch(self.fd, os.fsencode(folder), events))
         if number < 0:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

@@ -13,6 +13,8 @@
 | `/app/<app>/upgrade/state` | `Deployment`: its current release, and the upgrade that is on its way |
 | `/request/<id>` | `Request` |
 
+Other entries below `/app` only show the state: `system/processes/app_tree.py`.
+
 Values are JSON (msgspec): fields that a newer version added take their default when an older entry is read.
 """
 
@@ -136,6 +138,6 @@ def _read_entry(state: State, units: dict[str, UnitSpec], place: tuple[str, str]
     elif folder == "releases":
         release = msgspec.json.decode(value, type=Release)
         state.releases[release.id] = release
-    elif folder == "upgrade":
+    elif folder == "upgrade" and name.endswith("/state"):
         deployment = msgspec.json.decode(value, type=Deployment)
         state.deployments[deployment.app] = deployment

@@ -24,13 +24,13 @@ from headworks.model.triggers import Data, File
 
 class BootSeen(msgspec.Struct, frozen=True):
     """Boot was asked what it has: `alive` run ids with their pids, `ended` ids it still remembers (their ends
-    follow as events). `backup_run` wrote the backup that the home was restored from.
+    follow as events). `restored_start`: the platform start during which the backup of a restored home was made.
     """
 
     platform_start: int
     alive: dict[str, int]
     ended: tuple[str, ...] = ()
-    backup_run: str = ""
+    restored_start: int | None = None
 
 
 class BootLost(msgspec.Struct, frozen=True):

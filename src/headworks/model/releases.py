@@ -39,6 +39,7 @@ class Release(msgspec.Struct, frozen=True):
     kept: bool = False  # marked by a user: it is never removed
     request: str = ""  # of its last upgrade
     elsewhere: dict[str, UnitSpec] = {}  # units that run on other nodes, whole; those in `spec` say what is `here`
+    keep: int = 0  # how many good releases its app.yaml wants to have
 
     @property
     def id(self) -> str:

@@ -52,6 +52,8 @@ class StageSpec(msgspec.Struct, frozen=True):
     # By target topic: the groups of the stages that read it. For its source: those of others with the same target.
     readers: dict[str, tuple[str, ...]] = {}
     formerly: str = ""  # the name under which its positions are kept, if that is not its own
+    plugin: str = ""  # the name of its entry point
+    options: dict[str, str] = {}  # for the plugin
 
     def position_name(self, app: str, name: str) -> str:
         """What its groups, and its positions in the targets, are named after: `main.good`."""

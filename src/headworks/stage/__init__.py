@@ -4,7 +4,7 @@
 
     interface.py    what a source and a target can do; a position belongs to each
     delivery.py     the loop: read, transform, write records and position together
-    transform.py    SQL and programs
+    transform.py    SQL and programs; `plugin.py`: functions of other packages
     topics.py       topics as source and target, of this or another cluster
     __main__.py     the process: one delivery for each target, and what it reports
 

@@ -44,7 +44,8 @@ def deliveries_of(spec: StageSpec, number: int) -> list[Delivery]:
         if spec.window_s:
             made.append(WindowDelivery(target.label, (reader, writer), spec.sql, (spec.window_s, spec.late_s)))
         else:
-            made.append(Delivery(target.label, (reader, writer), transform_of(spec.sql, spec.program)))
+            transform = transform_of(spec, os.environ.get("HEADWORKS_HOME", ""))
+            made.append(Delivery(target.label, (reader, writer), transform))
     return made
 
 

@@ -1,4 +1,4 @@
-"""What a stage makes of records: nothing, SQL, or a program.
+"""What a stage makes of records: nothing, SQL, a program, or a plugin (`plugin.py`).
 
 A program gets records as lines of JSON on its standard input, and writes those that come of them to its standard
 output. It is started for each batch and ends when it has read everything, as `jq` and `awk` do. So nothing waits in its
@@ -19,6 +19,7 @@ import msgspec
 
 from headworks.errors import Refused, Unavailable
 from headworks.model.escaping import encode_json
+from headworks.model.stages import StageSpec
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
 from headworks.streams.record_sql import RecordQuery
@@ -118,16 +119,16 @@ def record_of_line(line: bytes, time_ms: int) -> Record:
     try:
         time_ms = round(float(told["time"]) * 1000) if "time" in told else time_ms
         headers = told.get("all_headers") or list((told.get("headers") or {}).items())
-        made = tuple((str(name), _bytes(value)) for name, value in headers)
+        made = tuple((str(name), value_bytes(value)) for name, value in headers)
     except (TypeError, ValueError, AttributeError) as error:
         raise Refused(f"the program wrote a record with a wrong `time` or `headers`: {error}") from error
-    return Record(_bytes(told.get("key")), _bytes(told["value"]), made, time_ms)
+    return Record(value_bytes(told.get("key")), value_bytes(told["value"]), made, time_ms)
 
 
-def _bytes(value: Any) -> bytes | None:
+def value_bytes(value: Any) -> bytes | None:
     """A value of a line as the record has it."""
-    if value is None:
-        return None
+    if value is None or isinstance(value, bytes):
+        return value
     if isinstance(value, str):
         return value.encode()
     if isinstance(value, dict) and value.keys() == {"base64"}:
@@ -135,8 +136,12 @@ def _bytes(value: Any) -> bytes | None:
     return encode_json(value)
 
 
-def transform_of(sql: str, program: Sequence[str]) -> Transform:
+def transform_of(stage: StageSpec, home: str) -> Transform:
     """The transform that a stage asks for."""
-    if sql:
-        return Sql(sql)
-    return Program(program) if program else Unchanged()
+    if stage.plugin:
+        from headworks.stage.plugin import PluginTransform
+
+        return PluginTransform(home, stage.plugin, stage.options)
+    if stage.sql:
+        return Sql(stage.sql)
+    return Program(stage.program) if stage.program else Unchanged()

@@ -37,6 +37,7 @@ from headworks.system.loop.controller import Controller
 from headworks.system.loop.state_store import StateStore
 from headworks.system.loop.tasks import start_task
 from headworks.system.nodes.membership import Nodes
+from headworks.system.processes.app_tree import AppTree
 from headworks.system.processes.broker import Broker
 from headworks.system.processes.console import Console
 from headworks.system.processes.declared_topics import DeclaredTopics
@@ -119,7 +120,7 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
         StoreWatcher(context.store, controller),
     )
     smoke = SmokeTests(probes, controller.report)
-    arrivals, files_read = InputWatcher(context.home, controller), FileWatcher(controller)
+    arrivals, files_read = InputWatcher(context.home, controller), FileWatcher(context.home, controller)
     controller.on_commit += [
         context.log_subscriptions.on_commit,
         probes.on_commit,
@@ -168,7 +169,10 @@ def follow_releases(context: SystemContext) -> list[Coroutine[Any, Any, None]]:
     """What happens to deployed apps by itself. Releases that were moved are found now, before a unit starts."""
     moved = MovedReleases(context.home, context.controller, context.boot_connection)
     moved.find(context.controller.state)
-    return [moved.follow(), DroppedArchives(context.home, context.boot_connection).follow()]
+    tree = AppTree(context.home, context.controller, context.store)
+    context.controller.on_commit.append(tree.on_commit)
+    dropped = DroppedArchives(context.home, context.boot_connection, tree.changed.set)
+    return [moved.follow(), dropped.follow(), tree.follow()]
 
 
 def clock_set(context: SystemContext) -> None:

@@ -19,7 +19,8 @@ The values of records are bytes, or anything that JSON can say. What a topic's d
 schema, how older records are converted, the versions it accepts, `attempts` and `backoff`. Readers follow when it is
 changed; what a program writes is of the schema that was declared when it began. A record counts as done once the next
 one is asked for; a program that is killed reads its last records again. All instances of a unit share its topics'
-partitions.
+partitions. While an app is upgraded, each of its runs reads as its own release declares, and leaves a record to the
+other release if only that one accepts it (`handover.py`).
 
 The broker may be away for a while: calls wait, and go on. Read next: `headworks/streams/client/dead_letters.py`.
 """
@@ -34,7 +35,7 @@ import uuid
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, NamedTuple
 
 import msgspec
@@ -62,6 +63,7 @@ from headworks.streams.kafka.connection import SCHEME, ClusterConnection
 from headworks.streams.log.record_batch import Record
 from headworks.unit import this_run
 from headworks.unit.calls import Endpoint, call
+from headworks.unit.handover import HandoverReader
 
 PATIENCE_S = 300.0
 COMMIT_S = 1.0
@@ -155,6 +157,7 @@ class Topics:
         self._patience_s = patience_s
         self._there: set[str] = set()  # topics that were seen
         self._newest: dict[str, TopicSpec] | None = None  # for readers: as they are declared now
+        self._other: dict[str, TopicSpec] = {}  # as the other release declares them while the app is upgraded
         self._looked_at, self._is_away = -LOOK_S, False
         self._records = ReadRecords()
         renew = weakref.WeakMethod(self._connect_again)
@@ -202,7 +205,8 @@ class Topics:
             place = Endpoint(patience_s=0.0 if age_s or self._is_away else AWAY_S)
             if place.path and place.token:
                 try:
-                    self._newest, self._is_away = _declared(call(place, "GET", DECLARED)), False
+                    answer = call(place, "GET", DECLARED)
+                    self._newest, self._other, self._is_away = _declared(answer), _declared(answer, "other"), False
                 except Error:
                     self._is_away = self._is_away or not age_s
             self._looked_at = time.monotonic()
@@ -265,7 +269,7 @@ class Topics:
         instance = instance_of_run(group)
         id = f"{group}.{instance or uuid.uuid4().hex}"
         writer, made_at = self._cluster.transactions(id), time.monotonic()  # ends what a killed run has left open
-        with self._cluster.consumer(group, topics, END if new_only else START, instance) as member:
+        with self._join(group, topics, END if new_only else START, instance) as member:
             while True:
                 found = list(member.read())
                 if time.monotonic() - made_at > RENEW_S:
@@ -315,8 +319,18 @@ class Topics:
                         committed_at = time.monotonic()
                 member.commit()
 
-    def _join(self, group: str, topics: Iterable[str], first: int) -> GroupReader:
-        return self._cluster.consumer(group, topics, first, instance_of_run(group))
+    def _join(self, group: str, topics: Iterable[str], first: int, instance: str | None = None) -> GroupReader:
+        join = partial(self._cluster.consumer, group, list(topics), first, instance or instance_of_run(group))
+        return HandoverReader(group, join, self._is_for_other)
+
+    def _is_for_other(self, one: ConsumerRecord) -> bool:
+        """Whether this release does not accept a record, and the other one of an upgrade does."""
+        for age_s in (LOOK_S, 0.0):
+            spec = self._spec(one.topic, age_s)
+            if spec is None or dead_letters.is_accepted(one.record, spec):
+                return False
+        other = self._other.get(one.topic)
+        return other is not None and dead_letters.is_accepted(one.record, other)
 
     def converted(self, topic: str, record: Record) -> Record:
         """A record of this topic in the version that its schema has now. Refused when it cannot be converted."""
@@ -332,7 +346,7 @@ class Topics:
         made, reason = self._records.usable(one.record, self._spec(one.topic, LOOK_S))
         if reason:  # as above
             made, reason = self._records.usable(one.record, self._spec(one.topic, 0.0))
-        message = _message(one.topic, one.partition, made)
+        message = message_of(one.topic, one.partition, made)
         if not reason:
             return message
         self._bury(message, one.record, group, (0, reason), write)
@@ -359,11 +373,12 @@ def make_dead(cluster: KafkaClient, topic: str) -> None:
             create(cluster, topic, 1, {"retention.ms": "-1"})
 
 
-def _declared(answer: bytes) -> dict[str, TopicSpec]:
-    return msgspec.convert(json.loads(answer)["topics"], dict[str, TopicSpec])
+def _declared(answer: bytes, key: str = "topics") -> dict[str, TopicSpec]:
+    return msgspec.convert(json.loads(answer).get(key, {}), dict[str, TopicSpec])
 
 
-def _message(topic: str, partition: int, record: Record) -> Message:
+def message_of(topic: str, partition: int, record: Record) -> Message:
+    """A record as programs get it."""
     headers = {name: (value or b"").decode("utf-8", "replace") for name, value in record.headers}
     key = None if record.key is None else record.key.decode("utf-8", "surrogateescape")
     return Message(topic, partition, record.offset, key, record.value, record.timestamp_ms / 1000, headers)

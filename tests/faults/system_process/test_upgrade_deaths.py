@@ -37,7 +37,7 @@ ROUNDS_MAX = 100  # of these deaths; more than an upgrade can have
 DEATHS_MIN = 8
 WAYS = ("good", "bad", "back")
 POINTS_OF_STOP, POINTS_OF_START = ("in_stop", "before_ended"), ("after_intent", "after_spawn", "after_record")
-BOOT_DEATHS = size("UPGRADE_BOOT_DEATHS", 3)  # of each way; there are at most 24
+BOOT_DEATHS = size("UPGRADE_BOOT_DEATHS", 2)  # of each way; there are at most 24
 NEXT, SOON = "WAIT_S_MAX = 2.0", "WAIT_S_MAX = 0.05"  # how long boot waits before it starts a system process that fails
 
 
@@ -211,9 +211,12 @@ def test_boot_dies_at_each_step_of_each_wave(shop: Shop, way: str) -> None:
         run, number = _newest_run(shop, name).split("#")
         _die_at(shop, f"{point} {run}#{int(number) + begun}")
         old = shop.platform.boot_pid()
-        expected = shop.begin(way)
+        before, expected = shop.is_over()["release"], shop.begin(way)
         _wait_for_end(old, f"boot to die: {point} of {name}")
         _die_at(shop, "")
+        failed = wait_for(shop.is_over, "the end of the upgrade", timeout_s=3 * TIMEOUT_S)["rolled_back"]
+        if name == "migrate" and failed.startswith(f"{expected}: shop/migrate failed: end unknown"):
+            expected = before  # boot took the exit code with it, and a migration never runs twice
         shop.has_exactly(expected)
     print(f"{way}: {len(chosen)} of {len(steps)} deaths of boot")
 

@@ -32,7 +32,8 @@ tasks:
   writer: {{command: [{sys.executable}, {{folder}}/writer.py]}}
   reader: {{command: [{sys.executable}, {{folder}}/reader.py]}}
   saver: {{command: [hw, backup, {{folder}}/plant.tgz]}}
-  alarm: {{command: ["true"], trigger: {{after: {{saver: failed}}}}}}
+  alarm: {{command: ["true"], trigger: {{after: {{writer: failed}}}}}}
+  safe: {{command: [sleep, "1000"], rerun_safe: true}}
 """
 
 
@@ -65,7 +66,7 @@ def test_D5_a_backup_under_load_has_everything_of_one_instant() -> None:
         here.hw("topic", "tail", "orders", "--group", "cook", "-n", "2").good()
         here.hw("store", "put", "/user/plan", "a\nb").good()
         here.hw("values", "set", "oven.degrees", "180").good()
-        for task in ("writer", "reader"):
+        for task in ("writer", "reader", "safe"):
             here.hw("run", task, "--detach").good()
         wait_for(lambda: (lag(here) or {"offset": 0})["offset"] > 100, "the reader")
         pids = {name: here.pid(name) for name in ("system", "broker")}
@@ -89,8 +90,10 @@ def test_D5_a_backup_under_load_has_everything_of_one_instant() -> None:
         numbers = [event["seq"] for event in events]
         assert numbers == sorted(set(numbers)) and "ConfigApplied" in {event["kind"] for event in events}
         ends = {event["about"]: event["kind"] for event in events if event["data"].get("known") is False}
-        assert (ends["main/saver"], ends["main/writer"]) == ("RunStopped", "RunFailed")
-        assert [here.units()[name]["found"] for name in ("saver", "alarm")] == ["inactive", "inactive"]
+        assert (ends["main/saver"], ends["main/writer"]) == ("RunStopped", "RunStopped")
+        assert ends["main/safe"] == "RunStopped"
+        wait_for(lambda: here.units()["safe"]["run"] == "main/safe#2", "the task that may be repeated")
+        assert [here.units()[name]["found"] for name in ("saver", "writer", "alarm")] == ["inactive"] * 3
         checks = here.hw("doctor", "--json").json["checks"]
         texts = [trouble["text"] for check in checks for trouble in check["troubles"]]
         assert not [text for text in texts if "damage" in text or "missing" in text]

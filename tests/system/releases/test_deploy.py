@@ -53,6 +53,12 @@ def versions(here: Site) -> set[str]:
     return {path.name for path in (here.home / "modules/shop/version").iterdir()}
 
 
+def entries(here: Site, folder: str) -> set[str]:
+    """The names below a folder of the app in the store."""
+    keys = here.hw("store", "ls", f"/app/shop/{folder}", "-o", "name").good().out.split()
+    return {key.rpartition("/")[2] for key in keys}
+
+
 def test_an_app_from_its_first_release_to_the_second(here: Site) -> None:
     done = here.hw("deploy", str(source(here, "1.0", "hello")), "--json").good()
     assert done.json["app"] == "shop" and done.json["release"] == "1.0" and "shop 1.0 built in" in done.err
@@ -171,6 +177,9 @@ def test_old_releases_are_removed(here: Site) -> None:
         assert folder.exists()
     still = here.until("still", "ready")["pid"]  # nothing about it has changed, so it runs in an older release
     assert versions(here) == {"4.1", "4.2", Path(f"/proc/{still}/cwd").resolve().name}
+    (shown,) = here.hw("versions", "--json").good().json["apps"]
+    assert {shown["release"], *shown["others"]} == versions(here)
+    wait_for(lambda: entries(here, "version") == versions(here), "the store to show the folders")
 
 
 def test_signatures(here: Site) -> None:
@@ -207,4 +216,8 @@ def test_an_archive_in_the_folder_deploy(here: Site) -> None:
     number = len(here.hw("history", "shop", "--json").json["releases"])
     (drop / "shop-6.0.tar.gz").touch()  # it counts again, and changes nothing
     wait_for(lambda: results[0].stat().st_mtime_ns >= (drop / "shop-6.0.tar.gz").stat().st_ctime_ns, "a second look")
-    assert len(here.hw("history", "shop", "--json").json["releases"]) in (number, number + 1)
+    assert len(here.hw("history", "shop", "--json").json["releases"]) == number
+    assert entries(here, "deploy") == {"shop-6.0.tar.gz", "broken.zip"}
+    wait_for(lambda: "no archive" in here.hw("store", "get", "/app/shop/deploy/broken.zip").out, "its result")
+    (drop / "broken.zip").unlink()
+    wait_for(lambda: entries(here, "deploy") == {"shop-6.0.tar.gz"}, "the store to forget it")

@@ -11,6 +11,7 @@ import json
 import subprocess
 import threading
 import time
+import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -50,6 +51,28 @@ class Answer(http.server.BaseHTTPRequestHandler):
 server = http.server.HTTPServer(("", 0), Answer, bind_and_activate=False)
 server.socket = socket.socket(fileno=3)
 server.serve_forever()
+"""
+STREAM_APP = """
+app: stream
+topics: {numbers: {}, copies: {}}
+classes: {part: {command: [python, stream.py, "${unit}", "${data_dir}"], ready: spawned, upgrade: {healthy_for: 0s}}}
+services: {write: {class: part}, copy: {class: part}, read: {class: part}}
+"""
+STREAM = """
+import itertools, sys, time
+from headworks.unit import topics
+
+part, data = sys.argv[1:]
+if part == "write":
+    for number in itertools.count():
+        topics.write("numbers", number)
+        time.sleep(0.02)
+if part == "copy":
+    for batch in topics.transactions("numbers"):
+        batch.write_all("copies", [(None, one.json()) for one in batch])
+with open(f"{data}/copied", "a", buffering=1) as file:
+    for one in topics.read("copies"):
+        file.write(f"{one.json()}\\n")
 """
 
 
@@ -188,6 +211,37 @@ def test_a_good_version_proves_itself(platform: Upgraded) -> None:
     assert events[0]["about"] == "headworks" and events[0]["data"]["release"] == "0.2.0"
     assert 'headworks_version{version="0.2.0"} 1' in platform.here.hw("metrics").good().out
     assert "Headworks 0.2.0; home" in platform.here.hw("status").good().out
+
+
+@pytest.mark.nightly
+def test_U16_an_app_streams_through_a_topic_meanwhile(platform: Upgraded) -> None:
+    """The new version replaces the broker, too."""
+    platform.use_new()
+    here, folder = platform.here, platform.here.root / "stream"
+    folder.mkdir()
+    (folder / "app.yaml").write_text(STREAM_APP)
+    (folder / "stream.py").write_text(STREAM)
+    here.hw("deploy", str(folder)).good()
+    copied = here.home / "modules/stream/data/copied"
+    try:
+        wait_for(copied.read_text, "the first records")
+        pids, broker = platform.pids(), here.pid("broker")
+        platform.upgrade(_with_other_broker(versions.broken(platform.new, "0.2.5", "")), "--healthy-for", "1").good()
+        wait_for(lambda: here.pid("broker") != broker, "the broker of the new version")
+        count = len(copied.read_text().split())
+        wait_for(lambda: len(copied.read_text().split()) > count + 50, "records after the upgrade")
+        numbers = [int(line) for line in copied.read_text().split("\n")[:-1]]
+        assert numbers == list(range(len(numbers))) and platform.pids() == pids
+        assert here.hw("versions", "--json").json["headworks"] == "0.2.5"
+    finally:
+        here.hw("app", "remove", "stream").good()
+    here.hw("rollback", "headworks").good()
+
+
+def _with_other_broker(wheel: Path) -> Path:
+    with zipfile.ZipFile(wheel, "a") as archive:
+        archive.writestr("headworks/streams/newer.py", "")
+    return wheel
 
 
 def _events(platform: Upgraded, kind: str) -> list[dict[str, Any]]:

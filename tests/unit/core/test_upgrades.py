@@ -428,3 +428,24 @@ def test_a_migration_that_has_succeeded_is_recorded_while_its_wave_goes_on() -> 
     shop.run(1)
     rollout = shop.state.deployments["shop"].rollout
     assert rollout is not None and list(rollout.tasks_done) == ["shop/migrate"]
+
+
+def test_many_bad_releases_leave_a_good_one_to_return_to() -> None:
+    units = [service("api", healthy_for_s=1.0)]
+    clock = Clock(*units)
+    for number in range(2, 27):
+        clock.tell(deploy(release(number, units)))
+        clock.run(60, fails=("shop/api",))
+    clock.tell(deploy(release(27, units)))
+    clock.run(60)
+    good = [one.name for one in clock.state.releases.values() if one.outcome == "released"]
+    assert good == ["1.1", "1.27"] and len(clock.state.releases) == 21
+
+
+def test_as_many_releases_are_remembered_as_the_app_keeps() -> None:
+    units = [service("api", healthy_for_s=1.0)]
+    clock = Clock(*units)
+    for number in range(2, 30):
+        clock.tell(deploy(replace(release(number, units), keep=25)))
+        clock.run(60)
+    assert sorted(one.number for one in clock.state.releases.values()) == list(range(5, 30))

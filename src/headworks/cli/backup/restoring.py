@@ -12,6 +12,7 @@ import gzip
 import hashlib
 import json
 import os
+import re
 import shutil
 import tarfile
 import tempfile
@@ -207,4 +208,8 @@ def _set(path: Path, entry: tarfile.TarInfo) -> None:
     if os.geteuid() == 0:
         os.chown(path, entry.uid, entry.gid)
     path.chmod(entry.mode & 0o777)
-    os.utime(path, (entry.mtime, entry.mtime))
+    exact = re.fullmatch(r"(\d{1,10})\.(\d{9})", entry.pax_headers.get("mtime", ""))  # a float would round it
+    if exact is None:
+        os.utime(path, (entry.mtime, entry.mtime))
+    else:
+        os.utime(path, ns=(int(exact[1] + exact[2]),) * 2)

@@ -22,7 +22,7 @@ _OF_PROCESSES = frozenset(
         Layout.BOOT_RUNS, Layout.BOOT_OUTPUT, Layout.BOOT_NOTIFY, Layout.BOOT_SOCKET, os.path.dirname(Layout.BOOT_CODE),
         f"{Layout.BOOT_FOLDER}/process_1", Layout.SYSTEM_SOCKET, os.path.dirname(Layout.CHANNEL_SOCKET),
         f"{Layout.STORE_FOLDER}/store.lock", f"{Layout.TOPIC_SETTINGS}/lock", Layout.UNIT_PYTHON,
-        Layout.PLATFORM_VERSIONS, Layout.SESSIONS_FOLDER, Layout.BACKUP_RUN, *STORE_FILES,
+        Layout.PLATFORM_VERSIONS, Layout.SESSIONS_FOLDER, Layout.RESTORED_START, *STORE_FILES,
         *(
             f"{folder}/{name}"
             for folder in (Layout.SYSTEM_FOLDER, Layout.BROKER_FOLDER, Layout.CONSOLE_FOLDER)

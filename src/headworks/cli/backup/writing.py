@@ -32,6 +32,7 @@ from headworks.client.find_home import shown_name
 from headworks.errors import Error, Refused
 from headworks.files import creating
 from headworks.home import Layout
+from headworks.model.limits import NAME
 from headworks.model.releases import OF_PLATFORM
 from headworks.store.sqlite.backup import StoreSnapshot
 
@@ -99,7 +100,7 @@ def describe(home: Path, instant: Instant) -> dict[str, Any]:
         "version": headworks.__version__,
         "paused_s": round(instant.paused_s, 6),
         "topics": sorted({Path(name).name.rpartition("-")[0] for name in topics}),
-        "apps": [name for name in _names(home / Layout.APPS) if name != OF_PLATFORM],
+        "apps": [name for name in _names(home / Layout.APPS) if name != OF_PLATFORM and NAME.fullmatch(name)],
         "secrets": _names(home / Layout.SECRETS),
     }
 
@@ -118,11 +119,12 @@ def newest_values(home: Path) -> bytes | None:
     return json.dumps({"seq": max((one["seq"] for one in found), default=0), "values": found}).encode()
 
 
-def _own_run(home: Path) -> str:
-    """The run of this platform that writes the backup; empty for a command from outside the platform."""
-    own = os.environ.get("HEADWORKS_HOME")
-    is_own = own and Path(own).resolve() == home.resolve() and (home / Layout.SYSTEM_FOLDER).is_dir()
-    return os.environ.get("HEADWORKS_RUN", "") if is_own else ""
+def _platform_start(home: Path, instant: Instant) -> bytes:
+    """The number of the platform start that the backup interrupts; empty when the platform is down."""
+    if pid_of(home, "boot") is None or Layout.SYSTEM_FOLDER not in dict(instant.folders):
+        return b""
+    found = next((file.data for file in instant.files if file.name == Layout.PLATFORM_START), None)
+    return (found or b"").partition(b" ")[0]
 
 
 def _names(folder: Path) -> list[str]:
@@ -146,8 +148,8 @@ class _Writer:
         values = newest_values(home)
         if values is not None:
             self._text(VALUES, values)
-        if run := _own_run(home):
-            self._text(Layout.BACKUP_RUN, os.fsencode(run))
+        if number := _platform_start(home, instant):
+            self._text(Layout.RESTORED_START, number)
         for file in instant.files:
             if file.name == VALUES and values is not None:
                 continue
@@ -201,6 +203,8 @@ class _Writer:
     def _file(self, file: SavedFile) -> None:
         info = _info(file.name, file.stat, tarfile.REGTYPE)
         info.size = file.size
+        if file.name.startswith(f"{Layout.APPS}/") and file.stat.st_mtime_ns >= 0:  # file triggers know files by it
+            info.pax_headers = {"mtime": "{}.{:09}".format(*divmod(file.stat.st_mtime_ns, 10**9))}
         source = _Source(file)
         self._add(info, source, "")
         self._sums[-1] = _line(file.name, source.digest.hexdigest())

@@ -26,15 +26,18 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("source", type=click.Path(), metavar="FOLDER|ARCHIVE|APP")
+@click.argument("units", nargs=-1, metavar="[UNIT]...")
 @click.option("--deployed", is_flag=True, help="Test the deployed app, also if a folder here has its name.")
 @timeout
 @answer_options
 @click.pass_obj
-def test(cli: CliContext, source: str, deployed: bool, timeout_s: float | None) -> None:
+def test(cli: CliContext, source: str, units: tuple[str, ...], deployed: bool, timeout_s: float | None) -> None:
     """Build an app and run its tests, without a release.
 
     The commands of `build:` and `test:` run as they do for `hw deploy`, in a copy that is removed afterwards. For a
-    deployed APP this is a copy of its current release. Exit code 1: a command has failed.
+    deployed APP this is a copy of its current release. With UNIT, only the tests of this unit run.
+
+    Exit code 1: a command has failed.
     """
     from contextlib import nullcontext
     from dataclasses import replace
@@ -52,12 +55,12 @@ def test(cli: CliContext, source: str, deployed: bool, timeout_s: float | None) 
         found = Source(path, os.path.normpath(source)) if path.is_dir() else archive_source(path)
     checked = nullcontext((found.path, "")) if found.path.is_dir() else checked_archive(client.home, found.path)
     with checked as (path, _):
-        tested = run_tests(replace(found, path=path, deadline=deadline), surroundings(client), listener(cli))
+        tested = run_tests(replace(found, path=path, deadline=deadline), surroundings(client), listener(cli), units)
     answer = {
         "schema": "hw.test/1", "app": tested.app, "release": tested.release, "source": found.origin,
-        "commands": tested.commands,
+        "commands": tested.commands, "units": dict(tested.units),
     }  # fmt: skip
-    cli.show(answer, lambda shown, _: [_result(shown)], lambda shown: [shown["release"]])
+    cli.show(answer, lambda shown, _: _result(shown), lambda shown: [shown["release"]])
 
 
 def _current_release(client: Client, app: str) -> Source:
@@ -79,6 +82,9 @@ def _current_release(client: Client, app: str) -> Source:
     return Source(path, str(path), origin="current release", app=app, release=release, is_release=True)
 
 
-def _result(answer: Answer) -> str:
+def _result(answer: Answer) -> list[str]:
     told = "has passed its tests" if answer["commands"] else "has no tests: its app.yaml has no `test:`"
-    return f"{answer['app']} {answer['release']} ({answer['source']}) {told}"
+    lines = [f"{answer['app']} {answer['release']} ({answer['source']}) {told}"]
+    if any(answer["units"].values()):
+        lines += [f"  {name}: {'passed' if count else 'no tests'}" for name, count in answer["units"].items()]
+    return lines

@@ -23,6 +23,7 @@ from headworks.cli.options import answer_options, timeout
 from headworks.cli.text import Display, clock, columns
 from headworks.client import Answer, Client
 from headworks.errors import Error, NotFound, Refused
+from headworks.home import Layout
 from headworks.host.platform_versions import HEALTHY_FOR_S, note, versions_of
 from headworks.host.platform_versions import history as platform_history
 from headworks.model.limits import NAME
@@ -414,7 +415,8 @@ def release_table(answer: Answer, display: Display) -> list[str]:
 def versions(cli: CliContext) -> None:
     """Show the version of Headworks and the releases of all apps.
 
-    The digest of a release is a SHA-256 of its source files. The table shows its beginning, --json all of it.
+    The digest of a release is a SHA-256 of its source files. The table shows its beginning, --json all of it. Plugins
+    follow with the versions and digests of their packages.
     """
     client = cli.client()
     try:
@@ -427,13 +429,23 @@ def versions(cli: CliContext) -> None:
     others = [one.name for one in reversed(own.versions) if one.state == "good" and one.name != running] if own else []
     answer = {
         "schema": "hw.versions/1", "headworks": running or client.platform()["version"], "others": others,
-        "note": note(own), "command": headworks.__version__, "apps": apps,
+        "note": note(own), "command": headworks.__version__, "apps": apps, "plugins": _plugins(cli.home),
     }  # fmt: skip
     cli.show(answer, version_table, lambda shown: [f"{one['name']} {one['release']}" for one in shown["apps"]])
 
 
+def _plugins(home: Path) -> list[Answer]:
+    if not (home / Layout.PLUGINS).is_dir():
+        return []
+    from headworks.cli.commands.plugin import listed
+    from headworks.plugins import installed
+
+    return list(listed(installed(home))["plugins"])
+
+
 def _versions_of(client: Client, app: Answer) -> Answer:
     releases: Sequence[Answer] = client.call("GET", target(app["name"], "releases"))["releases"]
+    releases = [one for one in releases if not one.get("removed") or one["name"] == app["release"]]
     others = dict.fromkeys(one["name"] for one in reversed(releases) if one["name"] != app["release"])
     digests = {one["name"]: one["digest"] for one in releases}
     return {
@@ -449,6 +461,10 @@ def version_table(answer: Answer, display: Display) -> list[str]:
         others = ", ".join(f"{name} ({one['digests'][name][:DIGEST_DIGITS]})" for name in one["others"])
         rows.append([one["name"], one["release"], one["digest"][:DIGEST_DIGITS], others])
     table = columns(["APP", "RELEASE", "DIGEST", "OTHERS"], rows, display)
+    if answer["plugins"]:
+        from headworks.cli.commands.plugin import plugin_table
+
+        table += ["", *plugin_table(answer, display)]
     return [*table, *filter(None, [answer["note"]]), *_stale_notes(answer["apps"])]
 
 

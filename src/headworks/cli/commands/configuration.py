@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 STEP_COLOURS = {
     "create": "green",
     "reload": "cyan",
+    "run": "green",
     "restart": "yellow",
     "recreate": "magenta",
     "remove": "red",

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -41,6 +42,8 @@ def deploy(cli: CliContext, source: str, label: str | None, again: bool, timeout
     SOURCE is a folder with an app.yaml, or a .tar.gz, .tgz, .tar or .zip of one. It is built and tested beside the
     release that runs. Then the units that have changed are replaced step by step. If they do not become healthy, the
     release before returns by itself (exit code 6).
+
+    An archive must fit the file SOURCE.sha256 if there is one.
     """
     from dataclasses import replace
 
@@ -65,11 +68,14 @@ def deploy_candidate(cli: CliContext, archive: Path, timeout_s: float | None) ->
     """Deploy an archive that waits in the folder of the apps. Then it belongs to its app: it moves to its folder."""
     from dataclasses import replace
 
-    from headworks.host.releases.folders import AppFolder
+    from headworks.host.releases.folders import CHECKSUM, SIGNATURE, AppFolder
 
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     answer = release(cli, replace(archive_source(archive), deadline=deadline))
     place = AppFolder(cli.home.absolute(), answer["app"]).deploy / archive.name
+    for ending in (CHECKSUM, SIGNATURE):
+        with suppress(FileNotFoundError):
+            os.replace(f"{archive}{ending}", f"{place}{ending}")
     archive.rename(place)
     note_result(place, result_text(answer), place.stat().st_ctime_ns)
     _show(cli, answer)
@@ -96,9 +102,8 @@ def release(cli: CliContext, source: Source) -> Answer:
     if source.path.is_dir():
         made = make(cli, client, source)
     else:
-        with checked_archive(client.home, source.path) as (path, signer):
-            origin = f"{source.origin}, signed by {signer}" if signer else source.origin
-            made = make(cli, client, replace(source, path=path, origin=origin))
+        with checked_archive(client.home, source.path) as (path, checked):
+            made = make(cli, client, replace(source, path=path, origin=source.origin + checked))
     announced = announce(client, made)
     left_s = None if source.deadline is None else max(0.0, source.deadline - time.monotonic())
     code = roll_out(cli, client, made, announced, timeout_s=left_s)

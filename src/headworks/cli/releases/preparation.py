@@ -25,10 +25,11 @@ from headworks.cli.releases.build_account import BuildAccount, build_environment
 from headworks.config.building.host_checks import Checks
 from headworks.config.deployed_app import APP_FILES, LoadedApp, Surroundings, app_name, load_app, with_content
 from headworks.config.reading.mistakes import Mistake, Mistakes
+from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.run_environment import own_programs, search_path
 from headworks.core.upgrade_waves import needs
 from headworks.durations import span
-from headworks.errors import Error, Refused
+from headworks.errors import Error, NotFound, Refused
 from headworks.host.accounts import login_name
 from headworks.host.releases.build_commands import BuildLog, BuildPlace, run_command
 from headworks.host.releases.build_records import copy_release, record_build
@@ -79,11 +80,12 @@ class CompleteRelease:
 
 @dataclass(frozen=True)
 class Tested:
-    """A source that has passed its tests. `commands`: how many its `test:` has."""
+    """A source that has passed its tests. `commands`: how many have run; `units`: how many of them for each unit."""
 
     app: str
     release: str
     commands: int
+    units: Mapping[str, int]
 
 
 def prepare(source: Source, around: Surroundings, known: Known, listener: Listener) -> CompleteRelease:
@@ -102,14 +104,14 @@ def prepare(source: Source, around: Surroundings, known: Known, listener: Listen
     return made
 
 
-def run_tests(source: Source, around: Surroundings, listener: Listener) -> Tested:
-    """Build and test a source as `prepare` does, in a folder that is removed afterwards."""
+def run_tests(source: Source, around: Surroundings, listener: Listener, only: Sequence[str] = ()) -> Tested:
+    """Build and test a source as `prepare` does, in a folder that is removed afterwards. `only`: these units alone."""
     home = Path(around.home)
     check_owner(home)
     folder = ReleaseFolder.create(home)
     try:
         remove_interrupted(home)
-        return _Preparation(source, around, folder, listener).run_tests()
+        return _Preparation(source, around, folder, listener).run_tests(only)
     finally:
         folder.discard()
 
@@ -141,9 +143,10 @@ class _Preparation:
             raise Refused(f"cannot deploy {self.source.shown}: `{label}` cannot be the name of a release", hint=hint)
         return app, label, manifest, loaded
 
-    def run_tests(self) -> Tested:
+    def run_tests(self, only: Sequence[str]) -> Tested:
         """The steps that change nothing of the app: no folder, no log, no data."""
         app, label, _, loaded = self.copy()
+        tests = _chosen_tests(app.name, loaded, only)
         account = BuildAccount.of(loaded.spec.units.values())
         account.take(self.folder.path)
         commands = self._commands(app, label, account, None)
@@ -153,8 +156,11 @@ class _Preparation:
         except Mistakes as error:  # a deployment would have created the folder of the data
             if others := [one for one in error.mistakes if one.message != f"there is no folder {app.data}"]:
                 raise Mistakes(others) from None
-        commands.run("test", loaded.settings.test)
-        return Tested(app.name, label, len(loaded.settings.test))
+        own = () if only else loaded.settings.test
+        commands.run("test", own)
+        commands.test_units(tests)
+        units = {name: len(some) for name, some in tests.items()}
+        return Tested(app.name, label, len(own) + sum(units.values()), units)
 
     def run(self, known: Known) -> CompleteRelease:
         """All steps in order."""
@@ -191,6 +197,7 @@ class _Preparation:
         loaded = self.load(path, self._checks(path))
         if is_tested:
             commands.run("test", settings.test)
+            commands.test_units(loaded.tests)
         _link_shared(path, app.data, settings.shared, account)
         return loaded
 
@@ -216,8 +223,11 @@ class _Preparation:
             spec = with_content(loaded.spec, name, lambda files: f"{content(files)} {name}")
         else:
             spec = with_content(loaded.spec, name, content)
-        release = Release(app.name, name, digest_of(manifest), spec, source=self.source.origin, by=login_name())
-        return CompleteRelease(release, loaded.settings.keep)
+        keep = loaded.settings.keep
+        release = Release(
+            app.name, name, digest_of(manifest), spec, source=self.source.origin, by=login_name(), keep=keep
+        )
+        return CompleteRelease(release, keep)
 
 
 def load_shown(path: Path, shown: str, around: Surroundings, checks: Checks) -> LoadedApp:
@@ -238,6 +248,17 @@ def build_in_place(app: AppFolder, name: str, folder: ReleaseFolder, around: Sur
     preparation.build(app, name, loaded, is_tested=False)
 
 
+def _chosen_tests(app: str, loaded: LoadedApp, only: Sequence[str]) -> Mapping[str, Sequence[Sequence[str]]]:
+    """The tests of these units; none: of all."""
+    for name in only:
+        if name not in loaded.tests:
+            hint = did_you_mean(name, loaded.tests, "units")
+            raise NotFound(f"cannot test {app}/{name}: there is no such unit", hint=hint)
+        if not loaded.tests[name]:
+            raise Refused(f"cannot test {app}/{name}: it has no tests", hint="add `test: [[COMMAND, …]]` to the unit")
+    return {name: loaded.tests[name] for name in only} if only else loaded.tests
+
+
 class _Commands:
     """Runs the commands of an app, and keeps their output if there is a `log`."""
 
@@ -246,32 +267,53 @@ class _Commands:
         if log is not None:
             log.unlink(missing_ok=True)
 
-    def run(self, key: str, commands: Sequence[Sequence[str]]) -> None:
-        """Run `build:` or `test:`. Raises Error with the command that failed."""
+    def test_units(self, tests: Mapping[str, Sequence[Sequence[str]]]) -> None:
+        """Run the tests of all units, also after one has failed. Raises Error with all that have."""
+        failed: dict[str, Error] = {}
+        for unit, commands in tests.items():
+            try:
+                self.run("test", commands, unit)
+            except Error as error:
+                if "exit_code" in error.detail:  # the time is over
+                    raise
+                failed[unit] = error
+                self._listener.step(f"{self._release}: {unit} has failed its tests")
+        if failed:
+            first, *others = failed.values()
+            message = first.message + (
+                f"; the tests of {', '.join(list(failed)[1:])} have failed, too" if others else ""
+            )
+            raise Error(message, hint=first.hint, code=first.code, units=list(failed))
+
+    def run(self, key: str, commands: Sequence[Sequence[str]], unit: str = "") -> None:
+        """Run `build:` or `test:`, of the app or of a unit. Raises Error with the command that failed."""
         if not commands:
             return
         began = time.monotonic()
         log = BuildLog(self._log) if self._log is not None else None
         try:
             for command in commands:
-                self._run(key, command, log)
+                self._run(key, command, log, unit)
         finally:
             if log is not None:
                 log.close()
         done = "built" if key == "build" else "tested"
-        self._listener.step(f"{self._release} {done} in {span(time.monotonic() - began)}")
+        self._listener.step(f"{self._release}{unit and ': '}{unit} {done} in {span(time.monotonic() - began)}")
 
-    def _run(self, key: str, command: Sequence[str], log: BuildLog | None) -> None:
+    def _run(self, key: str, command: Sequence[str], log: BuildLog | None, unit: str) -> None:
         def show(line: str) -> None:
             if log is not None:
                 log.write(line)
             self._listener.output(line)
 
         show(f"$ {shlex.join(command)}")
+        place = self._place
+        if unit:
+            place = msgspec.structs.replace(place, env={**place.env, "HEADWORKS_UNIT": unit})
         try:
-            run_command(command, self._place, show)
+            run_command(command, place, show)
         except Error as error:
-            problem = f"cannot {key} {self._release}: `{shlex.join(command)}`: {error.message}"
+            problem = f"cannot {key} {unit}{unit and ' of '}{self._release}: `{shlex.join(command)}`: {error.message}"
             hint = f"{error.hint}\n" if error.hint else ""
             hint += f"its output is in {self._log}; " if self._log is not None else ""
             hint += "what runs keeps running as it is"

@@ -29,7 +29,7 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
     if sql is not None:
         if problem := query_problem(sql):
             raise Refused(f"cannot try this query: {problem[0]}", hint="the table is called `records`")
-        stage = msgspec.structs.replace(stage, sql=sql, program=())
+        stage = msgspec.structs.replace(stage, sql=sql, program=(), plugin="")
     source = parse_address(stage.source)
     if source.kind == "kafka":
         with connect(source.place) as cluster:
@@ -40,7 +40,7 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
     if not found:
         raise NotFound(f"cannot try {name}: {source.name} has no records")
     records = list(reader.convert_all(found, lambda told: cli.message(told, "yellow"))) if reader else found
-    made, failed = _transformed(stage, source.name, records)
+    made, failed = _transformed(stage, source.name, records, str(cli.home))
     if cli.form == "json":
         told = [json.loads(RecordFields(0, record).line(name)) for record in made]
         cli.show({"schema": "hw.records/1", "records": told}, lambda *_: [])
@@ -64,9 +64,11 @@ def _stage(cli: CliContext, name: str) -> StageSpec:
     return msgspec.convert(found[full], StageSpec)
 
 
-def _transformed(stage: StageSpec, topic: str, found: list[tuple[int, Record]]) -> tuple[list[Record], list[str]]:
+def _transformed(
+    stage: StageSpec, topic: str, found: list[tuple[int, Record]], home: str
+) -> tuple[list[Record], list[str]]:
     if not stage.window_s:
-        result = transform_of(stage.sql, stage.program).apply(topic, 0, [record for _, record in found])
+        result = transform_of(stage, home).apply(topic, 0, [record for _, record in found])
         return result.records, list(result.failed.values())
     query, length_ms = WindowQuery(stage.sql), round(stage.window_s * 1000)
     windows = {record.timestamp_ms - record.timestamp_ms % length_ms for _, record in found}

@@ -28,7 +28,7 @@ from headworks.config.env_files import env_files_of, read_beforehand
 from headworks.config.reading.variables import secrets_in
 from headworks.config.run_environment import SYSTEM_PATH, Finder, ProgramFinder, search_path, user_path
 from headworks.config.secrets import secret_problem
-from headworks.errors import Error, Unavailable
+from headworks.errors import Error, NotFound, Unavailable
 from headworks.home import Layout
 from headworks.model.specs import EnvFile, UnitSpec
 from headworks.streams.kafka.connection import ClusterConnection
@@ -78,11 +78,23 @@ def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks) -> No
             continue
         _check_rights(declared, spec, checks)
         _check_programs(declared, spec, checks, find)
+        if spec.stage is not None and spec.stage.plugin and checks.home is not None:
+            _check_plugin(declared, spec.stage.plugin, checks.home)
         if spec.cpus and spec.cpus[-1] >= present:
             declared.refuse(("cpus",), f"there is no processor {spec.cpus[-1]}", f"this machine has 0 to {present - 1}")
         for files in env_files_of(spec, checks.home or "/"):
             env_files.setdefault(files, []).append(declared)
     _check_env_files(env_files)
+
+
+def _check_plugin(declared: Declared, name: str, home: str) -> None:
+    """Only a warning: a plugin that was removed must not keep the other units from being applied."""
+    from headworks import plugins
+
+    try:
+        plugins.find(home, name)
+    except NotFound as error:
+        declared.warn(("plugin",), f"the plugin `{name}` is not installed, so `{declared.name}` cannot run", error.hint)
 
 
 def _check_env_files(readers: Mapping[tuple[EnvFile, ...], Sequence[Declared]]) -> None:

@@ -41,6 +41,12 @@ def build_stage(declared: Declared) -> StageSpec | None:
             )
     if settings.sql is not None and settings.command is not None:
         declared.refuse(("command",), "a stage has `sql` or `command`, not both", "write two stages", key=True)
+    elif settings.plugin is not None and (
+        other := "sql" if settings.sql is not None else settings.command and "command"
+    ):
+        declared.refuse(("plugin",), f"a stage has `{other}` or `plugin`, not both", "write two stages", key=True)
+    if settings.options and not settings.plugin:
+        declared.refuse(("options",), "`options` are for a plugin", "add `plugin: NAME`", key=True)
     source = _address(declared, settings.from_, "from") if settings.from_ else ""
     if source:
         _check_source(declared, source)
@@ -59,6 +65,8 @@ def build_stage(declared: Declared) -> StageSpec | None:
         late_s=settings.late,
         instances=settings.instances or 1,
         formerly=settings.formerly or "",
+        plugin="" if settings.bypass else settings.plugin or "",
+        options={name: declared.text(text, "options", name, secrets=True) for name, text in settings.options.items()},
     )
 
 

@@ -9,7 +9,7 @@ from typing import Annotated
 
 from pydantic import Field
 
-from headworks.config.schema.field_types import Boolean, Command, Duration, Text, one_of
+from headworks.config.schema.field_types import Boolean, Command, Constant, Duration, Text, one_of
 from headworks.config.schema.section import one_or_many
 from headworks.config.schema.units import Service
 from headworks.model.stages import Start
@@ -39,13 +39,19 @@ class Stage(Service):
         description="For a stage: a program that reads records as lines of JSON and writes new ones, such as `[jq, -c, "
         "'select(.value.ok)']`. It is started for each batch.",
     )
+    plugin: Constant | None = Field(
+        default=None,
+        description="A Python function that makes new records of each record, from a package that `hw plugin add` has "
+        "installed.",
+    )
+    options: dict[str, Text] = Field(default={}, description="Keyword arguments for the `plugin`, as texts.")
     window: Duration | None = Field(
         default=None,
         description="`sql` sees all records of a window of this length together, by their own time, such as `1m` for "
         "averages of each minute. Default: it sees one record at a time.",
     )
     late: Duration = Field(default=0.0, description="How long a window waits for records that come late.")
-    bypass: Boolean = Field(default=False, description="`true`: records pass without `sql` or `command`.")
+    bypass: Boolean = Field(default=False, description="`true`: records pass without `sql`, `command` or `plugin`.")
     formerly: Text | None = Field(
         default=None,
         description="The first name of a stage that was renamed. It continues where it has stopped under this name, "

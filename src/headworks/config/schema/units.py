@@ -320,6 +320,11 @@ class Unit(Section):
     )
     labels: dict[str, Text] = Field(default={}, description="Your own labels, to select units.")
     logs: Logs = Field(default=Logs.defaults(), description="How much of its output is kept.")
+    test: list[Command] = Field(
+        default=[],
+        description="For `hw deploy` and `hw test`: commands that test this unit, such as `[[pytest, test_api.py]]`. "
+        "They run in the folder of the release, after the tests of the app.",
+    )
     upgrade: Upgrade | None = Field(
         default=None, description="How a new release of its app reaches it, for apps that `hw deploy` releases."
     )

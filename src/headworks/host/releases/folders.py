@@ -32,6 +32,7 @@ from headworks.errors import Refused
 from headworks.home import apps_folder
 
 ARCHIVE_ENDINGS = (".tar.gz", ".tgz", ".tar", ".zip")
+CHECKSUM, SIGNATURE = ".sha256", ".sig"  # endings of the files beside an archive
 UNCHANGED = "what runs keeps running as it is"
 FAILED_LOGS_MAX = 10  # of releases without a folder
 _NEW, _REMOVED = ".new.", ".removed."  # no app and no release has a name that begins with a dot

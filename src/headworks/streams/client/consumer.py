@@ -118,7 +118,7 @@ class Consumer:
         self, cluster: Cluster, group: str, topics: Iterable[str], first: int = START, instance: str | None = None
     ) -> None:
         self._cluster, self._group, self._topics, self._first = cluster, group, list(topics), first
-        self._instance = instance
+        self._instance, self.kept_s = instance, 0.0
         self._counts: dict[str, int] | None = None  # as the leader: partitions when they were shared out
         self._id, self._generation = "", -1
         self.places: dict[TopicPartition, int] = {}  # where to go on

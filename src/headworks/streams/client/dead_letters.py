@@ -18,6 +18,7 @@ Pure. Used by `headworks/unit/topics.py`, `hw topic produce` and `redrive`.
 from __future__ import annotations
 
 from headworks.model.record_schema import record_schema
+from headworks.model.schema_versions import converters_for
 from headworks.model.specs import TopicSpec
 from headworks.streams.log.record_batch import Headers, Record, header_text
 
@@ -35,6 +36,15 @@ def signed(record: Record, producer: str, spec: TopicSpec | None) -> Record:
     known = {name for name, _ in record.headers}
     more = tuple((name, value.encode()) for name, value in told.items() if name not in known)
     return record._replace(headers=(*record.headers, *more))
+
+
+def is_accepted(record: Record, spec: TopicSpec) -> bool:
+    """Whether readers take the version of this record, as it is or converted."""
+    if not spec.accepts or not (version := header_text(record, "hw-version")):
+        return True
+    if spec.schema is not None and converters_for(version, spec.schema.convert):
+        version = spec.schema.version
+    return version.partition(".")[0] in map(str, spec.accepts)
 
 
 def fault(record: Record, spec: TopicSpec | None, *, is_known_to_fit: bool = False) -> str:

@@ -114,6 +114,7 @@ class GroupReader(Protocol):
     """Reads its share of some topics, while others of the group read the rest."""
 
     places: dict[TopicPartition, int]  # where to go on
+    kept_s: float  # after `close`, so long its partitions are not given to others
 
     def __enter__(self) -> Self: ...
 

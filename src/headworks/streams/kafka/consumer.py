@@ -44,6 +44,7 @@ class ClusterConsumer:
     ) -> None:
         self._client, self._group, self._topics, self._first = client, group, list(topics), first
         self._instance, self._reports = instance, Reports()
+        self.kept_s = SESSION_MS / 1000 if instance else 0.0
         self._consumer: Consumer | None = None
         self.places: dict[TopicPartition, int] = {}
         self._done: dict[TopicPartition, int] = {}  # what the group knows of that

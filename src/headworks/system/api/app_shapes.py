@@ -69,7 +69,7 @@ class Apps(msgspec.Struct, frozen=True):
 
 class ReleaseShape(msgspec.Struct, frozen=True):
     """A release, without its units. `in_use`: its folder is needed, also by a run that was started from it. `kept`: a
-    user has marked it, so it is never removed.
+    user has marked it, so it is never removed. `removed`: its folder is gone, so it cannot be used again.
     """
 
     number: int
@@ -83,6 +83,7 @@ class ReleaseShape(msgspec.Struct, frozen=True):
     ended_at: float | None
     in_use: bool
     kept: bool = False
+    removed: bool = False
 
 
 class Releases(msgspec.Struct, frozen=True):

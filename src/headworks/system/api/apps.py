@@ -123,7 +123,13 @@ async def releases(context: ApiContext, http: Http) -> Releases:
     used = set(folders_in_use(state, app))
     shared = shared_apps.releases(context, app, used)
     ours = [_release(state, one, used) for one in (releases_of(state, app) if shared else _known(state, app))]
+    if not shared and app != OF_FILES:
+        ours = await asyncio.to_thread(_with_removed, ours, AppFolder(Path(context.home), app))
     return Releases(app, [*(one for one in ours if one.number not in shared), *shared.values()])
+
+
+def _with_removed(known: list[ReleaseShape], folder: AppFolder) -> list[ReleaseShape]:
+    return [msgspec.structs.replace(one, removed=not (folder.versions / one.name).is_dir()) for one in known]
 
 
 def _known(state: State, app: str) -> list[Release]:

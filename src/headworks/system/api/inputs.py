@@ -20,6 +20,7 @@ import msgspec
 
 from headworks import names
 from headworks.errors import NotFound, Refused
+from headworks.home import watched_path
 from headworks.model.escaping import unescape
 from headworks.model.events import HistoryEvent
 from headworks.model.state import Instance, Request, State
@@ -168,7 +169,8 @@ def _still_there(streams: StreamsEngine, had: RunInput) -> RunInput:
     if trigger_input is None or not trigger_input.items:
         return had
     if trigger_input.is_files:
-        left = tuple(one for one in trigger_input.items if os.path.isfile(trigger_input.source + unescape(one.place)))
+        folder = watched_path(streams.home, trigger_input.source)
+        left = tuple(one for one in trigger_input.items if os.path.isfile(folder + unescape(one.place)))
         why = "put them back, or let the task read them from where they are now"
     else:
         left = _records_left(streams, trigger_input)

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import msgspec
 
 from headworks.config.planning import Change, plan
-from headworks.core.upgrade_waves import Units, restarts, sequence, waves
+from headworks.core.upgrade_waves import Units, changed_units, restarts, sequence, waves
 from headworks.model.specs import PlatformSpec, UnitSpec
 
 
@@ -18,11 +18,12 @@ def plan_waves(old: Units, new: Units, *, runs_tasks: bool = False) -> Iterator[
     """The sequence number of each wave, and what happens to its units. Waves without a change are left out."""
     before = {name: _as_in(unit, new.get(name)) for name, unit in old.items()}
     planned = plan(PlatformSpec("", before), PlatformSpec("", dict(new)))
-    for number in waves(old, new):
+    for wave, number in enumerate(waves(old, new)):
         here = [one for one in planned.changes if sequence(new.get(one.unit) or old[one.unit]) == number]
         changes = [_as_planned(one, new.get(one.unit)) for one in here if one.step != "none"]
         if runs_tasks:
-            changes = [_run_once(one) if _is_run(new.get(one.unit)) else one for one in changes]
+            due = changed_units(old, new, wave)
+            changes = [_run_once(one) if one.unit in due and _is_run(new[one.unit]) else one for one in changes]
         if changes:
             yield number, changes
 
@@ -34,12 +35,12 @@ def _as_planned(change: Change, unit: UnitSpec | None) -> Change:
     return msgspec.structs.replace(change, step="reload", why=(*change.why, "it gets this at its next start"))
 
 
-def _is_run(unit: UnitSpec | None) -> bool:
-    return unit is not None and unit.kind == "task" and unit.upgrade is not None
+def _is_run(unit: UnitSpec) -> bool:
+    return unit.kind == "task" and unit.upgrade is not None
 
 
 def _run_once(change: Change) -> Change:
-    return msgspec.structs.replace(change, why=(*change.why, "it runs once"))
+    return msgspec.structs.replace(change, step="run", why=(*change.why, "it runs once"))
 
 
 def _as_in(unit: UnitSpec, newer: UnitSpec | None) -> UnitSpec:

@@ -10,14 +10,18 @@ import asyncio
 
 import msgspec
 
+from headworks.core.deployed_apps import topics_by_release
 from headworks.errors import Unavailable
 from headworks.model.specs import TopicSpec
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.request_body import unit_of
 
 
 class Topics(msgspec.Struct, frozen=True):
-    """Answer of GET and POST /v1/topics, and of GET /v1/self/topics. `faults`: by topic, why it is not as declared."""
+    """Answer of GET and POST /v1/topics, and of GET /v1/self/topics. `faults`: by topic, why it is not as declared.
+    A run whose app is being upgraded gets `topics` as its own release declares them, and in `other` those of the other.
+    """
 
     bootstrap: str
     engine: str
@@ -27,11 +31,11 @@ class Topics(msgspec.Struct, frozen=True):
     topics: dict[str, TopicSpec]
     trouble: str = ""  # why the embedded broker does not start
     away: str = ""  # why an external cluster cannot be used
+    other: dict[str, TopicSpec] = {}
     schema: str = "hw.topics/1"
 
 
 @endpoint("GET", "/v1/topics")
-@endpoint("GET", "/v1/self/topics")
 async def topics(context: ApiContext, http: Http) -> Topics:
     """Where records live, and the declared topics."""
     broker, declared = context.broker, context.topics
@@ -40,6 +44,16 @@ async def topics(context: ApiContext, http: Http) -> Topics:
     return Topics(
         place, broker.engine, broker.state, broker.process.restarts, faults, declared.specs, trouble, declared.away
     )
+
+
+@endpoint("GET", "/v1/self/topics")
+async def own_topics(context: ApiContext, http: Http) -> Topics:
+    """Where records live, and the declared topics; during an upgrade, as your own release declares them."""
+    found, me = await topics(context, http), unit_of(context, http)
+    instance = context.controller.state.instances.get(me.instance)
+    version = instance.run.version if instance is not None and instance.run is not None else ""
+    own, other = topics_by_release(context.controller.state, me.app, version)
+    return msgspec.structs.replace(found, topics={**found.topics, **own}, other=other)
 
 
 @endpoint("POST", "/v1/topics")

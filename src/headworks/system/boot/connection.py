@@ -35,12 +35,12 @@ REVIVE_TRIES = 5  # failed connections before boot counts as gone: about a secon
 AGAIN_S, AGAIN_S_MAX = 0.02, 1.0
 
 
-def _backup_run(home: str) -> str:
-    """The run that wrote the backup from which this home was restored; empty when there is none."""
+def _restored_start(home: str) -> int | None:
+    """The platform start during which the backup of this home was made; None unless it was restored from one."""
     try:
-        return Path(home, Layout.BACKUP_RUN).read_text(errors="replace")
-    except OSError:
-        return ""
+        return int(Path(home, Layout.RESTORED_START).read_bytes())
+    except (OSError, ValueError):
+        return None
 
 
 class BootConnection:
@@ -125,7 +125,7 @@ class BootConnection:
     async def _follow(self, boot: BootClient) -> None:
         self.hello = await boot.call("hello", wire=1)
         listed = await boot.call("list")
-        seen = messages.boot_seen(self.hello, listed, _backup_run(self._home))
+        seen = messages.boot_seen(self.hello, listed, _restored_start(self._home))
         for greet in self.on_seen:
             await greet(boot, set(seen.alive))
         self._boot = boot

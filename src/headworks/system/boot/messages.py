@@ -37,12 +37,12 @@ LASTING = frozenset({
 })  # fmt: skip
 
 
-def boot_seen(hello: Mapping[str, Any], listed: Mapping[str, Any], backup_run: str = "") -> BootSeen:
+def boot_seen(hello: Mapping[str, Any], listed: Mapping[str, Any], restored_start: int | None = None) -> BootSeen:
     """What boot has, from its answers to `hello` and `list`."""
     runs = [run for run in listed.get("runs", []) if not run["run"].startswith(OWN)]
     alive = {run["run"]: int(run["pid"]) for run in runs if not run.get("ended")}
     ended = tuple(run["run"] for run in runs if run.get("ended"))
-    return BootSeen(int(hello["platform_start"]), alive, ended, backup_run)
+    return BootSeen(int(hello["platform_start"]), alive, ended, restored_start)
 
 
 def event_from(

@@ -16,7 +16,7 @@ from headworks.home import Layout
 from headworks.host.output.files import folder_of, instance_in, instances
 from headworks.host.output.kept_runs import kept_runs
 from headworks.host.output.output import Output
-from headworks.host.releases.folders import AppFolder, remove_release
+from headworks.host.releases.folders import CHECKSUM, SIGNATURE, AppFolder, remove_release
 from headworks.model.releases import OF_FILES
 from headworks.model.state import State
 from headworks.system.processes.dropped_archives import RESULT, deployed_archives
@@ -71,7 +71,8 @@ def remove(home: Path, one: Removable, state: State, output: Output) -> bool:
     path = Path(one.path)
     if one.kind == "archive":
         path.unlink(missing_ok=True)
-        path.with_name(f"{path.name}{RESULT}").unlink(missing_ok=True)
+        for ending in (RESULT, CHECKSUM, SIGNATURE):
+            path.with_name(f"{path.name}{ending}").unlink(missing_ok=True)
         return True
     if one.kind == "output":
         return output.forget(instance_in(path)).result(FORGET_S)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -36,9 +36,10 @@ class DroppedFile(NamedTuple):
 
 
 class DroppedArchives:
-    """Looks for archives, and starts their deployments."""
+    """Looks for archives, and starts their deployments. `on_look` is called after each look at the folders."""
 
-    def __init__(self, home: str, boot_connection: BootConnection) -> None:
+    def __init__(self, home: str, boot_connection: BootConnection, on_look: Callable[[], None]) -> None:
+        self._on_look = on_look
         self._jobs = ReleaseJobs(home, boot_connection, "@deploy", "headworks.cli.releases.dropped")
         self._modules = Path(home, Layout.APPS)
         self._notices = Inotify()
@@ -62,6 +63,7 @@ class DroppedArchives:
     async def _turn(self) -> float:
         self._notices.read()
         is_watched, waiting = await asyncio.to_thread(lambda: (self._watch(), self._next()))
+        self._on_look()
         if self._jobs.can_start:
             for found in waiting:
                 await self._start(found)
@@ -71,8 +73,8 @@ class DroppedArchives:
         return QUIET_S
 
     def _watch(self) -> bool:
-        """Have the kernel tell of new files where archives are dropped, and of new folders on the way there."""
-        apps = [self._modules, *self._modules.glob("*"), *self._modules.glob("*/deploy")]
+        """Have the kernel tell of new files where archives are dropped, and of new folders of apps and releases."""
+        apps = [self._modules, *(one for name in ("*", "*/deploy", "*/version") for one in self._modules.glob(name))]
         try:
             for folder in apps if self._modules.is_dir() else [self._modules.parent]:
                 if folder.is_dir():
@@ -106,15 +108,16 @@ def _app_of(found: DroppedFile) -> str:
 
 def _waiting(modules: Path) -> Iterator[DroppedFile]:
     """Archives without a result that is newer."""
-    return (found for found, is_done in _archives(modules) if not is_done)
+    return (found for found, is_done in archives_in(modules) if not is_done)
 
 
 def deployed_archives(modules: Path) -> Iterator[DroppedFile]:
     """Archives that have had their turn."""
-    return (found for found, is_done in _archives(modules) if is_done)
+    return (found for found, is_done in archives_in(modules) if is_done)
 
 
-def _archives(modules: Path) -> Iterator[tuple[DroppedFile, bool]]:
+def archives_in(modules: Path) -> Iterator[tuple[DroppedFile, bool]]:
+    """All archives, each with whether it has had its turn."""
     for folder in modules.glob("*/deploy"):
         with os.scandir(folder) as entries:
             files = {one.name: one.stat() for one in entries if one.is_file()}

@@ -26,6 +26,7 @@ from headworks.core.fold import fold
 from headworks.core.operator_requests import BACKFILL_MAX
 from headworks.core.turn import step
 from headworks.errors import Conflict, Refused
+from headworks.home import Layout
 from headworks.model.events import Event, Requested
 from headworks.model.home_format import IN_PIECES, needs_newer
 from headworks.model.keys import OWN
@@ -53,6 +54,7 @@ from headworks.system.requests.renamed_stages import check_renamed
 
 SIGNAL = re.compile(r"(SIG)?[A-Z][A-Z0-9+]{1,9}|[1-9][0-9]?", re.ASCII)
 _MAY_BE_NEGATIVE = {"nice", "limits", "offset", "nth"}
+ROOTS = ("/", f"{Layout.APPS}/")  # of watched folders: `home.watched_path`
 
 
 def check_config(state: State, files: PlatformSpec, now: Now, unit_bytes_max: int) -> None:
@@ -224,7 +226,7 @@ def _bad_arrivals(unit: UnitSpec) -> Iterator[str]:
             yield "records and files start tasks, not services"
         if not 1 <= trigger.count <= INPUT_ITEMS_MAX:
             yield f"{trigger.count} records cannot start it: 1 to {INPUT_ITEMS_MAX} can"
-        if isinstance(trigger, File) and not (trigger.folder.startswith("/") and trigger.folder.endswith("/")):
+        if isinstance(trigger, File) and not (trigger.folder.startswith(ROOTS) and trigger.folder.endswith("/")):
             yield f"`{trigger.folder}` is not the whole path of a folder"
         if isinstance(trigger, Data):
             try:

@@ -20,7 +20,7 @@ import msgspec
 
 from headworks import files
 from headworks.errors import Refused, Unavailable
-from headworks.home import Layout
+from headworks.home import Layout, watched_path
 from headworks.model.escaping import unescape
 from headworks.model.trigger_input import EVENTS_TOPIC, TriggerInput
 from headworks.streams.record_fields import text_of
@@ -61,7 +61,9 @@ def write_run_input(
         )
     given = {"HEADWORKS_RECORDS": str(path), "HEADWORKS_RECORDS_COUNT": str(count)}
     if trigger_input is not None and trigger_input.is_files and trigger_input.items:
-        given["HEADWORKS_FILE"] = trigger_input.source + unescape(trigger_input.items[0].place)
+        given["HEADWORKS_FILE"] = watched_path(streams.home, trigger_input.source) + unescape(
+            trigger_input.items[0].place
+        )
     return given
 
 
@@ -76,14 +78,14 @@ def _path(home: str, run: str) -> Path:
 
 def _lines(streams: StreamsEngine, trigger_input: TriggerInput) -> Iterator[bytes]:
     if trigger_input.is_files:
-        return _files(trigger_input)
+        return _files(watched_path(streams.home, trigger_input.source), trigger_input)
     from headworks.system.triggers.topic_records import read_again  # most platforms have no data trigger
 
     lines = read_again(streams, trigger_input)
     return with_output(Path(streams.home), lines) if trigger_input.source == EVENTS_TOPIC else lines
 
 
-def _files(trigger_input: TriggerInput) -> Iterator[bytes]:
+def _files(folder: str, trigger_input: TriggerInput) -> Iterator[bytes]:
     for one in trigger_input.items:
-        path = os.fsencode(trigger_input.source + unescape(one.place))
+        path = os.fsencode(folder + unescape(one.place))
         yield msgspec.json.encode({"file": text_of(path), "time": one.at})

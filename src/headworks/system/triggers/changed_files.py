@@ -17,6 +17,7 @@ from contextlib import suppress
 from functools import partial
 
 from headworks.core.changed_files import is_known
+from headworks.home import watched_path
 from headworks.host.folder_scanner import FileLook, files_below
 from headworks.host.process_log import log
 from headworks.model.events import FilesChanged
@@ -37,8 +38,9 @@ Looks = Mapping[str, FileLook]  # by path
 class ChangedFiles:
     """The files of one service."""
 
-    def __init__(self, unit: str, watch: Watch) -> None:
+    def __init__(self, unit: str, watch: Watch, home: str = "") -> None:
         self._unit, self._watch = unit, watch
+        self._files = [(watched_path(home, folder), pattern) for folder, pattern in watch.files]
         self._told: Looks | None = None
         self._found: Looks = {}
         self._since = 0.0  # steady: since then they have looked like this
@@ -49,7 +51,7 @@ class ChangedFiles:
         by an earlier process; the first one comes at once, so that what changes after it counts.
         """
         found: dict[str, FileLook] = {}
-        for folder, pattern in map(_with_all_below, self._watch.files):
+        for folder, pattern in map(_with_all_below, self._files):
             below = files_below(folder, pattern)
             if below is None:  # the folder cannot be read now, which says nothing about its files
                 return None
@@ -62,7 +64,7 @@ class ChangedFiles:
         changed = {path for path in {**found, **(told or {})} if told is None or found.get(path) != told.get(path)}
         at = [found[path].changed_at for path in changed if path in found]
         if told is None:  # a file may have been deleted while no process looked
-            at += [_changed_at(folder) for folder, _ in self._watch.files]
+            at += [_changed_at(folder) for folder, _ in self._files]
         elif len(at) < len(changed):
             at.append(self._since_wall)
         digest = hashlib.blake2b(
@@ -87,8 +89,8 @@ def _changed_at(folder: str) -> float:
 class FileWatcher:
     """Watches what the configuration wants to have watched."""
 
-    def __init__(self, controller: Controller) -> None:
-        self._controller = controller
+    def __init__(self, home: str, controller: Controller) -> None:
+        self._home, self._controller = home, controller
         self._tasks: dict[Key, asyncio.Task[None]] = {}
 
     def start(self, state: State) -> None:
@@ -111,7 +113,7 @@ class FileWatcher:
             task.cancel()
 
     async def _follow(self, unit: str, watch: Watch) -> None:
-        files, loop, trouble = ChangedFiles(unit, watch), asyncio.get_running_loop(), ""
+        files, loop, trouble = ChangedFiles(unit, watch, self._home), asyncio.get_running_loop(), ""
         while True:
             began_at = loop.time()
             try:

@@ -17,7 +17,7 @@ import secrets
 from pathlib import Path
 
 from headworks import files
-from headworks.home import Layout
+from headworks.home import Layout, watched_path
 from headworks.host.folder_scanner import FolderScanner, old_mark
 from headworks.host.number_set import NumberSet
 from headworks.host.process_log import log
@@ -46,7 +46,10 @@ class FolderWatch:
         self.news: tuple[HistoryEvent, ...] = ()
         self.useless: list[str] = []  # files of marks that newer ones have replaced
         self._home, self._unit, self._trigger = home, unit, trigger
-        self._folder = FolderScanner(trigger.folder, trigger.pattern, trigger.stable_s, trigger.size_min)
+        folder = watched_path(home, trigger.folder)
+        self._folder = FolderScanner(
+            folder, trigger.pattern, trigger.stable_s, trigger.size_min, may_move=folder != trigger.folder
+        )
         self._older, self._marks = "", NumberSet()
         self._next: tuple[MovedMarks, NumberSet] | None = None  # written, but not yet confirmed by the loop
         self._trouble = ""

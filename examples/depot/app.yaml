@@ -1,0 +1,6 @@
+# An app whose parts have folders of their own: `hw deploy examples/depot`.
+version: 1
+app: depot
+include: [model/*.yaml, processes/*.yaml]
+shared: [inbox/]                          # the same folder for all releases
+env: {PYTHONPATH: "${version_dir}/lib"}

@@ -1,0 +1,9 @@
+"""What the scripts import."""
+
+
+def label(number):
+    """
+    >>> label(7)[-4:]
+    '0007'
+    """
+    return f"parcel {number:04}"

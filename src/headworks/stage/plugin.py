@@ -1,0 +1,136 @@
+"""The transform of a stage with `plugin:`: a function of an installed package, called for each record.
+
+    def decode(record, scale="1"):                      # a `Message`, and the `options:` of the stage
+        return {"value": {"level": record.value[0] * float(scale)}}
+
+An exception makes its record a dead letter, except for `OSError`: then the record is tried again. While the plugin is
+not installed, records wait. Python cannot exchange an imported package, so the stage ends when another version was
+installed, and its next run uses that.
+
+    python -m headworks.stage.plugin FOLDER             # for `hw plugin add`: fails unless all plugins there load
+
+Read next: `headworks/plugins.py`.
+"""
+
+from __future__ import annotations
+
+import inspect
+import os
+import signal
+import site
+import sys
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from importlib.metadata import EntryPoint
+from pathlib import Path
+from typing import Any
+
+from headworks import plugins
+from headworks.errors import Error, NotFound, Refused, Unavailable
+from headworks.stage.transform import Result, value_bytes
+from headworks.streams.log.record_batch import Record
+from headworks.unit.topics import message_of
+
+KEYS = ("key", "value", "time", "headers")
+REASON_CHARS_MAX = 500
+_calling = threading.Lock()  # each target has a thread, and a plugin need not know
+
+
+class PluginTransform:
+    """See `Transform`. Raises NotFound or Refused when the plugin cannot be used with these options."""
+
+    def __init__(self, home: str, name: str, options: Mapping[str, str]) -> None:
+        self._home, self._options = home, {key.replace("-", "_"): text for key, text in options.items()}
+        self._plugin = plugins.find(home, name)
+        self._identity, self._digest = _identity(self._plugin.folder), plugins.digest_of(self._plugin)
+        self._function = load(self._plugin)
+        try:
+            inspect.signature(self._function).bind(None, **self._options)
+        except TypeError as error:
+            hint = f"it is called as {self._plugin.function}(record, **options)"
+            raise Refused(f"cannot use the plugin `{name}` with these options: {error}", hint=hint) from None
+
+    @property
+    def doubt(self) -> str:
+        """See `Transform`."""
+        return "" if self._plugin.folder.is_dir() else f"the plugin `{self._plugin.name}` was removed"
+
+    def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
+        """See `Transform`."""
+        self._check_installed()
+        made, failed, name = list[Record](), dict[int, str](), self._plugin.name
+        for number, record in enumerate(records):
+            try:
+                with _calling:
+                    answer = self._function(message_of(topic, partition, record), **self._options)
+                    made += list(_records_of(answer, record))
+            except (OSError, ImportError, MemoryError) as error:  # it is not the fault of the record
+                raise Unavailable(f"the plugin `{name}` cannot work now: {_told(error)}") from error
+            except (Exception, SystemExit) as error:
+                failed[number] = f"the plugin `{name}` failed: {_told(error)}"
+        return Result(made, failed)
+
+    def _check_installed(self) -> None:
+        if _identity(self._plugin.folder) == self._identity:
+            return
+        try:
+            now = plugins.find(self._home, self._plugin.name)
+        except NotFound as error:
+            raise Unavailable(error.message, hint=error.hint) from None
+        if (now, plugins.digest_of(now)) != (self._plugin, self._digest):
+            os.kill(os.getpid(), signal.SIGTERM)
+            raise Unavailable(f"the plugin `{now.name}` was replaced: the next run uses {now.package} {now.version}")
+        self._identity = _identity(now.folder)
+
+
+def _identity(folder: Path) -> tuple[int, int] | None:
+    try:
+        found = folder.stat()
+    except OSError:
+        return None
+    return found.st_ino, found.st_ctime_ns
+
+
+def load(plugin: plugins.InstalledPlugin) -> Callable[..., Any]:
+    """Import its function. The packages of Headworks come before those of the plugin."""
+    try:
+        site.addsitedir(str(plugin.folder))
+        function: Callable[..., Any] = EntryPoint(plugin.name, plugin.function, plugins.GROUP).load()
+        inspect.signature(function)
+    except (Exception, SystemExit) as error:
+        told = f"cannot load the plugin `{plugin.name}` of {plugin.package} {plugin.version}: {_told(error)}"
+        raise Refused(told, hint=f"its entry point names {plugin.function}", code="broken_plugin") from None
+    return function
+
+
+def _records_of(answer: Any, given: Record) -> Iterator[Record]:
+    """The records in what a plugin has returned. What they leave out is as in the given one."""
+    for one in () if answer is None else [answer] if isinstance(answer, Mapping | str | bytes) else answer:
+        if not isinstance(one, Mapping) or not one.keys() <= set(KEYS):
+            raise ValueError(f'it returned {one!r:.80}; a record looks like {{"key": …, "value": …}}')
+        headers = tuple((str(name), value_bytes(value)) for name, value in one.get("headers", {}).items())
+        yield Record(
+            value_bytes(one["key"]) if "key" in one else given.key,
+            value_bytes(one["value"]) if "value" in one else given.value,
+            headers if "headers" in one else given.headers,
+            round(float(one["time"]) * 1000) if "time" in one else given.timestamp_ms,
+        )
+
+
+def _told(error: BaseException) -> str:
+    return f"{type(error).__name__}: {error}"[:REASON_CHARS_MAX]
+
+
+def main(folder: str) -> int:
+    """Load all plugins in a folder."""
+    try:
+        for one in plugins.plugins_in(Path(folder)):
+            load(one)
+    except Error as error:
+        print(error.message)
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))

@@ -1,0 +1,134 @@
+"""Plugins as a user meets them: a package that pip installs, a stage that uses it, and what its removal leaves."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+import zipfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from support.cli import Done, Site, site
+from support.waiting import wait_for
+
+UNITS = """
+topics: {raw: {}, levels: {}, copies: {}}
+services:
+  sleeper: {command: [sleep, "86400"], ready: spawned}
+stages:
+  decode: {from: raw, to: levels, plugin: level, options: {scale: 10}, restart: {backoff_max: 200ms}}
+  copy: {from: raw, to: copies}
+"""
+PLUGIN = """
+def level(record, scale):
+    for word in record.value.split():
+        yield {"value": {"level": int(word, 16) * int(scale), "by": "VERSION"}}
+"""
+
+
+def wheel(folder: Path, package: str, version: str, code: str, plugin: str = "level") -> Path:
+    """A package with one module."""
+    about = f"{package}-{version}.dist-info"
+    files = {
+        f"{package}.py": code.replace("VERSION", version),
+        f"{about}/METADATA": f"Metadata-Version: 2.1\nName: {package}\nVersion: {version}\n",
+        f"{about}/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+        f"{about}/entry_points.txt": f"[headworks.transforms]\n{plugin} = {package}:level\n" if plugin else "",
+    }
+    path = folder / f"{package}-{version}-py3-none-any.whl"
+    with zipfile.ZipFile(path, "w") as archive:
+        for name, text in {**files, f"{about}/RECORD": "".join(f"{name},,\n" for name in files)}.items():
+            archive.writestr(name, text)
+    return path
+
+
+def add(here: Site, *about: str) -> Done:
+    return here.hw("plugin", "add", str(wheel(here.root, *about)), "--json", env={"PIP_NO_INDEX": "1"})
+
+
+def values(here: Site, topic: str) -> list[Any]:
+    done = here.hw("topic", "tail", topic, "--from", "earliest", "--json")
+    return [one["value"] for one in done.json["records"]] if done.code == 0 else []
+
+
+@pytest.fixture(scope="module")
+def here() -> Iterator[Site]:
+    with site() as found:
+        found.up()
+        add(found, "tank_plugins", "1.0", PLUGIN).good()
+        found.up(UNITS)
+        yield found
+
+
+def test_D3_a_plugin_is_listed_used_removed_and_replaced(here: Site) -> None:
+    (first,) = here.hw("plugin", "ls", "--json").good().json["plugins"]
+    assert (first["name"], first["package"], first["version"]) == ("level", "tank-plugins", "1.0")
+    assert re.search(rf"level +tank-plugins +1.0 +{first['digest'][:10]}\n", here.hw("versions").good().out)
+    here.hw("topic", "produce", "raw", "0a 0b", "0c no-number", "-k", "tank").good()
+    wait_for(lambda: values(here, "raw.dlq"), "the dead letter")
+    wait_for(lambda: values(here, "levels") == [{"level": 100, "by": "1.0"}, {"level": 110, "by": "1.0"}], "levels")
+    assert "the plugin `level` failed: ValueError" in here.hw("topic", "tail", "raw.dlq", "--json").out
+    assert '"level":100' in here.hw("stage", "try", "decode").good().out
+
+    others = {name: one["pid"] for name, one in here.units().items() if name != "decode"}
+    assert here.hw("plugin", "remove", "level").good().out == "removed tank-plugins: level\n"
+    here.hw("topic", "produce", "raw", "0d").good()
+    missing = "cannot find the plugin `level`: it is not installed"
+    wait_for(lambda: missing in here.hw("why", "decode").out, "the stage to say why it waits")
+    wait_for(lambda: len(values(here, "copies")) == 3, "the other stage")
+    assert missing in here.hw("stage", "try", "decode").err and here.hw("plugin", "ls").good().out == "no plugins\n"
+    assert "the plugin `level` is not installed, so `decode` cannot run" in here.hw("apply").good().err
+    assert here.hw("restart", "decode").code == 1 and missing in here.hw("logs", "decode").out
+
+    (second,) = add(here, "tank_plugins", "1.1", PLUGIN).good().json["plugins"]
+    assert second["digest"] != first["digest"]
+    wait_for(lambda: values(here, "levels")[2:] == [{"level": 130, "by": "1.1"}], "the record that has waited")
+    assert others == {name: one["pid"] for name, one in here.units().items() if name != "decode"}
+
+
+@pytest.mark.nightly
+def test_a_running_stage_gets_a_new_version(here: Site) -> None:
+    here.until("decode", "ready")
+    (added,) = add(here, "tank_plugins", "2.0", PLUGIN).good().json["plugins"]
+    here.hw("topic", "produce", "raw", "ff").good()
+    wait_for(lambda: {"level": 2550, "by": "2.0"} in values(here, "levels"), "the new version")
+    assert add(here, "tank_plugins", "2.0", PLUGIN).good().json["plugins"] == [added]
+    Path(added["folder"], "tank_plugins.py").write_text(PLUGIN)
+    assert here.hw("plugin", "ls", "--json").json["plugins"][0]["digest"] != added["digest"]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("about", "told"),
+    [
+        (("tank_plugins", "3.0", "import tomorrow"), "ModuleNotFoundError: No module named 'tomorrow'"),
+        (("tank_plugins", "3.1", "level = 5"), "5 is not a callable object"),
+        (("plain", "1", PLUGIN, ""), "it has no plugins"),
+        (("rival", "1", PLUGIN), "tank-plugins has a plugin `level` already"),
+    ],
+)
+def test_a_package_that_cannot_be_used_changes_nothing(here: Site, about: tuple[str, ...], told: str) -> None:
+    before = here.hw("plugin", "ls", "--json").json, sorted((here.home / "modules").iterdir())
+    done = add(here, *about)
+    assert done.code and told in done.out + done.err
+    assert (here.hw("plugin", "ls", "--json").json, sorted((here.home / "modules").iterdir())) == before
+
+
+def test_without_plugins_nothing_of_them_is_imported(tmp_path: Path) -> None:
+    text = "version: 1\nplatform: p\ntopics: {a: {}}\nstages: {copy: {from: a, to: b}}\n"
+    (tmp_path / "platform.yaml").write_text(text)
+    code = """
+import json, sys
+import headworks.cli.main, headworks.stage.__main__, headworks.system.api.application, headworks.system.assemble
+from headworks.config.building.host_checks import Checks
+from headworks.config.loading import load
+load(sys.argv[1], checks=Checks.here(sys.argv[1]))
+print(json.dumps([name for name in sys.modules if name.startswith("headworks") and "plugin" in name]))
+"""
+    done = subprocess.run([sys.executable, "-c", code, tmp_path], capture_output=True, check=True)
+    assert json.loads(done.stdout) == []

@@ -1,0 +1,20 @@
+"""The plan of an upgrade says which tasks run."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from headworks.system.api.release_plan import plan_waves
+from support.releases import release, service, task
+
+
+def test_a_migration_runs_unless_its_files_are_the_same_or_the_old_release_returns() -> None:
+    old = release(1, [task("migrate", 1), task("same", 1), service("api", 2)]).spec.units
+    new = release(2, [task("migrate", 1), service("api", 2)]).spec.units
+    new["shop/same"] = replace(old["shop/same"], version="1.2", description="only this has changed")
+
+    def steps(*, runs_tasks: bool) -> dict[str, str]:
+        return {one.unit: one.step for _, wave in plan_waves(old, new, runs_tasks=runs_tasks) for one in wave}
+
+    assert steps(runs_tasks=True) == {"shop/migrate": "run", "shop/same": "reload", "shop/api": "restart"}
+    assert "run" not in steps(runs_tasks=False).values()
