@@ -1,4 +1,4 @@
-"""Makes the source and the targets that the addresses of a stage name.
+"""Makes the source, the transform and the targets that a stage names.
 
 The drivers of databases and files are extras of the package, imported only when a stage needs them.
 """
@@ -18,7 +18,7 @@ from headworks.stage.interface import Source, Target
 from headworks.stage.table_source import TableSource
 from headworks.stage.tables import Database, TableTarget
 from headworks.stage.topics import TopicSource, TopicTarget
-from headworks.stage.transform import transform_of
+from headworks.stage.transform import Program, Sql, Transform, Unchanged
 from headworks.stage.window_delivery import WindowDelivery
 from headworks.streams.client.connect import Place, connect
 from headworks.streams.client.interface import KafkaClient
@@ -47,6 +47,17 @@ def deliveries_of(spec: StageSpec, number: int) -> list[Delivery]:
             transform = transform_of(spec, os.environ.get("HEADWORKS_HOME", ""))
             made.append(Delivery(target.label, (reader, writer), transform))
     return made
+
+
+def transform_of(stage: StageSpec, home: str) -> Transform:
+    """The transform that a stage asks for."""
+    if stage.plugin:
+        from headworks.stage.plugin import PluginTransform
+
+        return PluginTransform(home, stage.plugin, stage.options)
+    if stage.sql:
+        return Sql(stage.sql)
+    return Program(stage.program) if stage.program else Unchanged()
 
 
 def source_of(address: Address, group: str, about: Chain, *, is_own: bool) -> Source:

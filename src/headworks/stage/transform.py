@@ -19,7 +19,6 @@ import msgspec
 
 from headworks.errors import Refused, Unavailable
 from headworks.model.escaping import encode_json
-from headworks.model.stages import StageSpec
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
 from headworks.streams.record_sql import RecordQuery
@@ -134,14 +133,3 @@ def value_bytes(value: Any) -> bytes | None:
     if isinstance(value, dict) and value.keys() == {"base64"}:
         return base64.b64decode(value["base64"])
     return encode_json(value)
-
-
-def transform_of(stage: StageSpec, home: str) -> Transform:
-    """The transform that a stage asks for."""
-    if stage.plugin:
-        from headworks.stage.plugin import PluginTransform
-
-        return PluginTransform(home, stage.plugin, stage.options)
-    if stage.sql:
-        return Sql(stage.sql)
-    return Program(stage.program) if stage.program else Unchanged()

@@ -10,6 +10,7 @@ from headworks.config import Checks, RunFacts, expand_unit
 from headworks.config.deployed_app import LoadedApp, Surroundings, app_name, load_app, with_content
 from headworks.config.reading.mistakes import Mistakes
 from headworks.errors import Error
+from headworks.home import watched_path
 from headworks.model.placement import Needs
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec, run_digest
 from headworks.model.triggers import File
@@ -69,7 +70,8 @@ def test_specs_do_not_name_the_home(tmp_path: Path) -> None:
 def test_file_triggers_know_the_folder_of_the_data(tmp_path: Path) -> None:
     loaded = load(tmp_path, APP.replace("{data: {topic: orders}}", '{file: {path: "${data_dir}/in/*.csv"}}'))
     (trigger,) = loaded.spec.units["shop/load"].triggers
-    assert isinstance(trigger, File) and trigger.folder == f"{tmp_path}/modules/shop/data/in/"
+    assert isinstance(trigger, File) and trigger.folder == "modules/shop/data/in/"
+    assert watched_path(tmp_path, trigger.folder) == f"{tmp_path}/modules/shop/data/in/"
 
 
 def test_a_run_gets_the_folders_of_its_release(tmp_path: Path) -> None:

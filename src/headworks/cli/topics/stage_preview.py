@@ -15,7 +15,7 @@ from headworks.cli.topics.records import newest_records, print_records
 from headworks.errors import NotFound, Refused
 from headworks.model.stages import StageSpec, parse_address
 from headworks.names import short
-from headworks.stage.transform import transform_of
+from headworks.stage.places import transform_of
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
