@@ -145,6 +145,7 @@ stages:                         # services that move records; they have the keys
     sql: select key, avg(celsius) as celsius from records group by key
     to: parquet:archive/?every=1d
   alarms: {from: warm, to: alarms, command: [awk, "/pump-1/"]}   # a program that reads and writes lines of JSON
+  decoded: {from: alarms, to: decoded, plugin: tank-frame, options: {scale: 0.01}}   # a Python function: `hw plugin add`
 
 services:                       # units that are meant to keep running
   web:

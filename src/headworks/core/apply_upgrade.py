@@ -108,6 +108,8 @@ def end_upgrade(draft: Draft, decision: a.EndUpgrade, now: Now) -> None:
         outcome: Any = "rolled back" if rollout.is_back and not is_removed else "released"
         reason = rollout.reason if rollout.is_back else ""
         put_release(draft, msgspec.structs.replace(new, outcome=outcome, reason=reason, ended_at=now.wall))
+    if rollout.is_back and (old := release_of(draft, app, current)) is not None and old.outcome != "released":
+        put_release(draft, msgspec.structs.replace(old, outcome="released", reason="", ended_at=now.wall))
     if not current:  # its first release has failed: nothing of the app is wanted
         del draft.deployments[app]
         draft.writes.add(deployment_key(app))

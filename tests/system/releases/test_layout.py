@@ -30,7 +30,7 @@ def here() -> Iterator[Site]:
 def archive(here: Site, release: str, *changes: tuple[str, str, str]) -> Path:
     """The example as an archive with a checksum. `changes`: a file, a text in it, and what replaces that."""
     folder, path = here.root / f"depot-{release}", here.root / f"depot-{release}.tar.gz"
-    shutil.copytree(ROOT / "examples/depot", folder, dirs_exist_ok=True)
+    shutil.copytree(ROOT / "examples/depot/app", folder, dirs_exist_ok=True)
     quick = ("model/classes.yaml", "healthy_for: 2s", "healthy_for: 100ms")
     for name, old, new in (quick, ("lib/labels.py", "parcel", f"parcel-{release}"), *changes):
         assert old in (folder / name).read_text()

@@ -449,3 +449,12 @@ def test_as_many_releases_are_remembered_as_the_app_keeps() -> None:
         clock.tell(deploy(replace(release(number, units), keep=25)))
         clock.run(60)
     assert sorted(one.number for one in clock.state.releases.values()) == list(range(5, 30))
+
+
+def test_a_release_that_has_returned_can_be_returned_to_again() -> None:
+    units = [service("api", healthy_for_s=1.0)]
+    clock = Clock(*units)
+    for event in (deploy(release(2, units)), return_to(1), deploy(release(3, units))):
+        clock.tell(event)
+        clock.run(60)
+    assert [one.outcome for one in clock.state.releases.values()] == ["released", "rolled back", "released"]

@@ -63,6 +63,7 @@ EXAMPLES = {
     "station": Example("a PLC is read, recorded and watched", "pymodbus", "pymodbus", "modbus"),
     "chain": Example("topics connect shell, Python and C", "gcc, librdkafka, json-c"),
     "shop": Example("an app is deployed, upgraded and rolled back"),
+    "depot": Example("an app with folders for model, scripts, lib and processes"),
     "monitoring": Example("metrics for Prometheus, alert rules, a Grafana dashboard", "prometheus, grafana"),
     "reference": Example("every key of platform.yaml"),
 }

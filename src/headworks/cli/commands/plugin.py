@@ -37,7 +37,7 @@ def plugin() -> None:
 @answer_options
 @click.pass_obj
 def list_plugins(cli: CliContext) -> None:
-    """List the plugins, each with the version and the digest of its package."""
+    """List the plugins, with version and digest."""
     _show(cli, plugins.installed(cli.home))
 
 

@@ -1,4 +1,4 @@
-# An app whose parts have folders of their own: `hw deploy examples/depot`.
+# An app whose parts have folders of their own. `hw test .` runs the tests of all its units.
 version: 1
 app: depot
 include: [model/*.yaml, processes/*.yaml]
