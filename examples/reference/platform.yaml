@@ -145,7 +145,12 @@ stages:                         # services that move records; they have the keys
     sql: select key, avg(celsius) as celsius from records group by key
     to: parquet:archive/?every=1d
   alarms: {from: warm, to: alarms, command: [awk, "/pump-1/"]}   # a program that reads and writes lines of JSON
-  decoded: {from: alarms, to: decoded, plugin: tank-frame, options: {scale: 0.01}}   # a Python function: `hw plugin add`
+  decoded:
+    from: alarms
+    to: decoded
+    plugin: tank-frame          # a Python function of a package that `hw plugin add` has installed
+    options: {scale: 0.01}      # its keyword arguments
+    bypass: true                # so this example runs without that package
 
 services:                       # units that are meant to keep running
   web:
