@@ -28,13 +28,13 @@ END_S = 8.0  # for the batches that are being written; less than the usual `stop
 def main() -> int:
     """Run until SIGTERM."""
     logging.basicConfig(format="%(message)s", level=logging.INFO)
+    over = threading.Event()
     try:
         spec = settings()
-        deliveries = deliveries_of(spec, instance())
+        deliveries = deliveries_of(spec, instance(), over)
     except Error as error:
         logging.error("%s%s", error.message, f"\n  {error.hint}" if error.hint else "")
         return 1
-    over = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: over.set())
     threads = [threading.Thread(target=one.run, args=(over,), name=one.name, daemon=True) for one in deliveries]

@@ -60,8 +60,8 @@ class Delivery:
 
     @property
     def doubt(self) -> str:
-        """What may be wrong with the query; mostly empty."""
-        return self._transform.doubt
+        """What may be wrong with the source or the query; mostly empty."""
+        return self._source.doubt or self._transform.doubt
 
     def run(self, over: threading.Event) -> None:
         """Until `over` is set."""
@@ -156,6 +156,8 @@ class Delivery:
 
     def _reopen(self) -> None:
         """After the target has refused something. Meanwhile another process may have continued."""
+        if self._target.delay_s:  # it has no transaction to give up, and would forget the records that wait in it
+            return
         before = dict(self._target.written)
         self._target.close()
         if self._target.open(self._source.name, list(self._places)) != before:

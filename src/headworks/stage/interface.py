@@ -43,6 +43,7 @@ class Source(Protocol):
     name: str
 
     lost: int  # records that were removed before this stage has read them
+    doubt: str  # why it may miss records, for people; mostly empty
 
     def open(self) -> list[int]:
         """The partitions. Connects again if that is necessary."""

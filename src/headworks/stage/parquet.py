@@ -1,10 +1,12 @@
 """A folder of Parquet files as the target of a stage: `archive/plc.minutes-000000042.parquet`.
 
-Records wait in the topic until their file is due: after `every` (an hour), or when many have come. A file gets its name
-when it is complete. It also holds the position of the stage after it, as metadata, so records and position cannot
-disagree after a crash. A lock keeps a second process away, such as one that was paused and continues.
+Records wait in the topic until their file is due: after `every` (an hour), when many have come, or when the stage ends.
+A file gets its name when it is complete. It also holds the position of the stage after it, as metadata, so records and
+position cannot disagree after a crash. People move files away, so a hidden file without rows has the same for the
+newest one. A lock keeps a second process away, such as one that was paused and continues.
 
-All numbers are 64-bit floating point, so that all files of a folder have the same types, whole numbers or not.
+A file has all columns of the one before it, with the same types if its values allow that. Numbers are 64-bit floating
+point, whole or not, unless one would lose digits.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ import fcntl
 import json
 import os
 import re
+import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -22,10 +25,11 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from headworks.errors import Conflict, Refused, Unavailable
-from headworks.files import creating
+from headworks import files
+from headworks.errors import Conflict, Unavailable
 from headworks.model.escaping import encode_json
 from headworks.stage.interface import Position
+from headworks.stage.tables import as_text
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_sql import ALONE, row_of
 
@@ -33,13 +37,20 @@ EVERY_S = 3600.0
 RECORDS_MAX = 200_000  # of one file
 BYTES_MAX = 64 * 1024 * 1024  # of the values of one file, which are in memory until then
 POSITIONS = b"headworks.positions"  # the metadata of a file: by partition [offset, note]
+NUMBER = b"headworks.number"  # that in its name
+TIME = pa.timestamp("ms", "UTC")
+WHOLE = ((pa.float64(), 2**53), (pa.int64(), 2**63 - 1), (pa.decimal128(38, 0), 10**38 - 1))  # and the largest of each
 
 
 class ParquetTarget:
-    """`Target` for a folder. `name`: the source, with which the names of the files begin."""
+    """`Target` for a folder. `name`: the stage, with which the names of the files begin. `over`: is set when the stage
+    ends.
+    """
 
-    def __init__(self, folder: str, name: str, every_s: float = EVERY_S) -> None:
-        self._folder, self._name, self.delay_s = Path(folder), name, every_s
+    def __init__(self, folder: str, name: str, every_s: float = EVERY_S, over: threading.Event | None = None) -> None:
+        self._folder, self._name, self.delay_s, self._over = Path(folder), name, max(every_s, 1e-9), over
+        self._types: dict[str, pa.DataType] = {}  # of the newest file
+        self._last = self._folder / f".{name}.last"
         self._pattern = re.compile(rf"{re.escape(name)}-(\d+)\.parquet")
         self._lock, self._number = -1, 0
         self.written: dict[int, Position] = {}
@@ -55,20 +66,28 @@ class ParquetTarget:
             self._lock = os.open(self._folder / f".{self._name}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             numbers = [int(found[1]) for name in os.listdir(self._folder) if (found := self._pattern.fullmatch(name))]
-            self._number = max(numbers, default=0)
-            self.written = self._positions() if numbers else {}
+            self._number, self.written, self._types = 0, {}, {"key": pa.string(), "time": TIME}
+            if self._last.exists():
+                self._continue(self._last, 0)
+            if max(numbers, default=0) > self._number:
+                self._continue(self._path(max(numbers)), max(numbers))
         self._places = dict(self.written)
         return {number: one for number, one in self.written.items() if number in partitions}
 
     def _path(self, number: int) -> Path:
         return self._folder / f"{self._name}-{number:09}.parquet"
 
-    def _positions(self) -> dict[int, Position]:
-        """Those in the newest file."""
-        told = (pq.read_metadata(self._path(self._number)).metadata or {}).get(POSITIONS)
-        if told is None:
-            raise Conflict(f"cannot continue in {self._folder}: {self._path(self._number).name} is not ours")
-        return {int(number): Position(*one) for number, one in json.loads(told).items()}
+    def _continue(self, path: Path, number: int) -> None:
+        """Take over what the newest file says."""
+        try:
+            schema = pq.read_schema(path)
+            told = schema.metadata or {}
+            self.written = {int(one): Position(*place) for one, place in json.loads(told[POSITIONS]).items()}
+            self._number = number or int(told[NUMBER])
+        except (ValueError, KeyError) as error:
+            problem = f"cannot continue in {self._folder}: {path.name} is damaged or not ours"
+            raise Conflict(problem, hint="move it out of the folder") from error
+        self._types = dict(zip(schema.names, schema.types, strict=True))
 
     def write(self, records: Sequence[Record], places: Mapping[int, Position]) -> None:
         """See `Target`."""
@@ -77,6 +96,8 @@ class ParquetTarget:
         self._rows += map(_row, records)
         self._bytes += sum(len(record.value or b"") for record in records)
         self._places |= places
+        if not self._rows:  # reading these records again would make no row either
+            self.written = dict(self._places)
         if len(self._rows) >= RECORDS_MAX or self._bytes >= BYTES_MAX:
             self._finish()
 
@@ -87,21 +108,30 @@ class ParquetTarget:
 
     def _finish(self) -> None:
         """Make the file. Its name appears when it is complete and on the disk."""
-        names = list(dict.fromkeys(name for row in self._rows for name in row))
-        columns = {name: _column([row.get(name) for row in self._rows]) for name in names}
-        columns["time"] = pa.array([row["time"] for row in self._rows], pa.timestamp("ms", "UTC"))
-        table = pa.table(columns).replace_schema_metadata({POSITIONS: json.dumps(self._places)})
-        made, path = self._folder / f".{self._name}.new", self._path(self._number + 1)
-        with self._told(), creating(path, mode=0o666, new=made) as file:
-            pq.write_table(table, file, compression="zstd")
+        names = dict.fromkeys([*self._types, *(name for row in self._rows for name in row)])
+        made = {name: _column([row.get(name) for row in self._rows], self._types.get(name)) for name in names}
+        told = {POSITIONS: json.dumps(self._places), NUMBER: str(self._number + 1)}
+        table = pa.table({name: one for name, one in made.items() if one is not None}, metadata=told)
+        new, last = self._folder / f".{self._name}.new", pa.BufferOutputStream()
+        pq.write_table(table.slice(0, 0), last)
+        with self._told():
+            files.remove(new)  # after a crash it may be another name of the newest file
+            with files.creating(self._path(self._number + 1), mode=0o666, new=new) as file:
+                pq.write_table(table, file, compression="zstd")
+            files.replace(self._last, last.getvalue().to_pybytes(), durable=True, mode=0o666)
         self._number += 1
+        self._types = dict(zip(table.schema.names, table.schema.types, strict=True))
         self._rows, self._bytes, self.written = [], 0, dict(self._places)
 
     def close(self) -> None:
-        """See `Target`. What has no file yet is read again."""
-        if self._lock >= 0:
-            os.close(self._lock)
-        self._lock, self._rows, self._bytes = -1, [], 0
+        """See `Target`. What has no file yet gets one if the stage ends, and is read again otherwise."""
+        try:
+            if self._rows and self._over is not None and self._over.is_set():
+                self._finish()
+        finally:
+            if self._lock >= 0:
+                os.close(self._lock)
+            self._lock, self._rows, self._bytes = -1, [], 0
 
     @contextmanager
     def _told(self) -> Iterator[None]:
@@ -115,24 +145,34 @@ class ParquetTarget:
 
 
 def _row(record: Record) -> dict[str, Any]:
-    """A record as a row: `key`, `time`, and the fields of the value."""
+    """A record as a row: `key`, `time`, and the fields of the value, named as for SQL."""
     row = row_of(record)
-    fields = dict(row.fields.values()) if row.is_object else {ALONE: row.columns[ALONE]}
+    fields = {name: value for name, (_, value) in row.fields.items()} if row.is_object else {ALONE: row.columns[ALONE]}
     return {"key": row.columns["key"], "time": record.timestamp_ms, **fields}
 
 
-def _column(values: Sequence[Any]) -> pa.Array:
-    """The values with one type; text when they are of several."""
-    kinds = {bool if isinstance(one, bool) else float if isinstance(one, int | float) else type(one) for one in values}
-    kinds -= {type(None)}
+def _column(values: Sequence[Any], before: pa.DataType | None) -> pa.Array | None:
+    """The values with one type; None while that is not known. `before`: the type in the file before."""
+    found = _type([one for one in values if one is not None], before)
+    if found == pa.string():
+        return pa.array([None if one is None else _text(one) for one in values], found)
+    return None if found is None else pa.array(values, found)
+
+
+def _type(values: Sequence[Any], before: pa.DataType | None) -> pa.DataType | None:
+    """The one of before if it fits, else the first that keeps all values exactly. Text keeps each."""
+    kinds = set(map(type, values))
+    if not kinds or before in (pa.string(), TIME):
+        return before
     if kinds == {bool}:
-        return pa.array(values, pa.bool_())
-    if kinds == {float}:
-        return pa.array([None if one is None else float(one) for one in values], pa.float64())
-    return pa.array([None if one is None else _text(one) for one in values], pa.string())
+        return pa.bool_()
+    if not kinds <= {int, float}:
+        return pa.string()
+    largest = max((abs(one) for one in values if isinstance(one, int)), default=0)
+    fitting = [one for one, limit in (WHOLE[:1] if float in kinds else WHOLE) if largest <= limit]
+    return before if before in fitting else next(iter(fitting), pa.string())
 
 
 def _text(value: Any) -> str:
-    if isinstance(value, bytes):
-        raise Refused("cannot write a binary value to Parquet: select it with hex()")
+    value = as_text(value)
     return value if isinstance(value, str) else encode_json(value).decode()

@@ -6,6 +6,7 @@ The drivers of databases and files are extras of the package, imported only when
 from __future__ import annotations
 
 import os
+import threading
 
 from headworks.durations import duration
 from headworks.errors import Refused
@@ -28,8 +29,8 @@ from headworks.unit.topics import Topics
 PATIENCE_S = 5.0  # for an answer; then the delivery tells why it waits, and tries again
 
 
-def deliveries_of(spec: StageSpec, number: int) -> list[Delivery]:
-    """One for each target. `number`: of this instance."""
+def deliveries_of(spec: StageSpec, number: int, over: threading.Event) -> list[Delivery]:
+    """One for each target. `number`: of this instance. `over`: is set when the stage ends."""
     topics = Topics()
     app, unit = split_app(topics.name)
     source, name = parse_address(spec.source), spec.position_name(app, unit)
@@ -40,7 +41,7 @@ def deliveries_of(spec: StageSpec, number: int) -> list[Delivery]:
         readers = spec.readers.get(target.name, ()) if is_own else ()
         about = Chain(spec.start, (number, spec.instances), target.name, readers, spec.readers.get(source.name, ()))
         reader = source_of(source, group, about, is_own=is_own)
-        writer = target_of(target, group, topics, is_own=is_own)
+        writer = target_of(target, group, topics, over, is_own=is_own)
         if spec.window_s:
             made.append(WindowDelivery(target.label, (reader, writer), spec.sql, (spec.window_s, spec.late_s)))
         else:
@@ -66,10 +67,10 @@ def source_of(address: Address, group: str, about: Chain, *, is_own: bool) -> So
         declared = Topics() if address.kind == "topic" else None  # not shared: each delivery has a thread of its own
         return TopicSource(client_of(address), (address.name, group), about, is_own=is_own, declared=declared)
     dead = DeadLetters(connect(own_cluster(), PATIENCE_S), address.name, group)
-    return TableSource(database_of(address), (address.name, address.options["by"]), about.start, dead)
+    return TableSource(database_of(address, only_reads=True), (address.name, address.options["by"]), about.start, dead)
 
 
-def target_of(address: Address, group: str, topics: Topics, *, is_own: bool) -> Target:
+def target_of(address: Address, group: str, topics: Topics, over: threading.Event, *, is_own: bool) -> Target:
     """`is_own`: the source is in the same cluster."""
     if address.kind in ("topic", "kafka"):
         declared = topics.specs.get(address.name) if address.kind == "topic" else None
@@ -80,16 +81,16 @@ def target_of(address: Address, group: str, topics: Topics, *, is_own: bool) -> 
         except ImportError as error:
             raise missing_package("Parquet", "parquet", error) from error
         every = address.options.get("every")
-        return ParquetTarget(address.place, stage_of(group), duration(every) if every else EVERY_S)
+        return ParquetTarget(address.place, stage_of(group), duration(every) if every else EVERY_S, over)
     return TableTarget(database_of(address), address.name, group)
 
 
-def database_of(address: Address) -> Database:
+def database_of(address: Address, *, only_reads: bool = False) -> Database:
     """A connection to the database of a table."""
     if address.kind == "sqlite":
         from headworks.stage.sqlite import SqliteDatabase
 
-        return SqliteDatabase(address.place)
+        return SqliteDatabase(address.place, only_reads=only_reads)
     try:
         from headworks.stage.postgresql import PostgresqlDatabase
     except ImportError as error:

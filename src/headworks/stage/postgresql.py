@@ -7,28 +7,39 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from typing import Any
 
+import msgspec
 import psycopg
 from psycopg import errors
 
 from headworks.errors import Conflict, Denied, Error, Refused, Unavailable
-from headworks.stage.tables import Types, quoted
+from headworks.model.escaping import encode_json
+from headworks.stage.columns import Naming
+from headworks.stage.tables import Types, as_text, quoted
+from headworks.streams.record_sql import seconds_of
 
 CONNECT_S = 5
 ANSWER_MS = 30_000  # after so long without a sign of the server the connection counts as broken
+NUMBERS = ("smallint", "integer", "bigint", "numeric", "real", "double precision")
 
+OF_A_RECORD = (psycopg.DataError, psycopg.IntegrityError, errors.DatatypeMismatch, errors.ProgramLimitExceeded)
 NOT_LET_IN = (errors.InvalidPassword, errors.InvalidAuthorizationSpecification, errors.InsufficientPrivilege)
 
 
 class PostgresqlDatabase:
     """`Database` for the server at a URL."""
 
-    types = Types("text", "timestamptz", "numeric", "double precision", "boolean")
+    types = Types("text", "timestamptz", "numeric", "double precision", "boolean", "numeric")
+    naming = Naming(63, frozenset({"tableoid", "xmin", "cmin", "xmax", "cmax", "ctid"}))
     mark = "%s"
 
     def __init__(self, url: str) -> None:
         self._url = url
-        self._name = url.rpartition("@")[2].partition("?")[0].removeprefix("postgresql://")
+        self._name = url.partition("?")[0].rpartition("@")[2].removeprefix("postgresql://")
         self._made: psycopg.Connection[tuple[Any, ...]] | None = None
+
+    def name(self, name: str) -> str:
+        """See `Database`. The client takes a single `%` for a value."""
+        return quoted(name).replace("%", "%%")
 
     def connect(self) -> None:
         """See `Database`."""
@@ -51,7 +62,7 @@ class PostgresqlDatabase:
     def execute(self, statement: str, values: Sequence[Any] = ()) -> int:
         """See `Database`."""
         with self._told():
-            return self._open.execute(statement.encode(), values or None).rowcount
+            return self._open.execute(statement.encode(), values).rowcount
 
     def insert(self, statement: str, rows: Iterable[Sequence[Any]]) -> None:
         """See `Database`."""
@@ -61,11 +72,11 @@ class PostgresqlDatabase:
     def select(self, statement: str, values: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
         """See `Database`."""
         with self._told():
-            return self._open.execute(statement.encode(), values or None).fetchall()
+            return self._open.execute(statement.encode(), values).fetchall()
 
     def rows(self, table: str, by: str, where: str, values: Sequence[Any]) -> list[tuple[Any, bytes]]:
         """See `Database`."""
-        found = self.select(f"select {by}, row_to_json(found)::text from {table} found {where}", values)
+        found = self.select(f"select {by}, row_to_json(found.*)::text from {table} found {where}", values)
         return [(number, row.encode()) for number, row in found]
 
     def columns(self, table: str) -> dict[str, str]:
@@ -78,9 +89,32 @@ class PostgresqlDatabase:
         )
         return dict(found)
 
-    def time(self, seconds: float, type: str) -> Any:
-        """See `Database`."""
-        return datetime.fromtimestamp(seconds, UTC) if type.startswith(("timestamp", "date")) else seconds
+    def value(self, value: Any, type: str) -> Any:
+        """See `Database`. The server reads texts as whatever their column is."""
+        if type in ("json", "jsonb"):
+            return value if isinstance(value, str) and _is_json(value) else encode_json(value).decode()
+        if isinstance(value, list) and type.endswith("[]"):
+            return _array(value)
+        if isinstance(value, bool):
+            return int(value) if type in NUMBERS else value
+        if isinstance(value, int | float) and type.startswith(("timestamp", "date")):
+            try:
+                at = datetime.fromtimestamp(seconds_of(value), UTC)
+            except (ValueError, OverflowError, OSError) as error:
+                raise Refused(f"cannot use {value} as a time") from error
+            return at if type.endswith("with time zone") else at.replace(tzinfo=None)  # not in the session's zone
+        if type == "boolean" and value in (0, 1):  # as SQLite's queries make them
+            return bool(value)
+        return value if type == "bytea" else as_text(value)
+
+    def writers(self, table: str) -> set[str]:
+        """See `Database`. An insert locks its table before it takes a number."""
+        found = self.select(
+            "select virtualtransaction from pg_locks where mode = 'RowExclusiveLock' and (relation = to_regclass(%s)"
+            " or relation in (select relid from pg_partition_tree(to_regclass(%s))))",
+            (".".join(map(quoted, table.split("."))),) * 2,
+        )
+        return {name for (name,) in found}
 
     def commit(self) -> None:
         """See `Database`."""
@@ -106,8 +140,23 @@ class PostgresqlDatabase:
         told = str(error).strip().partition("\n")[0].removeprefix("ERROR:  ")
         if isinstance(error, NOT_LET_IN):
             return Denied(f"{self._name} does not let us in: {told}")
-        if isinstance(error, psycopg.DataError | psycopg.IntegrityError | errors.DatatypeMismatch):
+        if isinstance(error, OF_A_RECORD):
             return Refused(f"{self._name} does not take it: {told}")
         if isinstance(error, psycopg.ProgrammingError):
-            return Conflict(f"cannot write to {self._name}: {told}")
+            return Conflict(f"cannot use {self._name}: {told}")
         return Unavailable(f"cannot reach {self._name}: {told}")
+
+
+def _is_json(text: str) -> bool:
+    try:
+        msgspec.json.decode(text)
+    except (msgspec.DecodeError, RecursionError):
+        return False
+    return True
+
+
+def _array(value: Any) -> str:
+    """A list as the text of an array, which fits each type of elements."""
+    if isinstance(value, list):
+        return "{" + ",".join(map(_array, value)) + "}"
+    return "NULL" if value is None else '"' + str(as_text(value)).replace("\\", "\\\\").replace('"', '\\"') + '"'

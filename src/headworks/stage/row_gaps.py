@@ -2,7 +2,7 @@
 
 Databases give out numbers in another order than they commit rows: row 7 can appear after row 8 was read. So a stage
 asks again for the numbers that it has skipped, for ten minutes. Rows that were deleted leave gaps, too, which end the
-same way. Only the newest gaps are kept, since only new rows can still be on their way.
+same way. A position has room for `GAPS_MAX`; `table_source.py` makes sure that no row can come in those that it drops.
 
     gaps = Gaps.parse("17-18@1700000000")
     gaps.after([21, 23], 20, now)              # numbers that were read, and the first one that was expected
@@ -51,7 +51,11 @@ class Gaps(tuple[Gap, ...]):
                 following = number + 1
                 continue
             left = [part for one in left for part in _without(one, number)]
-        return type(self)(sorted(left)[-GAPS_MAX:])
+        return type(self)(sorted(left))
+
+    def newest(self) -> Self:
+        """As many as a position has room for."""
+        return type(self)(self[-GAPS_MAX:])
 
 
 def _without(gap: Gap, number: int) -> list[Gap]:

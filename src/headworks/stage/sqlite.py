@@ -5,41 +5,57 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.model.escaping import encode_json
-from headworks.stage.tables import Types, quoted
+from headworks.stage.columns import Naming
+from headworks.stage.tables import Types, as_text, quoted
 from headworks.streams.record_fields import text_of
 
 BUSY_S = 10.0  # while another program writes
 
 
 class SqliteDatabase:
-    """`Database` for a file. Readers never wait for it: the file gets a write-ahead log."""
+    """`Database` for a file. Readers never wait for it: the file gets a write-ahead log. `only_reads`: the file
+    stays as it is, and its writers can continue.
+    """
 
     types = Types("text", "real", "numeric", "numeric", "boolean")
+    naming = Naming(1000)
     mark = "?"
 
-    def __init__(self, path: str) -> None:
-        self._path = path
+    def __init__(self, path: str, *, only_reads: bool = False) -> None:
+        self._path, self._only_reads = path, only_reads
         self._made: sqlite3.Connection | None = None
+
+    def name(self, name: str) -> str:
+        """See `Database`."""
+        return quoted(name)
 
     def connect(self) -> None:
         """See `Database`."""
-        if self._made is None:
-            with self._told():
-                made = sqlite3.connect(self._path, BUSY_S, isolation_level=None, check_same_thread=False)
+        if self._made is not None:
+            return
+        path = Path(self._path).absolute()
+        with self._told():
+            if not self._only_reads:
+                path.parent.mkdir(parents=True, exist_ok=True)
+            uri = f"{path.as_uri()}?mode={'ro' if self._only_reads else 'rwc'}"
+            made = sqlite3.connect(uri, BUSY_S, isolation_level=None, check_same_thread=False, uri=True)
+            made.text_factory = lambda data: data.decode(errors="replace")  # SQLite does not check texts
+            if not self._only_reads:
                 made.execute("pragma journal_mode = wal")
                 made.execute("pragma synchronous = full")
-                self._made = made
+            self._made = made
 
     @property
     def _open(self) -> sqlite3.Connection:
         """With a transaction, which may write at once."""
         if self._made is None:
             raise Unavailable(f"cannot use {self._path}: it is closed")
-        if not self._made.in_transaction:
+        if not self._made.in_transaction and not self._only_reads:
             self._made.execute("begin immediate")
         return self._made
 
@@ -74,9 +90,13 @@ class SqliteDatabase:
         where = f"{quoted(schema)}." if schema else ""
         return {row[1]: row[2].lower() for row in self.select(f"pragma {where}table_info({quoted(name)})")}
 
-    def time(self, seconds: float, type: str) -> Any:
-        """See `Database`. SQLite has no type for times."""
-        return seconds
+    def value(self, value: Any, type: str) -> Any:
+        """See `Database`. Each column takes each value."""
+        return value if isinstance(value, bytes) else as_text(value)
+
+    def writers(self, table: str) -> set[str]:
+        """See `Database`. One transaction writes at a time, so they commit in the order of their numbers."""
+        return set()
 
     def commit(self) -> None:
         """See `Database`."""
@@ -98,7 +118,9 @@ class SqliteDatabase:
         except (sqlite3.IntegrityError, sqlite3.DataError, OverflowError) as error:
             raise Refused(f"{self._path} does not take it: {error}") from error
         except sqlite3.Error as error:
-            raise _ours(f"cannot write to {self._path}: {error}", error) from error
+            raise _ours(f"cannot use {self._path}: {error}", error) from error
+        except OSError as error:
+            raise Unavailable(f"cannot use {self._path}: {(error.strerror or 'it failed').lower()}") from error
 
 
 def _plain(value: Any) -> Any:

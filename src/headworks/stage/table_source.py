@@ -3,6 +3,9 @@
 `by` names a column of whole numbers that grow with each row, usually `id`. The record has the row as JSON, the number
 as its key, and the time at which it was read. Rows that are changed or deleted later are not noticed.
 
+A position has room for a hundred gaps between the numbers. Before older ones are dropped, the stage waits for the
+transactions that were open when it saw them, and looks once more: after that no row can appear there.
+
 Read next: `row_gaps.py`, for rows that appear late.
 """
 
@@ -10,34 +13,74 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
-from typing import Any
+from itertools import pairwise
+from typing import Any, NamedTuple
 
 from headworks.errors import Conflict
 from headworks.model.stages import Start
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.interface import Backlog, Batch, Position, Source
-from headworks.stage.row_gaps import Gaps
-from headworks.stage.tables import Database, quoted, table_name
+from headworks.stage.row_gaps import GAPS_MAX, OPEN_S, Gaps
+from headworks.stage.tables import Database, table_name
 from headworks.streams.log.record_batch import Record
 
 ROWS_MAX = 1000  # in one batch
 COUNTED_MAX = 100_000  # rows that wait are counted so far
+NUMBERING = "`by` names a column whose whole numbers are unique and grow with each row; for others use Debezium"
+NO_NUMBERS = ("timestamp", "date", "time", "text", "character", "uuid")  # types of PostgreSQL
+
+
+class _Awaited(NamedTuple):
+    """Once these transactions have ended, all rows up to the number `last` are there."""
+
+    writers: set[str]
+    last: int
+    until: float
 
 
 class TableSource:
     """`Source` for a table. `place`: the table and its column `by`."""
 
-    lost = 0
+    lost, doubt = 0, ""
 
     def __init__(self, database: Database, place: tuple[str, str], start: Start, dead: DeadLetters) -> None:
         self._database, self._start, self._dead = database, start, dead
-        self.name = place[0]
-        self._table, self._by = table_name(place[0]), quoted(place[1])
+        self.name, self._column = place
+        self._table, self._by = table_name(database, place[0]), database.name(place[1])
+        self._awaited: _Awaited | None = None
+        self._highest: int | None = None  # of the table, when there was nothing to read
 
     def open(self) -> list[int]:
         """See `Source`. A table is one partition."""
         self._database.connect()
+        self._check_column()
+        if self._extreme("min", 0) < 0:
+            self.doubt = f"rows of {self.name} whose {self._column} is below 0 are not read"
         return [0]
+
+    def _check_column(self) -> None:
+        columns = {name.casefold(): (name, type) for name, type in self._database.columns(self.name).items()}
+        if not columns:
+            raise Conflict(f"cannot read {self.name}: there is no such table", hint="capital letters count")
+        if self._column.casefold() not in columns:
+            hint = f"it has {', '.join(name for name, _ in columns.values())}"
+            raise Conflict(f"cannot read {self.name}: it has no column {self._column}", hint=hint)
+        name, type = columns[self._column.casefold()]
+        self._by = self._database.name(name)
+        if self._database.types.exact and type.startswith(NO_NUMBERS):  # SQLite has no types to rely on
+            raise Conflict(f"cannot read {self.name}: {name} is a {type}, which is no whole number", hint=NUMBERING)
+
+    def _extreme(self, which: str, default: int) -> int:
+        """The `min` or `max` of the numbers; `default` in an empty table."""
+        ((found,),) = self._database.select(f"select {which}({self._by}) from {self._table}")
+        self._database.commit()
+        return default if found is None else self._number(found)
+
+    def newest(self, count: int) -> list[Record]:
+        """The last rows, as `read` would give them."""
+        where = f"where {self._by} is not null order by {self._by} desc limit {count}"
+        rows = self._database.rows(self._table, self._by, where, ())
+        return [_record(self._number(found), row, time.time()) for found, row in reversed(rows)]
 
     def former(self) -> Source | None:
         """See `Source`."""
@@ -52,40 +95,73 @@ class TableSource:
             return dict(known)
         if self._start == "oldest":
             return {0: Position(0)}
-        ((newest,),) = self._database.select(f"select max({self._by}) from {self._table}")
-        self._database.commit()
-        return {0: Position(0 if newest is None else int(newest) + 1)}
+        return {0: Position(max(0, self._extreme("max", -1) + 1))}
 
     def read(self, places: Mapping[int, Position], wait_s: float) -> list[Batch]:
         """See `Source`. One statement sees all rows at one moment."""
-        at, mark = places[0], self._database.mark
-        gaps = Gaps.parse(at.note)
-        late = "".join(f" or {self._by} between {gap.first} and {gap.last}" for gap in gaps)
-        where = f"where {self._by} >= {mark}{late} order by {self._by} limit {ROWS_MAX}"
-        rows = self._database.rows(self._table, self._by, where, (at.offset,))
-        self._database.commit()  # else the database would keep old rows for us
-        if not rows:
-            time.sleep(wait_s)
-            return []
-        now = time.time()
+        at, final = places[0], self._final()
+        gaps, now = Gaps.parse(at.note), time.time()
+        rows = self._rows(at.offset, gaps)
         records, positions, following = [], [], at.offset
-        for found, row in rows:
-            number = self._number(found)
+        for number, row in rows:
             gaps = gaps.after([number], following, now)
-            following = max(following, number + 1)
-            records.append(Record(str(number).encode(), row, (), int(now * 1000), number))
+            if len(gaps) > GAPS_MAX and gaps[-GAPS_MAX - 1].last > final:
+                self._await(max(following, rows[-1][0]))
+                break
+            gaps, following = gaps.newest(), max(following, number + 1)
+            records.append(_record(number, row, now))
             positions.append(Position(following, str(gaps)))
-        return [Batch(0, records, positions, positions[-1])]
+        if not rows:
+            self._check_numbers(at.offset)
+        if not records:
+            time.sleep(0.0 if self._awaited is not None and not self._awaited.writers else wait_s)
+        return [Batch(0, records, positions, positions[-1])] if records else []
+
+    def _rows(self, following: int, gaps: Gaps) -> list[tuple[int, bytes]]:
+        """New rows and those in gaps. One more is asked for, to see whether the number of the last is unique."""
+        late = "".join(f" or {self._by} between {gap.first} and {gap.last}" for gap in gaps)
+        where = f"where {self._by} >= {self._database.mark}{late} order by {self._by} limit {ROWS_MAX + 1}"
+        found = self._database.rows(self._table, self._by, where, (following,))
+        self._database.commit()  # else the database would keep old rows for us
+        rows = [(self._number(number), row) for number, row in found]
+        for (one, _), (other, _) in pairwise(rows):
+            if one == other:
+                raise Conflict(f"cannot read {self.name}: several rows have {one} as {self._column}", hint=NUMBERING)
+        return rows[:ROWS_MAX]
+
+    def _await(self, last: int) -> None:
+        """Note who may still write rows up to this number."""
+        if self._awaited is None:
+            self._awaited = _Awaited(self._writers(), last, time.monotonic() + OPEN_S)
+
+    def _final(self) -> int:
+        """The number up to which the next statement sees all rows that will ever come; -1 when that is unknown."""
+        awaited = self._awaited
+        if awaited is None or (awaited.writers & self._writers() and time.monotonic() < awaited.until):
+            return -1
+        self._awaited = None
+        return awaited.last
+
+    def _writers(self) -> set[str]:
+        found = self._database.writers(self.name)
+        self._database.commit()
+        return found
+
+    def _check_numbers(self, following: int) -> None:
+        """Notice new rows with old numbers, as after `truncate … restart identity`. Deleted rows are no reason."""
+        before, self._highest = self._highest, self._extreme("max", -1)
+        if before is not None and before < self._highest < following - 1:
+            self.doubt = f"in {self.name} the numbers begin again: new rows below {following} are not read"
 
     def _number(self, found: Any) -> int:
         """The number of a row. PostgreSQL gives a `numeric` as another type."""
         try:
             if (number := int(found)) == found:
                 return number
-        except (TypeError, ValueError):
+        except (TypeError, ValueError, OverflowError):
             pass
-        hint = "`by` names a column whose whole numbers grow with each row; for others use Debezium"
-        raise Conflict(f"cannot read {self.name}: {self._by} has {found!r}, which is no whole number", hint=hint)
+        told = f"cannot read {self.name}: {self._by} has {found!r}, which is no whole number"
+        raise Conflict(told, hint=NUMBERING)
 
     def convert(self, record: Record) -> Record:
         """See `Source`. Rows are read as they are now."""
@@ -111,5 +187,10 @@ class TableSource:
 
     def close(self) -> None:
         """See `Source`."""
+        self._awaited = None
         self._dead.close()
         self._database.close()
+
+
+def _record(number: int, row: bytes, now: float) -> Record:
+    return Record(str(number).encode(), row, (), int(now * 1000), number)

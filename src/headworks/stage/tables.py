@@ -9,23 +9,31 @@ the rows and the position, a row of the table `headworks_positions`:
 Each process of the stage raises the epoch when it begins, and writes only while it is still the same. So a process that
 was paused for an hour cannot write over what its successor has done.
 
-Read next: `postgresql.py` and `sqlite.py`, which know the differences.
+Read next: `columns.py` for the names of columns; `postgresql.py` and `sqlite.py`, which know the differences.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from decimal import Decimal
+from itertools import groupby
 from typing import Any, NamedTuple, Protocol
 
-from headworks.errors import Conflict, Error, Refused
+import msgspec
+
+from headworks.errors import Conflict, Denied, Error, Refused
 from headworks.model.escaping import encode_json
+from headworks.model.wire_format import without_schema_id
+from headworks.stage.columns import Naming
 from headworks.stage.interface import Position
 from headworks.streams.log.record_batch import Record
-from headworks.streams.record_sql import ALONE, OWN, row_of
+from headworks.streams.record_fields import text_of
+from headworks.streams.record_sql import ALONE, OWN, SHAPES_MAX, row_of
 
 POSITIONS = "headworks_positions"
-OWN_TABLE = -1  # instead of a partition: the stage has created the table
+OWN_TABLE = -1  # instead of a partition: a stage has created the table that the note names
+COLUMNS_MAX = 1500  # of a table that a stage has created; PostgreSQL allows 1,600
 COLUMNS = (  # name, type; both databases know these
     ("stage", "varchar(400) not null"),
     ("partition", "integer not null"),
@@ -33,6 +41,7 @@ COLUMNS = (  # name, type; both databases know these
     ("note", "text not null"),
     ("epoch", "bigint not null"),
 )
+_exact = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
 class Types(NamedTuple):
@@ -43,13 +52,18 @@ class Types(NamedTuple):
     integer: str
     number: str
     boolean: str
+    exact: str | None = None  # keeps any number of digits; users choose it
 
 
 class Database(Protocol):
     """What differs between databases. Its errors are those of `headworks.errors`."""
 
     types: Types
+    naming: Naming
     mark: str  # stands for a value in a statement
+
+    def name(self, name: str) -> str:
+        """A column in a statement, or a part of the name of a table."""
 
     def connect(self) -> None:
         """Connect, if that was not done yet."""
@@ -69,8 +83,11 @@ class Database(Protocol):
     def columns(self, table: str) -> dict[str, str]:
         """The columns of a table and their types; nothing when there is no such table."""
 
-    def time(self, seconds: float, type: str) -> Any:
-        """A time as a column of this type takes it."""
+    def value(self, value: Any, type: str) -> Any:
+        """The value of a field as a column of this type takes it."""
+
+    def writers(self, table: str) -> set[str]:
+        """The open transactions that have written to a table, and may commit rows with lower numbers than others."""
 
     def commit(self) -> None:
         """End the transaction. Unavailable when it is unknown whether it counts."""
@@ -87,6 +104,7 @@ class TableTarget:
         self._epochs: dict[int, int] = {}
         self.written: dict[int, Position] = {}
         self._columns: dict[str, str] = {}
+        self._names: dict[tuple[str, ...], list[str]] = {}  # the columns of fields
         self.delay_s = 0.0
         self._is_ours = False  # the table was created for this stage, which may add columns
 
@@ -95,9 +113,7 @@ class TableTarget:
         database, mark = self._database, self._database.mark
         database.connect()
         if not database.columns(POSITIONS):
-            told = ", ".join(f"{name} {type}" for name, type in COLUMNS)
-            database.execute(f"create table if not exists {POSITIONS} ({told}, primary key (stage, partition))")
-            database.commit()
+            self._create_positions()
         where, found = f"where stage = {mark} and partition = {mark}", dict[int, Position]()
         for number in partitions:
             place = (self._group, number)
@@ -109,9 +125,7 @@ class TableTarget:
             if offset >= 0:
                 found[number] = Position(offset, note)
         database.commit()
-        self._columns = database.columns(self._table)
-        own = (self._group, OWN_TABLE)
-        self._is_ours = bool(database.select(f"select epoch from {POSITIONS} {where}", own))
+        self._look()
         database.commit()
         self.written = found
         return found
@@ -120,13 +134,11 @@ class TableTarget:
         """See `Target`."""
         database, mark = self._database, self._database.mark
         try:
-            by_columns: dict[tuple[str, ...], list[list[Any]]] = {}
-            for fields in [self._fields(record) for record in records]:
-                by_columns.setdefault(tuple(fields), []).append(list(fields.values()))
-            for names, rows in by_columns.items():
-                told = ", ".join(map(self._name, names))
-                values = ", ".join(mark for _ in names)
-                database.insert(f"insert into {table_name(self._table)} ({told}) values ({values})", rows)
+            filled = [fields for record in records if (fields := self._fields(record))]
+            for names, rows in groupby(filled, tuple):  # only neighbours, so that the order stays
+                told, values = ", ".join(map(database.name, names)), ", ".join(mark for _ in names)
+                statement = f"insert into {table_name(database, self._table)} ({told}) values ({values})"
+                database.insert(statement, [list(fields.values()) for fields in rows])
             where = f"where stage = {mark} and partition = {mark} and epoch = {mark}"
             moved = f"update {POSITIONS} set position = {mark}, note = {mark} {where}"
             for number, one in places.items():
@@ -144,17 +156,47 @@ class TableTarget:
 
     def _fields(self, record: Record) -> dict[str, Any]:
         """The columns that a record fills."""
-        row = row_of(record)
+        row, value_of = row_of(record), self._database.value
         fields = dict(row.fields.values()) if row.is_object else {ALONE: row.columns[ALONE]}
-        fields = {name: _value(value) for name, value in fields.items() if value is not None}
         if not self._columns:
             self._create()
-        if missing := [name for name in fields if name not in self._columns]:
-            self._add({name: self._type(fields[name]) for name in missing})
-        own = {name: row.columns[name] for name in OWN if name in self._columns and name not in fields}
-        if "time" in own:
-            own["time"] = self._database.time(record.timestamp_ms / 1000, self._columns["time"])
-        return {**own, **fields}
+        names = self._names_of(tuple(fields))
+        pairs = zip(names, fields.values(), strict=True)
+        if missing := {name: self._type(one) for name, one in pairs if name not in self._columns and one is not None}:
+            self._add(missing)
+        types = self._columns
+        made = {name: one for name, one in zip(names, fields.values(), strict=True) if name in types}
+        if self._database.types.exact in (types[name] for name, one in made.items() if isinstance(one, float)):
+            digits = zip(names, _with_all_digits(record, fields), strict=True)
+            made |= {name: one for name, one in digits if types.get(name) == self._database.types.exact}
+        own = {name: row.columns[name] for name in OWN if name in types and made.get(name) is None}
+        if record.value is None and "key" not in own:  # a tombstone says nothing but its key
+            return {}
+        return {name: None if one is None else value_of(one, types[name]) for name, one in {**made, **own}.items()}
+
+    def _names_of(self, fields: tuple[str, ...]) -> list[str]:
+        if fields not in self._names:
+            if len(self._names) >= SHAPES_MAX:
+                self._names.clear()
+            self._names[fields] = self._database.naming.columns(fields, self._columns)
+        return self._names[fields]
+
+    def _look(self) -> None:
+        """Find out how the table is."""
+        mark = self._database.mark
+        self._columns, self._names = self._database.columns(self._table), {}
+        mine = f"select epoch from {POSITIONS} where partition = {OWN_TABLE} and (stage = {mark} or note = {mark})"
+        self._is_ours = bool(self._database.select(mine, (self._group, self._table)))
+
+    def _create_positions(self) -> None:
+        told = ", ".join(f"{name} {type}" for name, type in COLUMNS)
+        statement = f"create table if not exists {POSITIONS} ({told}, primary key (stage, partition))"
+        try:
+            self._database.execute(statement)
+            self._database.commit()
+        except Denied as error:
+            hint = f"the stage must be allowed to read and write this table; an administrator creates it: {statement}"
+            raise Denied(error.message, hint=hint) from error
 
     def _type(self, value: Any) -> str:
         types = self._database.types
@@ -163,33 +205,46 @@ class TableTarget:
 
     def _create(self) -> None:
         """Create the table, and remember that it is ours."""
-        types, mark = self._database.types, self._database.mark
-        columns = f"{self._name('key')} {types.text}, {self._name('time')} {types.time}"
-        self._database.execute(f"create table {table_name(self._table)} ({columns})")
-        self._database.execute(f"insert into {POSITIONS} values ({mark}, {OWN_TABLE}, 0, '', 0)", (self._group,))
-        self._columns, self._is_ours = self._database.columns(self._table), True
+        database, mark = self._database, self._database.mark
+        columns = f"{database.name('key')} {database.types.text}, {database.name('time')} {database.types.time}"
+        try:
+            database.execute(f"create table {table_name(database, self._table)} ({columns})")
+        except Refused as error:  # another stage does so at this moment; no record is wrong
+            raise Conflict(error.message) from error
+        noted = f"insert into {POSITIONS} values ({mark}, {OWN_TABLE}, 0, {mark}, 0) on conflict do nothing"
+        database.execute(noted, (self._group, self._table))
+        self._look()
 
     def _add(self, missing: Mapping[str, str]) -> None:
         """Add columns to a table that we have created."""
-        changes = [f"add column {self._name(name)} {type}" for name, type in missing.items()]
-        statements = [f"alter table {table_name(self._table)} {change}" for change in changes]
+        database = self._database
+        changes = [f"add column {database.name(name)} {type}" for name, type in missing.items()]
+        statements = [f"alter table {table_name(database, self._table)} {change}" for change in changes]
         if not self._is_ours:
             told = f"cannot write to {self._table}: it has no column {', '.join(missing)}"
-            raise Conflict(told, hint=f"add it: {'; '.join(statements)}")
+            raise Conflict(told, hint=f"add it: {'; '.join(statements)}".replace("%%", "%"))
+        if len(self._columns) + len(missing) > COLUMNS_MAX:
+            raise Refused(f"cannot add {len(missing)} columns to {self._table}: it would have more than {COLUMNS_MAX}")
         for statement in statements:
-            self._database.execute(statement)
-        self._columns = self._database.columns(self._table)
-
-    def _name(self, name: str) -> str:
-        """A column in a statement; PostgreSQL's client takes a single `%` for a value."""
-        return quoted(name).replace("%", "%%") if self._database.mark == "%s" else quoted(name)
+            database.execute(statement)
+        self._look()
 
     def close(self) -> None:
         """See `Target`."""
         self._database.close()
 
 
-def _value(value: Any) -> Any:
+def _with_all_digits(record: Record, fields: Mapping[str, Any]) -> Iterable[Any]:
+    """The values of the fields; a float has only 16 digits of its number."""
+    with suppress(msgspec.DecodeError):
+        found = _exact(without_schema_id(record.value or b""))
+        return [found[name] if isinstance(one, float) else one for name, one in fields.items()]
+    return fields.values()
+
+
+def as_text(value: Any) -> Any:
+    """Lists, objects and what is binary as JSON; other values as they are."""
+    value = text_of(value) if isinstance(value, bytes) else value
     return encode_json(value).decode() if isinstance(value, dict | list) else value
 
 
@@ -200,6 +255,6 @@ def quoted(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
-def table_name(name: str) -> str:
+def table_name(database: Database, name: str) -> str:
     """A table in a statement, which may be in a schema: `plant.readings`."""
-    return ".".join(map(quoted, name.split(".")))
+    return ".".join(map(database.name, name.split(".")))

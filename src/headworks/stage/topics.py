@@ -64,7 +64,7 @@ class TopicSource:
         self.name = self._topic
         self._has_begun = False
         self._id = ""
-        self.lost = 0
+        self.lost, self.doubt = 0, ""
         self._kept: dict[TopicPartition, int] = {}
         self._dead = DeadLetters(client, *place)
 

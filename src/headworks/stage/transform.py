@@ -10,7 +10,9 @@ Read next: `streams/record_sql.py`.
 from __future__ import annotations
 
 import base64
+import logging
 import subprocess
+from codecs import BOM_UTF8
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, NamedTuple, Protocol
@@ -21,10 +23,11 @@ from headworks.errors import Refused, Unavailable
 from headworks.model.escaping import encode_json
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
-from headworks.streams.record_sql import RecordQuery
+from headworks.streams.record_sql import RecordQuery, milliseconds
 
 PROGRAM_S_MAX = 300.0  # for one batch
 STDERR_CHARS_MAX = 500
+log = logging.getLogger("headworks")
 _decode = msgspec.json.Decoder().decode
 
 
@@ -99,10 +102,13 @@ class Program:
             raise Unavailable(f"cannot start {self._command[0]}: {error.strerror}") from error
         except subprocess.TimeoutExpired as error:
             raise Refused(f"{self._command[0]} took longer than {PROGRAM_S_MAX:.0f} s") from error
+        told = done.stderr.decode("utf-8", "replace").strip()
         if done.returncode:
-            told = done.stderr.decode("utf-8", "replace").strip()[-STDERR_CHARS_MAX:]
+            told = told[-STDERR_CHARS_MAX:]
             raise Refused(f"{self._command[0]} ended with {done.returncode}{told and ': '}{told}")
-        found = filter(None, map(bytes.strip, done.stdout.split(b"\n")))
+        if told:
+            log.warning("%s", told)
+        found = filter(None, map(bytes.strip, done.stdout.removeprefix(BOM_UTF8).split(b"\n")))
         return Result([given.get(line) or record_of_line(line, records[-1].timestamp_ms) for line in found])
 
 
@@ -110,18 +116,18 @@ def record_of_line(line: bytes, time_ms: int) -> Record:
     """The record that a program has written. `time_ms`: its time if the program does not say one."""
     try:
         told = _decode(line)
-    except msgspec.DecodeError as error:
+    except (ValueError, RecursionError) as error:
         raise Refused(f"the program wrote a line that is no JSON: {line[:80].decode('utf-8', 'replace')}") from error
     if not isinstance(told, dict) or "value" not in told:
         shown = line[:80].decode("utf-8", "replace")
         raise Refused(f'the program wrote a line without "value": {shown}', hint='write {"key": …, "value": …}')
     try:
-        time_ms = round(float(told["time"]) * 1000) if "time" in told else time_ms
+        time_ms = time_ms if told.get("time") is None else milliseconds(told["time"])
         headers = told.get("all_headers") or list((told.get("headers") or {}).items())
         made = tuple((str(name), value_bytes(value)) for name, value in headers)
+        return Record(value_bytes(told.get("key")), value_bytes(told["value"]), made, time_ms)
     except (TypeError, ValueError, AttributeError) as error:
-        raise Refused(f"the program wrote a record with a wrong `time` or `headers`: {error}") from error
-    return Record(value_bytes(told.get("key")), value_bytes(told["value"]), made, time_ms)
+        raise Refused(f"the program wrote a record with wrong `headers` or `base64`: {error}") from error
 
 
 def value_bytes(value: Any) -> bytes | None:

@@ -16,6 +16,7 @@ from headworks.stage.windows import Mark, Windows
 from headworks.streams.window_sql import WindowQuery
 
 RECORDS_MAX = 5_000_000  # in open windows: about 1 GB
+FUTURE_MS_MAX = 24 * 3600 * 1000  # a record that is further ahead would keep the position where it is
 _NOTE = "/"  # between the note of the source and ours
 
 
@@ -45,8 +46,12 @@ class WindowDelivery(Delivery):
 
     def _deliver(self, batch: Batch) -> None:
         """Add a batch to its windows."""
+        now_ms = time.time() * 1000
         for number, record in enumerate(batch.records):
-            window = self._windows.add(batch.partition, record.offset, record.timestamp_ms)
+            if record.timestamp_ms > max(now_ms, self._windows.closed_ms) + FUTURE_MS_MAX:
+                self._bury(batch, number, "its time is more than a day ahead of the clock of this machine")
+                continue
+            window = self._windows.add(batch.partition, record.offset, record.timestamp_ms, now_ms)
             if window is None:
                 continue
             try:
@@ -63,8 +68,9 @@ class WindowDelivery(Delivery):
     def _write_due(self) -> None:
         """Close complete windows."""
         silent_ms = round((time.monotonic() - self._came_at) * 1000)
-        if self._windows.complete(dict.fromkeys(self._places, False), silent_ms):
-            for window in self._windows.complete(self._source.behind(self._places), silent_ms):
+        now_ms = time.time() * 1000
+        if self._windows.complete(dict.fromkeys(self._places, False), silent_ms, now_ms):
+            for window in self._windows.complete(self._source.behind(self._places), silent_ms, now_ms):
                 self._close_window(window)
         super()._write_due()
 

@@ -10,6 +10,9 @@ different speeds, as after a downtime, the one that is furthest behind decides. 
 it may be silent for days. When all were read to their ends and no record came for the length of a window and `late`,
 all windows are complete.
 
+A device with a wrong clock must not close the windows of all others. So a record from the future does not show that
+time has passed, and its window stays open until its time has come.
+
 A stage can go on after a crash because two things are stored with the records of each closed window: up to which time
 windows are closed, and the offsets of the oldest records that still belong to open ones. Records that are read again
 and belong to closed windows are left out.
@@ -18,7 +21,10 @@ and belong to closed windows are left out.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from math import inf
 from typing import NamedTuple
+
+AHEAD_MS = 60_000  # clocks may differ so much
 
 
 class Mark(NamedTuple):
@@ -48,9 +54,10 @@ class Windows:
         self.closed_ms = max((one.closed_ms for one in marks.values()), default=0)
         self.late = 0  # records that came too late
 
-    def add(self, partition: int, offset: int, time_ms: int) -> int | None:
+    def add(self, partition: int, offset: int, time_ms: int, now_ms: float = inf) -> int | None:
         """The window of a record; None when that is closed."""
-        self._times[partition] = max(time_ms, self._times.get(partition, 0))
+        if time_ms <= now_ms + AHEAD_MS:
+            self._times[partition] = max(time_ms, self._times.get(partition, 0))
         window = time_ms - time_ms % self._length_ms
         if window + self._length_ms <= self.closed_ms:
             self.late += offset >= self._marks.get(partition, Mark()).seen
@@ -59,12 +66,12 @@ class Windows:
         first[partition] = min(offset, first.get(partition, offset))
         return window
 
-    def complete(self, behind: Mapping[int, bool], silent_ms: int) -> list[int]:
+    def complete(self, behind: Mapping[int, bool], silent_ms: int, now_ms: float = inf) -> list[int]:
         """The windows to close now. `behind`: by partition, whether more records are there already; `silent_ms`: so
         long no record came.
         """
         if not any(behind.values()) and silent_ms >= self._length_ms + self._late_ms:
-            return sorted(self._open)
+            return sorted(one for one in self._open if one <= now_ms + AHEAD_MS)
         times = [self._times.get(number, 0) for number, is_behind in behind.items() if is_behind]
         now = min(times) if times else max(self._times.values(), default=0)
         return sorted(one for one in self._open if one + self._length_ms + self._late_ms <= now)

@@ -17,11 +17,14 @@ One record at a time: so the result never depends on how many records arrived to
 
 from __future__ import annotations
 
+import json
 import re
 import sqlite3
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
 from functools import lru_cache
+from math import isfinite
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
@@ -32,6 +35,7 @@ from headworks.model.escaping import encode_json
 from headworks.model.wire_format import without_schema_id
 from headworks.streams.log.record_batch import Headers, Record
 from headworks.streams.record_fields import text_of
+from headworks.streams.sql_text import normalized, quoting_problem
 
 OWN = ("key", "time", "headers")
 ALONE = "value"  # the column of a value that is no JSON object
@@ -39,6 +43,7 @@ FIELDS_MAX = 900  # of a record, since SQLite takes so many values at a time
 QUERY_S_MAX = 10.0  # for one record
 SHAPES_MAX = 500  # combinations of fields whose statements are kept
 UNKNOWN_MAX = 100  # names in a query that a record does not have
+SECONDS_MAX = 10**11  # the year 5138; a larger time is in milliseconds, microseconds or nanoseconds
 _STEPS = 100_000  # of SQLite's machine, between two looks at the clock
 _SECOND = re.compile(r"(.+):\d+", re.DOTALL)  # what SQLite calls a column whose name is taken
 _UNKNOWN = re.compile(r"no such column: (?:\w+\.)?(.+)", re.DOTALL)
@@ -69,7 +74,7 @@ class RecordQuery:
     """
 
     def __init__(self, sql: str, types: Types = MappingProxyType({})) -> None:
-        self.sql = sql.strip().rstrip(";")
+        self.sql = normalized(sql)
         self._types = types
         self.unknown: set[str] = set()
         self._seen: set[str] = set()  # columns that a record has had
@@ -128,8 +133,10 @@ def query_problem(sql: str, fields: Collection[str] | None = None) -> tuple[str,
     """Why SQLite refuses a query, and the unknown column if that is the reason; None when it is right. `fields`: those
     that a record can have; None: any.
     """
+    if problem := quoting_problem(sql):
+        return problem, None
     database = sqlite3.connect(":memory:")
-    sql, names = sql.strip().rstrip(";"), [*OWN, *columns_of(fields or ())]
+    sql, names = normalized(sql), [*OWN, *columns_of(fields or ())]
     try:
         while True:
             unknown = unknown_column(database, sql, names)
@@ -210,13 +217,22 @@ def columns_of(fields: Collection[str]) -> Iterator[str]:
 
 
 def _object(value: bytes | None) -> dict[str, Any] | None:
-    if value is None or value[:1] not in (b"{", b" ", b"\n", b"\t", b"\r"):
+    if value is None or value[:1] not in (b"{", b" ", b"\n", b"\t", b"\r", b"\xef"):
         return None
     try:
-        found = _decode(value)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        try:
+            found = _decode(value)
+        except msgspec.DecodeError:  # Windows begins with a byte order mark, and Python writes NaN
+            found = json.loads(value.decode("utf-8-sig"), parse_constant=_finite, parse_float=_finite)
+            encode_json(found)  # halves of characters cannot be written again
+    except (ValueError, RecursionError):
         return None
     return found if isinstance(found, dict) else None
+
+
+def _finite(text: str) -> float | None:
+    number = float(text)
+    return number if isfinite(number) else None
 
 
 def _plain(data: bytes | None) -> str | bytes | None:
@@ -233,7 +249,7 @@ def _bound(value: Any) -> Any:
         return encode_json(value).decode()
     if isinstance(value, bool):
         return int(value)
-    return float(value) if isinstance(value, int) and not -(2**63) <= value < 2**63 else value
+    return float(str(value)) if isinstance(value, int) and not -(2**63) <= value < 2**63 else value
 
 
 # --- from a row to a record
@@ -274,13 +290,15 @@ def record_of(result: Mapping[str, Any], record: Record, row: Row, types: Types 
         if name == "key":
             made = made._replace(key=_text(value))
         elif name == "time":
-            made = made._replace(timestamp_ms=_milliseconds(value))
+            made = made._replace(timestamp_ms=milliseconds(value))
         else:
             made = made._replace(headers=_headers(value))
     taken = columns.values()
     rest = {name: value for name, value in result.items() if name not in taken}
     if not row.is_object and tuple(rest) == (ALONE,):
         return made._replace(value=_text(rest[ALONE]))
+    if record.value is None and all(one is None for one in rest.values()):  # a tombstone
+        return made
     fields = dict[str, Any]()
     for column, value in rest.items():
         if column in row.fields and value == (was := own[column]) and type(value) is type(was):  # not changed
@@ -326,10 +344,25 @@ def _text(value: Any) -> bytes | None:
     return value if value is None or isinstance(value, bytes) else str(value).encode()
 
 
-def _milliseconds(value: Any) -> int:
-    if isinstance(value, int | float) and 0 <= value < 2**43:
-        return round(value * 1000)
-    raise Refused(f"cannot use {value!r} as the `time` of a record", hint="it is in seconds since 1970: unixepoch(…)")
+def seconds_of(number: float) -> float:
+    """A time since 1970, whether it is in seconds, milliseconds, microseconds or nanoseconds."""
+    return number / next((per_s for per_s in (1, 10**3, 10**6) if abs(number) < SECONDS_MAX * per_s), 10**9)
+
+
+def milliseconds(value: Any) -> int:
+    """The time of a record, from a number or from a text in ISO 8601, which is in UTC unless it has a zone."""
+    try:
+        if isinstance(value, str):
+            found = datetime.fromisoformat(value)
+            seconds = found.replace(tzinfo=found.tzinfo or UTC).timestamp()
+        else:
+            seconds = seconds_of(value)
+        if 0 <= seconds < SECONDS_MAX:
+            return round(seconds * 1000)
+    except (TypeError, ValueError, OverflowError):
+        pass
+    hint = "it is a time since 1970, or a text such as 2026-01-31T12:00:00Z"
+    raise Refused(f"cannot use {value!r} as the `time` of a record", hint=hint)
 
 
 def _headers(value: Any) -> Headers:

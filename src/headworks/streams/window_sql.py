@@ -16,6 +16,7 @@ from collections.abc import Iterable
 from headworks.errors import Refused
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_sql import FIELDS_MAX, OWN, Row, by_column, record_of, row_of, unknown_column
+from headworks.streams.sql_text import normalized
 
 _PLACE = "headworks_window"  # the column that says to which window a row belongs
 
@@ -24,7 +25,7 @@ class WindowQuery:
     """Not for several threads at once."""
 
     def __init__(self, sql: str) -> None:
-        self._sql = sql.strip().rstrip(";")
+        self._sql = normalized(sql)
         self._database = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
         self._columns: dict[str, str] = {}  # by the name in small letters
         self._database.execute(f"create table rows({_PLACE} integer)")
@@ -58,7 +59,7 @@ class WindowQuery:
         except sqlite3.Error as error:
             raise Refused(f"cannot run the SQL: {error}", code="sql") from error
         count = self._database.execute(f"delete from rows where {_PLACE} = ?", (window,)).rowcount
-        like = Record(None, None, (), time_ms)
+        like = Record(None, b"{}", (), time_ms)
         known = dict.fromkeys(self._columns.values())
         row = Row({"key": None, "time": time_ms / 1000, "headers": None}, {}, True)
         return [record_of(by_column(columns, one, known), like, row) for one in found], count

@@ -18,7 +18,7 @@ def test_gaps_are_remembered_until_their_rows_come_or_ten_minutes_have_passed() 
 
 
 def test_the_newest_gaps_are_kept() -> None:
-    gaps = Gaps().after(range(0, 1000, 2), 0, 1000)
+    gaps = Gaps().after(range(0, 1000, 2), 0, 1000).newest()
     assert len(gaps) == GAPS_MAX and gaps[-1].first == 997
     assert len(str(gaps)) < 4000
 

@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 import random
+from pathlib import Path
 
+import pyarrow.parquet as pq
 import pytest
 
+from headworks.stage.parquet import ParquetTarget
+from headworks.stage.window_delivery import WindowDelivery
 from headworks.stage.windows import Mark, Windows
+from headworks.streams.log.record_batch import Record
+from support.listed_source import ListedSource
 
 MINUTE, LATE = 60_000, 10_000
 AT_THE_END = {0: False}
@@ -30,6 +36,22 @@ def test_silence_completes_windows() -> None:
     assert windows.complete(AT_THE_END, MINUTE + LATE - 1) == []
     assert windows.complete(AT_THE_END, MINUTE + LATE) == [0]
     assert windows.complete({0: True}, MINUTE + LATE) == []  # there are records, they were only not read
+
+
+def test_a_record_from_the_future_closes_no_window_of_the_others() -> None:
+    windows, hour = Windows(MINUTE, LATE, {}), 60 * MINUTE
+    windows.add(0, 0, 5_000, 6_000)
+    windows.add(0, 1, hour, 6_000)
+    assert windows.complete(AT_THE_END, 0, 6_000) == []
+    assert windows.complete(AT_THE_END, MINUTE + LATE, 80_000) == [0]
+    assert windows.complete(AT_THE_END, hour, hour) == [0, hour]
+
+
+def test_a_record_of_another_year_is_a_dead_letter(tmp_path: Path) -> None:
+    source = ListedSource([Record(None, b"{}", (), at) for at in (0, 4_000_000_000_000, 1_000, 2 * MINUTE)])
+    target = ParquetTarget(str(tmp_path), "s", 0.0)
+    WindowDelivery("files", (source, target), "select count(*) as n from records", (60.0, 0.0)).run(source.over)
+    assert list(source.dead) == [1] and pq.read_table(tmp_path)["n"].to_pylist() == [2]
 
 
 def test_the_partition_that_is_furthest_behind_decides() -> None:

@@ -16,6 +16,7 @@ import msgspec
 from headworks.config.building.declared import Declared
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.schema.stages import Stage
+from headworks.durations import duration
 from headworks.model.limits import NAME
 from headworks.model.specs import TopicSpec, UnitSpec
 from headworks.model.stages import NEEDS_TABLE, Address, StageSpec, group_of, is_topic, parse_address
@@ -55,6 +56,7 @@ def build_stage(declared: Declared) -> StageSpec | None:
         declared.refuse(("to",), f"`{source}` is what the stage reads: it would never end", "write to another one")
     if len(set(targets)) < len(targets):
         declared.refuse(("to",), "an address stands here twice", "each target gets all records once")
+    _check_instances(declared, settings, source, targets)
     return StageSpec(
         source=source,
         targets=targets,
@@ -68,6 +70,15 @@ def build_stage(declared: Declared) -> StageSpec | None:
         plugin="" if settings.bypass else settings.plugin or "",
         options={name: declared.text(text, "options", name, secrets=True) for name, text in settings.options.items()},
     )
+
+
+def _check_instances(declared: Declared, settings: Stage, source: str, targets: Sequence[str]) -> None:
+    """Instances share partitions. A table has one, and a folder of files has one writer."""
+    with suppress(ValueError):
+        has_files = any(known(one).kind == "parquet" for one in targets)
+        if (settings.instances or 1) > 1 and (has_files or known(source).kind in NEEDS_TABLE):
+            told = "only one process can " + ("write to a folder" if has_files else "read a table")
+            declared.refuse(("instances",), told, "take `instances` out", key=True)
 
 
 def _window(declared: Declared, settings: Stage) -> float:
@@ -93,6 +104,11 @@ def _address(declared: Declared, written: str, *path: str | int) -> str:
     except ValueError as error:
         declared.refuse(path, str(error))
         return text
+    if (every := address.options.get("every")) is not None and "${" not in text:
+        try:
+            duration(every)
+        except ValueError:
+            declared.refuse(path, f"`{every}` is no duration", "write `every=1h` or `every=10m`")
     if address.kind == "kafka":
         given = [part.partition("=")[0] for part in address.place.partition("?")[2].split("&") if part]
         if wrong := next((name for name in given if name not in SETTINGS), None):

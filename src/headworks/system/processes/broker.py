@@ -1,6 +1,6 @@
 """The embedded broker: when it runs, and how it is started.
 
-It runs once a topic is declared, its address is configured, topics exist already, or a command needs it (`hw topic`).
+It runs once a topic or a stage is declared, its address is configured, topics exist already, or `hw topic` needs it.
 From then on it keeps running. With `streams: kafka://…` there is no embedded broker: the external cluster is used.
 
 Read next: `own_process.py` (starts and watches it), `headworks/streams/__main__.py` (the broker),
@@ -87,6 +87,7 @@ class Broker:
     def _wanted(self) -> ProcessSpec | None:
         is_needed = self._asked or self.process.run or self._platform.topics or self.engine != EMBEDDED
         is_needed = is_needed or self._platform.broker is not None
+        is_needed = is_needed or any(unit.stage is not None for unit in self._platform.units.values())
         if self.external or not (is_needed or self._has_topics()):
             return None
         return ProcessSpec(

@@ -1,0 +1,45 @@
+"""Which column of a table a field of a record goes to, and in which form. Pure.
+
+Records have any names, and databases do not: SQLite does not tell `a` from `A`, PostgreSQL cuts names after 63 bytes
+and keeps some for itself. A field must find the same column each time, also after a restart.
+
+Read next: `tables.py`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection
+from typing import NamedTuple
+
+HASH_CHARS = 8
+
+
+class Naming(NamedTuple):
+    """What a database allows as the name of a column."""
+
+    bytes_max: int
+    reserved: frozenset[str] = frozenset()
+
+    def _cut(self, name: str, bytes_max: int) -> str:
+        return name.encode()[:bytes_max].decode(errors="ignore")
+
+    def distinct(self, field: str) -> str:
+        """A name that no other field gets."""
+        mark = hashlib.sha256(field.encode()).hexdigest()[:HASH_CHARS]
+        return f"{self._cut(field, self.bytes_max - HASH_CHARS - 1)}_{mark}"
+
+    def columns(self, fields: Collection[str], known: Collection[str]) -> list[str]:
+        """The column of each field of a record: one of those that are `known`, or the name for a new one."""
+        chosen = {field: field for field in fields if field in known}
+        chosen |= {field: name for field in fields if field not in chosen and (name := self.distinct(field)) in known}
+        spelled = {name.casefold(): name for name in known}
+        taken = {name.casefold() for name in chosen.values()}
+        for field in fields:
+            if field not in chosen:
+                name = f"value_{field}" if not field or field in self.reserved else field
+                cut = self._cut(name, self.bytes_max)  # as in a table that a person has created
+                is_usable = cut.casefold() not in taken and (cut == name or cut.casefold() in spelled)
+                chosen[field] = spelled.get(cut.casefold(), name) if is_usable else self.distinct(field)
+                taken.add(chosen[field].casefold())
+        return [chosen[field] for field in fields]

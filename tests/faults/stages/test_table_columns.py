@@ -1,0 +1,275 @@
+"""Tables as users have them, and records as devices send them: no single record stops a stage, and none is changed."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from datetime import UTC, datetime
+from decimal import Decimal
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import psycopg
+import pytest
+
+from headworks.errors import Error
+from headworks.model.stages import parse_address
+from headworks.stage.chain import Chain
+from headworks.stage.interface import Position
+from headworks.stage.places import database_of, source_of
+from headworks.stage.row_gaps import GAPS_MAX
+from headworks.stage.tables import TableTarget
+from support.listed_source import TIME_MS, ListedSource, deliver
+from support.postgresql import Server, postgresql
+
+_numbers = count()
+
+
+class Place:
+    """An empty database, and what was sent to its table `t` so far."""
+
+    def __init__(self, url: str) -> None:
+        self.url, self.is_sqlite = url, url.startswith("sqlite:")
+        self._sent: dict[str, list[Any]] = {}
+        self._at = {0: Position(0)}
+
+    def connect(self) -> Any:
+        return sqlite3.connect(self.url.removeprefix("sqlite:")) if self.is_sqlite else psycopg.connect(self.url)
+
+    def sql(self, *statements: str) -> list[tuple[Any, ...]]:
+        with closing(self.connect()) as connection:
+            for statement in statements:
+                cursor = connection.execute(statement)
+            found = cursor.fetchall() if cursor.description else []
+            connection.commit()
+        return list(found)
+
+    def address(self, options: str) -> str:
+        return f"{self.url}{'&' if '?' in self.url else '?'}{options}"
+
+    def write(self, values: Sequence[Any], stage: str = "main.one") -> dict[int, str]:
+        """The dead letters."""
+        sent = self._sent[stage] = [*self._sent.get(stage, ()), *values]
+        target = TableTarget(database_of(parse_address(self.address("table=t"))), "t", stage)
+        return deliver(ListedSource(sent), target)
+
+    def source(self, by: str = "id") -> Any:
+        source = source_of(parse_address(self.address(f"table=t&by={by}")), "g", Chain("oldest", (1, 1)), is_own=False)
+        source.open()
+        return source
+
+    def read(self, source: Any) -> list[Any]:
+        """The records that have come since the last call."""
+        found = []
+        for _ in range(10):  # a call may find nothing while it waits for other transactions
+            for batch in source.read(self._at, 0.0):
+                found += batch.records
+                self._at = {0: batch.following}
+        return found
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[tuple[Server, str]]:
+    with postgresql() as one:
+        yield one, one.url("plant")
+
+
+@pytest.fixture
+def pg(server: tuple[Server, str]) -> Place:
+    schema = f"s{next(_numbers)}"
+    Place(server[1]).sql(f"create schema {schema}")
+    return Place(f"{server[1]}?options=-csearch_path%3D{schema}")
+
+
+@pytest.fixture
+def lite(tmp_path: Path) -> Place:
+    return Place(f"sqlite:{tmp_path}/plant.db")
+
+
+@pytest.fixture(params=["pg", "lite"])
+def any_(request: pytest.FixtureRequest) -> Place:
+    return request.getfixturevalue(request.param)  # type: ignore[no-any-return]
+
+
+@pytest.fixture(autouse=True)
+def no_broker(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A source connects to it only for a dead letter."""
+    monkeypatch.setenv("HEADWORKS_BOOTSTRAP", "127.0.0.1:1")
+
+
+# --- as a target
+
+LONG = "indices_stats_primaries_segments_index_writer_memory_in_bytes_of_"
+
+
+@pytest.mark.parametrize(
+    "names",
+    [(f"{LONG}one", f"{LONG}two"), ("ü" * 40,), ("Temp", "temp"), ("cpu %", "%s", "a?"), ("xmin", "ctid"), ("",)],
+    ids=["long", "long-bytes", "case", "marks", "system", "empty"],
+)
+def test_each_name_of_a_field_gets_one_column(any_: Place, names: tuple[str, ...]) -> None:
+    value = {name: number for number, name in enumerate(names)}
+    assert any_.write([value, value]) == {} == any_.write([dict(reversed(value.items()))])
+    assert [row[2:] for row in any_.sql("select * from t")] == [tuple(value.values())] * 3
+
+
+def test_fields_find_columns_that_are_spelled_in_other_letters(any_: Place) -> None:
+    any_.sql("create table t (celsius real, UnitName text)")
+    assert any_.write([{"Celsius": 2.5, "UnitName": "a"}]) == {}
+    assert any_.sql("select * from t") == [(2.5, "a")]
+
+
+def test_a_record_with_too_many_fields_is_a_dead_letter(lite: Place, pg: Place) -> None:
+    for place in (lite, pg):
+        assert list(place.write([{"n": 1}, {f"f{n}": n for n in range(2100)}, {"n": 2}])) == [1]
+        assert place.sql("select n from t") == [(1,), (2,)]
+
+
+def test_later_fields_and_fractions_are_kept(any_: Place) -> None:
+    assert any_.write([{"n": 0}, {"n": 0.25, "note": "x"}, {"n": 2882429806056571124, "note": 7}]) == {}
+    assert any_.sql("select n, note from t") == [(0, None), (0.25, "x"), (2882429806056571124, "7")]
+
+
+def test_a_record_that_does_not_fit_does_not_stop_the_others(pg: Place) -> None:
+    pg.sql("create table t (n integer unique, note text)")
+    wrong = [{"n": "high"}, {"n": 1}, {"n": 2**40}, {"note": "a\0b"}]
+    assert list(pg.write([{"n": 1}, *wrong, {"n": 2}])) == [1, 2, 3, 4]
+    assert pg.sql("select n from t") == [(1,), (2,)]
+
+
+def test_missing_fields_get_defaults_and_null_stays_null(any_: Place) -> None:
+    serial = "integer primary key" if any_.is_sqlite else "serial"
+    any_.sql(f"create table t (id {serial}, n integer, state text default 'new')")
+    assert any_.write([{"n": 1}, {"n": 2, "state": None}, {"n": 3, "unknown": None}]) == {}
+    assert any_.sql("select * from t order by id") == [(1, 1, "new"), (2, 2, None), (3, 3, "new")]
+
+
+def test_records_with_different_fields_stay_in_order(lite: Place) -> None:
+    lite.write([{"n": n, **({"odd": True} if n % 2 else {})} for n in range(6)])
+    assert lite.sql("select n from t order by rowid") == [(n,) for n in range(6)]
+
+
+def test_tombstones_and_empty_values_do_not_stop_the_stage(any_: Place) -> None:
+    any_.sql("create table t (n integer)")
+    assert any_.write([{"n": 1}, None, {}, {"n": 2}]) == {}
+    assert any_.sql("select n from t") == [(1,), (2,)]
+
+
+def test_values_become_what_their_columns_are(pg: Place) -> None:
+    pg.sql("create table t (hot boolean, on_ smallint, tags text[], more jsonb, word jsonb, price numeric, n bigint)")
+    sent = b'{"hot":1,"on_":true,"tags":["a","b,c"],"more":{"a":[1]},"word":"x","price":1234567890123456.789,"n":3.0}'
+    assert pg.write([sent, {"hot": 0, "tags": [], "more": 5, "word": '{"a": 1}'}]) == {}
+    assert pg.sql("select * from t") == [
+        (True, 1, ["a", "b,c"], {"a": [1]}, "x", Decimal("1234567890123456.789"), 3),
+        (False, None, [], 5, {"a": 1}, None, None),
+    ]
+
+
+@pytest.mark.parametrize("time", [1700000000.25, 1700000000250, 1700000000250000000, "2023-11-14T23:13:20.25+01:00"])
+def test_a_field_with_a_time_fills_a_column_for_times(pg: Place, time: Any) -> None:
+    assert pg.write([{"time": time}]) == {}
+    assert pg.sql("select time from t") == [(datetime(2023, 11, 14, 22, 13, 20, 250000, UTC),)]
+
+
+def test_sqlite_can_calculate_with_the_time(lite: Place) -> None:
+    lite.write([{"n": 1}])
+    assert lite.sql("select datetime(time, 'unixepoch'), time from t") == [("2023-11-14 22:13:20", TIME_MS / 1000)]
+
+
+def test_a_table_that_was_dropped_is_created_again(any_: Place) -> None:
+    any_.write([{"n": 1}])
+    any_.sql("drop table t")
+    assert any_.write([{"n": 2}]) == {}
+    assert any_.sql("select n from t") == [(2,)]
+
+
+def test_two_stages_share_a_table_that_one_has_created(any_: Place) -> None:
+    assert any_.write([{"a": 1}]) == {} == any_.write([{"b": 2}], "main.two")
+    assert any_.sql("select a, b from t") == [(1, None), (None, 2)]
+
+
+def test_a_missing_column_of_a_users_table_is_named(any_: Place) -> None:
+    any_.sql("create table t (a integer)")
+    with pytest.raises(Error, match="it has no column b") as caught:
+        any_.write([{"a": 1, "b": 2}])
+    any_.sql(caught.value.hint.removeprefix("add it: "))
+    assert any_.write([]) == {} and any_.sql("select * from t") == [(1, 2)]
+
+
+def test_a_user_who_may_not_create_tables_is_told_what_to_ask_for(pg: Place) -> None:
+    schema = pg.url.rpartition("%3D")[2]
+    pg.sql("create role poor login", f"grant usage on schema {schema} to poor", "create table t (n integer)")
+    poor = Place(pg.url.replace("tester@", "poor@"))
+    with pytest.raises(Error, match="permission denied") as caught:
+        poor.write([{"n": 1}])
+    pg.sql(caught.value.hint.partition(": ")[2], "grant all on t, headworks_positions to poor")
+    assert poor.write([]) == {} and pg.sql("select n from t") == [(1,)]
+
+
+def test_the_folder_of_an_sqlite_file_is_created(tmp_path: Path) -> None:
+    assert Place(f"sqlite:{tmp_path}/data/plant.db").write([{"n": 1}]) == {}
+
+
+# --- as a source
+
+
+def test_rows_have_all_types_without_loss(pg: Place) -> None:
+    columns = 'id integer, a numeric, b numeric, c timestamptz, d interval, e bytea, found text, "Mixed %" float8'
+    row = "1, 'NaN', 12345678901234567890.123456789, 'infinity', '1 day', '\\x00ff', 'x', '-Infinity'"
+    pg.sql(f"create table t ({columns})", f"insert into t values ({row})")
+    with closing(pg.source()) as source:
+        assert [record.value for record in pg.read(source)] == [
+            b'{"id":1,"a":"NaN","b":12345678901234567890.123456789,"c":"infinity","d":"1 day","e":"\\\\x00ff",'
+            b'"found":"x","Mixed %":"-Infinity"}'
+        ]
+
+
+def test_a_row_that_is_committed_after_very_many_gaps_is_found(pg: Place) -> None:
+    pg.sql("create table t (id bigint generated always as identity (increment by 2), n integer)")
+    with closing(pg.source()) as source, closing(pg.connect()) as slow:
+        slow.execute("insert into t (n) values (0)")
+        pg.sql(f"insert into t (n) select generate_series(1, {3 * GAPS_MAX})")
+        early = pg.read(source)
+        slow.commit()
+        assert early and sorted(one.offset for one in early + pg.read(source)) == list(range(1, 6 * GAPS_MAX + 2, 2))
+
+
+@pytest.mark.parametrize(
+    ("column", "rows", "told"),
+    [
+        ("number integer", "(1)", "it has no column id"),
+        ("id timestamp", "('2024-01-01 10:00')", "whole number"),
+        ("id integer", "(1), (1)", "several rows have 1"),
+    ],
+)
+def test_a_column_that_cannot_number_rows_is_named(any_: Place, column: str, rows: str, told: str) -> None:
+    any_.sql(f"create table t ({column})", f"insert into t values {rows}")
+    with pytest.raises(Error, match=f"cannot read t: .*{told}"), closing(any_.source()) as source:
+        any_.read(source)
+
+
+def test_rows_below_the_position_are_reported(any_: Place) -> None:
+    any_.sql("create table t (id integer)", "insert into t values (0), (1), (2), (3), (4)")
+    with closing(any_.source()) as source:
+        assert len(any_.read(source)) == 5
+        any_.sql("delete from t")
+        assert any_.read(source) == [] and not source.doubt
+        any_.sql("insert into t values (1)")
+        assert any_.read(source) == [] and "numbers begin again" in source.doubt
+    any_.sql("insert into t values (-1)")
+    with closing(any_.source()) as source:
+        assert "below 0" in source.doubt
+
+
+def test_an_sqlite_source_is_only_read(lite: Place) -> None:
+    with pytest.raises(Error):
+        lite.source()
+    assert not Path(lite.url.removeprefix("sqlite:")).exists()
+    lite.sql("create table t (id integer)", "insert into t values (1)")
+    with closing(lite.connect()) as writer:
+        writer.execute("insert into t values (2)")  # its transaction stays open
+        with closing(lite.source()) as source:
+            assert [record.offset for record in lite.read(source)] == [1]
+    assert lite.sql("pragma journal_mode") == [("delete",)]

@@ -1,0 +1,84 @@
+"""The source of a stage that has its records in a list, so that a real target is tried without a broker."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from headworks.errors import Error
+from headworks.stage.delivery import Delivery
+from headworks.stage.interface import Backlog, Batch, Position, Source, Target
+from headworks.stage.transform import Transform, Unchanged
+from headworks.streams.log.record_batch import Record
+
+TIME_MS = 1_700_000_000_500
+
+
+class ListedSource:
+    """`Source` with one partition, of which it gives `at_once` records at a time. It sets `over` after the last."""
+
+    name, lost, doubt = "listed", 0, ""
+
+    def __init__(self, values: Sequence[Any], at_once: int = 1000) -> None:
+        self.records = [_record(value)._replace(offset=offset) for offset, value in enumerate(values)]
+        self.dead: dict[int, str] = {}
+        self.over, self._at_once = threading.Event(), at_once
+
+    def open(self) -> list[int]:
+        return [0]
+
+    def former(self) -> Source | None:
+        return None
+
+    def rejoin(self) -> None:
+        pass
+
+    def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
+        return {0: Position(0), **known}
+
+    def read(self, places: Mapping[int, Position], wait_s: float) -> list[Batch]:
+        records = self.records[places[0].offset :][: self._at_once]
+        positions = [Position(record.offset + 1) for record in records]
+        if not records:
+            self.over.set()
+        return [Batch(0, records, positions, positions[-1])] if records else []
+
+    def convert(self, record: Record) -> Record:
+        return record
+
+    def behind(self, places: Mapping[int, Position]) -> dict[int, bool]:
+        return {0: self.backlog(places).records > 0}
+
+    def backlog(self, places: Mapping[int, Position]) -> Backlog:
+        return Backlog(len(self.records) - places.get(0, Position(0)).offset)
+
+    def keep(self, places: Mapping[int, Position]) -> None:
+        pass
+
+    def bury(self, partition: int, record: Record, reason: str) -> None:
+        self.dead[record.offset] = reason
+
+    def close(self) -> None:
+        pass
+
+
+def _record(value: Any) -> Record:
+    if isinstance(value, Record):
+        return value
+    return Record(b"k", value if value is None or isinstance(value, bytes) else json.dumps(value).encode(), (), TIME_MS)
+
+
+class _Impatient(Delivery):
+    def _report(self, error: Error, failures: int) -> None:
+        raise error
+
+
+def deliver(source: ListedSource, target: Target, transform: Transform | None = None) -> dict[int, str]:
+    """Move all records; the dead letters with their reasons. Raises the error at which a stage would wait."""
+    try:
+        _Impatient("target", (source, target), transform or Unchanged()).run(source.over)
+    finally:
+        target.close()
+    return source.dead

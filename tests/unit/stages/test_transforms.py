@@ -1,0 +1,83 @@
+"""Queries and programs with what devices and people really write."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from headworks.errors import Refused
+from headworks.stage.transform import Program, Sql, record_of_line
+from headworks.streams.log.record_batch import Record
+from headworks.streams.record_sql import query_problem
+from headworks.streams.window_sql import WindowQuery
+
+
+def made(sql: str, value: bytes | None) -> list[Any]:
+    result = Sql(sql).apply("t", 0, [Record(None, value, (), 1000)])
+    assert not result.failed
+    return [json.loads(record.value or b"null") for record in result.records]
+
+
+@pytest.mark.parametrize(
+    "value",
+    [b'\xef\xbb\xbf{"a":1}', b'{"a":1,"b":NaN}', b'{"a":1,"b":-Infinity}', b'{"a":1,"b":1e999}', b'{"a":1}\r\n'],
+)
+def test_json_of_other_programs_has_its_fields(value: bytes) -> None:
+    assert made("select a from records where a = 1 and b is null", value) == [{"a": 1}]
+
+
+def test_a_quoted_field_that_a_record_lacks_is_null() -> None:
+    sql = """select "load-1" as load, 'say "hi"' as text from records -- "x"""
+    assert made(sql, b'{"load-1":2}') == [{"load": 2, "text": 'say "hi"'}]
+    assert made(sql, b"{}") == [{"load": None, "text": 'say "hi"'}]
+    query = WindowQuery('select count("load-1") as n from records')
+    query.add(0, Record(None, b"{}", (), 0))
+    assert query.close(0, 0)[0][0].value == b'{"n":0}'
+
+
+@pytest.mark.parametrize("part", ['a = "good"', 'a in ("x", "y")', 'a like "g%"', 'json_extract(a, "$.b")'])
+def test_a_text_in_double_quotes_is_explained(part: str) -> None:
+    assert "single quotes" in (query_problem(f"select * from records where {part}") or ("",))[0]
+
+
+@pytest.mark.parametrize(
+    "sql", ["\ufeffselect a from records", "-- all\r\nselect a\r\nfrom records; -- end\r\n", "select a from records ;;"]
+)
+def test_a_query_may_be_as_editors_save_it(sql: str) -> None:
+    assert query_problem(sql) is None and made(sql, b'{"a":1}') == [{"a": 1}]
+
+
+@pytest.mark.parametrize(
+    "time", [1700000000.25, 1700000000250, 1700000000250000, 1700000000250000000, "2023-11-14T22:13:20.250000000Z"]
+)
+def test_times_may_have_each_usual_unit(time: Any) -> None:
+    value = json.dumps({"at": time}).encode()
+    (record,) = Sql("select at as time, 1 as n from records").apply("t", 0, [Record(None, value, (), 0)]).records
+    assert record.timestamp_ms == 1700000000250
+    assert record_of_line(json.dumps({"time": time, "value": 1}).encode(), 0).timestamp_ms == 1700000000250
+
+
+def test_a_tombstone_stays_one() -> None:
+    (record,) = Sql("select id, name from records").apply("t", 0, [Record(b"7", None, (), 0)]).records
+    assert (record.key, record.value) == (b"7", None)
+
+
+def test_large_numbers_and_long_lines_pass() -> None:
+    value = json.dumps({"id": 2**64 - 1, "text": "x" * 200_000}).encode()
+    assert made("select id from records", value) == [{"id": 2**64 - 1}]
+    assert Program(["cat"]).apply("t", 0, [Record(None, value, (), 0)]).records[0].value == value
+
+
+def test_what_a_program_complains_about_is_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
+    Program(["sh", "-c", "echo sensor 7 is unknown >&2; cat"]).apply("t", 0, [Record(None, b"1", (), 0)])
+    assert "sensor 7 is unknown" in caplog.text
+    with pytest.raises(Refused, match="ended with 1: no licence"):
+        Program(["sh", "-c", "echo no licence >&2; exit 1"]).apply("t", 0, [Record(None, b"1", (), 0)])
+
+
+@pytest.mark.parametrize("line", [b'{"value":{"base64":"a"}}', b'{"value":1,"time":1e300}', b'{"value":1,"time":-5}'])
+def test_a_wrong_line_of_a_program_is_a_dead_letter(line: bytes) -> None:
+    with pytest.raises(Refused):
+        record_of_line(line, 0)
