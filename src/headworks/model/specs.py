@@ -296,6 +296,8 @@ class BrokerUserSpec(msgspec.Struct, frozen=True):
     read: tuple[str, ...] = ()
     write: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()  # consumer groups and transactional ids
+    write_rate: int | None = None  # bytes a second
+    read_rate: int | None = None
 
 
 class BrokerSpec(msgspec.Struct, frozen=True):

@@ -60,6 +60,23 @@ class StageSpec(msgspec.Struct, frozen=True):
         return f"{app}.{self.formerly or name}"
 
 
+class TargetState(msgspec.Struct, frozen=True):
+    """How a running stage gets on with one target. `problem`: why no records move; empty while they can. `since`: the
+    time of the oldest record that is `waiting`; 0 when none is. The other numbers count records of this run.
+    """
+
+    target: str
+    group: str = ""
+    source: str = ""
+    problem: str = ""
+    waiting: int = 0
+    since: float = 0.0
+    delivered: int = 0
+    dead: int = 0
+    late: int = 0
+    lost: int = 0
+
+
 class Address(NamedTuple):
     """Where records come from or go to. `place`: the cluster, database or folder; `name`: the topic or table."""
 
@@ -75,6 +92,16 @@ class Address(NamedTuple):
             return self.name
         place = self.place.partition("?")[0].rpartition("@")[2].removeprefix(f"{self.kind}://")
         return _OTHER.sub("-", ".".join(filter(None, (self.kind, place.strip("/"), self.name))))
+
+    @property
+    def shown(self) -> str:
+        """The address for people, without user, password and settings."""
+        if self.kind == "topic":
+            return self.name
+        place = self.place.partition("?")[0].rpartition("@")[2].removeprefix(f"{self.kind}://")
+        if self.kind == "kafka":
+            return f"kafka://{place}/{self.name}"
+        return f"{self.kind}:{'//' * (self.kind == 'postgresql')}{place}{self.name and '?table='}{self.name}"
 
 
 def group_of(stage: str, target: Address) -> str:

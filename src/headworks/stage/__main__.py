@@ -17,7 +17,8 @@ import msgspec
 
 from headworks import unit
 from headworks.errors import Error, Refused
-from headworks.model.stages import StageSpec
+from headworks.model.report_limits import DETAIL_MAX
+from headworks.model.stages import StageSpec, TargetState, group_of, parse_address
 from headworks.stage.delivery import Delivery, Progress
 from headworks.stage.places import deliveries_of
 
@@ -41,7 +42,7 @@ def main() -> int:
     for thread in threads:
         thread.start()
     unit.ready()
-    reporter = Reporter(deliveries)
+    reporter = Reporter(deliveries, spec)
     while not over.wait(1.0):
         reporter.send()
         if not all(thread.is_alive() for thread in threads):  # a fault of ours: the next run starts afresh
@@ -65,11 +66,16 @@ def instance() -> int:
 
 
 class Reporter:
-    """Sends a line for `hw ps`, `hw status` and `hw why` when it has changed."""
+    """Sends a line for `hw ps`, `hw status` and `hw why` when it has changed, and numbers for `hw topic lag` and the
+    metrics.
+    """
 
-    def __init__(self, deliveries: Sequence[Delivery]) -> None:
+    def __init__(self, deliveries: Sequence[Delivery], spec: StageSpec) -> None:
         self._deliveries = deliveries
         self._sent = ""
+        name = spec.position_name(os.environ.get("HEADWORKS_APP", ""), os.environ.get("HEADWORKS_UNIT", ""))
+        source, targets = parse_address(spec.source).name, map(parse_address, spec.targets)
+        self._targets = [TargetState(one.shown, group_of(name, one), source, "it is starting") for one in targets]
 
     def send(self) -> None:
         """The state of all deliveries; nothing when it is the same as before."""
@@ -79,6 +85,20 @@ class Reporter:
         if text != self._sent:
             unit.status(text)
             self._sent = text
+        targets = [_updated(known, one.progress) for known, one in zip(self._targets, self._deliveries, strict=True)]
+        if targets != self._targets:
+            self._targets = targets
+            unit.this_run.talker.put(lambda outbox: outbox.state("targets", targets=msgspec.to_builtins(targets)))
+
+
+def _updated(known: TargetState, progress: Progress) -> TargetState:
+    """A loss is also logged, since the next run does not know of it."""
+    if progress.lost > known.lost:
+        logging.error("%s were removed before %s got them", many(progress.lost - known.lost), known.target)
+    counts = (progress.delivered, progress.dead, progress.late, progress.lost)
+    return TargetState(
+        known.target, known.group, known.source, progress.problem[:DETAIL_MAX], *progress.waiting, *counts
+    )
 
 
 def state(name: str, progress: Progress, now: float, delay_s: float) -> str:

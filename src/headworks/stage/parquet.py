@@ -115,7 +115,6 @@ class ParquetTarget:
         new, last = self._folder / f".{self._name}.new", pa.BufferOutputStream()
         pq.write_table(table.slice(0, 0), last)
         with self._told():
-            files.remove(new)  # after a crash it may be another name of the newest file
             with files.creating(self._path(self._number + 1), mode=0o666, new=new) as file:
                 pq.write_table(table, file, compression="zstd")
             files.replace(self._last, last.getvalue().to_pybytes(), durable=True, mode=0o666)

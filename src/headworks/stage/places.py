@@ -10,7 +10,7 @@ import threading
 
 from headworks.durations import duration
 from headworks.errors import Refused
-from headworks.model.stages import Address, StageSpec, group_of, parse_address, stage_of_group
+from headworks.model.stages import Address, StageSpec, Start, group_of, parse_address, stage_of_group
 from headworks.names import split_app
 from headworks.stage.chain import Chain
 from headworks.stage.dead_letters import DeadLetters
@@ -67,7 +67,12 @@ def source_of(address: Address, group: str, about: Chain, *, is_own: bool) -> So
         declared = Topics() if address.kind == "topic" else None  # not shared: each delivery has a thread of its own
         return TopicSource(client_of(address), (address.name, group), about, is_own=is_own, declared=declared)
     dead = DeadLetters(connect(own_cluster(), PATIENCE_S), address.name, group)
-    return TableSource(database_of(address, only_reads=True), (address.name, address.options["by"]), about.start, dead)
+    return table_source(address, about.start, dead)
+
+
+def table_source(address: Address, start: Start, dead: DeadLetters) -> TableSource:
+    """For the address of a table."""
+    return TableSource(database_of(address, only_reads=True), (address.name, address.options["by"]), start, dead)
 
 
 def target_of(address: Address, group: str, topics: Topics, over: threading.Event, *, is_own: bool) -> Target:

@@ -87,8 +87,8 @@ class Program:
 
     doubt = ""
 
-    def __init__(self, command: Sequence[str]) -> None:
-        self._command = list(command)
+    def __init__(self, command: Sequence[str], env: Mapping[str, str] | None = None) -> None:
+        self._command, self._env = list(command), env
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         """See `Transform`."""
@@ -97,7 +97,9 @@ class Program:
         given = {RecordFields(partition, record).line(topic): record for record in records}
         lines = b"".join(line + b"\n" for line in given)
         try:
-            done = subprocess.run(self._command, input=lines, capture_output=True, timeout=PROGRAM_S_MAX, check=False)
+            done = subprocess.run(
+                self._command, input=lines, env=self._env, capture_output=True, timeout=PROGRAM_S_MAX, check=False
+            )
         except OSError as error:
             raise Unavailable(f"cannot start {self._command[0]}: {error.strerror}") from error
         except subprocess.TimeoutExpired as error:

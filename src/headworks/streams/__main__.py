@@ -19,7 +19,9 @@ from headworks.streams.broker.broker import Broker
 from headworks.streams.broker.server.event_loop import EventLoop
 from headworks.streams.broker.server.external_listener import ExternalListener
 from headworks.streams.broker.server.server import Server, allow_many_descriptors
+from headworks.streams.broker.usage import Limit, Usage, UsageFile
 from headworks.streams.log.log import Log
+from headworks.streams.log.topic_metadata import partitions_max
 
 CLOSE_S = 3.0  # for the last bytes to clients of other machines
 
@@ -61,6 +63,13 @@ def serve(home: Path, host: str | None, port: int, partitions: int = 1) -> None:
         broker.maintenance.others.append(external.refresh)
         broker.maintenance.listener_problems = external.problems
         external.refresh()
+        usage = UsageFile(home)
+
+        def report_usage() -> None:
+            partitions = Limit("partitions", log.partition_count, partitions_max())
+            usage.write(Usage([*server.limits(), *external.limits(), partitions], broker.quotas.usage()))
+
+        broker.maintenance.others.append(report_usage)
         print(f"listening on {address}", flush=True)
         notify.send("READY=1")
         notify.pulse(lambda wait_s, call: loop.at(loop.now_ms() + int(wait_s * 1000), call))

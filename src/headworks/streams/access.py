@@ -23,6 +23,8 @@ class BrokerUser(msgspec.Struct, frozen=True):
     read: tuple[str, ...] = ()
     write: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()  # consumer groups and transactional ids
+    write_rate: int | None = None  # bytes a second
+    read_rate: int | None = None
 
     def may_use_group(self, name: str) -> bool:
         """Whether a consumer group or transactional id is this user's."""

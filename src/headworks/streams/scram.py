@@ -58,7 +58,8 @@ class ScramExchange:
         self._hash, self._lookup = HASHES[mechanism], lookup
         self.user = ""
         self._keys: ScramKeys | None = None
-        self._expected = self._signed = ""  # what the last message begins with; both messages before it
+        self._expected: list[list[str]] = []  # what the last message may begin with
+        self._signed = ""  # both messages before it
         self.challenged = False
 
     def challenge(self, first: bytes) -> bytes:
@@ -76,26 +77,28 @@ class ScramExchange:
         nonce = fields["r"] + os.urandom(NONCE_BYTES).hex()
         answer = f"r={nonce},s={b64encode(salt).decode()},i={ITERATIONS}"
         header = b64encode(f"{binding},{on_behalf_of},".encode()).decode()
-        self._expected = f"c={header},r={nonce}"
-        self._signed = f"{bare},{answer},{self._expected}"
+        # librdkafka before 2.6.1, as in Debian's kcat, repeats its own part of the nonce
+        self._expected = [[f"c={header}", f"r={own}{nonce}"] for own in ("", fields["r"])]
+        self._signed = f"{bare},{answer}"
         self.challenged = True
         return answer.encode()
 
     def prove(self, final: bytes) -> bytes:
         """Check the client's proof, and give the server's."""
         before, _, proof = _text(final).rpartition(",p=")
-        if before != self._expected:
+        if before.split(",")[:2] not in self._expected:  # extensions may follow
             raise _malformed()
+        signed = f"{self._signed},{before}".encode()
         keys = self._keys or ScramKeys(b"", b"")
-        signature = hmac.digest(keys.stored, self._signed.encode(), self._hash)
+        signature = hmac.digest(keys.stored, signed, self._hash)
         try:
             given = b64decode(proof, validate=True)
+            client = bytes(one ^ other for one, other in zip(given, signature, strict=True))
         except ValueError:
             raise _malformed() from None
-        client = bytes(one ^ other for one, other in zip(given, signature, strict=False))
         if not hmac.compare_digest(hashlib.new(self._hash, client).digest(), keys.stored):
             raise Denied("wrong name or password")
-        return b"v=" + b64encode(hmac.digest(keys.server, self._signed.encode(), self._hash))
+        return b"v=" + b64encode(hmac.digest(keys.server, signed, self._hash))
 
 
 def _text(message: bytes) -> str:

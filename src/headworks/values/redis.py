@@ -1,12 +1,15 @@
 """Redis as a place that shares values with other platforms and programs.
 
     hw:values      a hash: the name, and [value, at, quality, by] as JSON
-    hw:readings    a stream of all readings: `from`, the platform that has sent them, and `readings`,
-                   [[name, value, at, quality, by], …] as JSON
+    hw:readings    a stream of the newest readings: `from`, the platform that has sent them; `readings`,
+                   [[name, value, at, quality, by], …] as JSON; `forgotten`, names as JSON; and a `number` that counts
+    hw:stream      a hash: that `number`, and the `bytes` of the stream, which is trimmed by them
+    hw:sent:ID     the last batch of a platform, so that one whose answer was lost is not added twice
 
 The platform keeps its own copy, so it reads values as quickly as without Redis. Each reading is also sent to Redis,
 many in one call of a script, which costs little and is done as a whole. While Redis is away, readings wait; when there
-are too many, the oldest are dropped and counted. Readings of others arrive through the stream.
+are too many, the oldest are dropped and counted. Readings of others arrive through the stream; when a part of it
+is missing, because it was trimmed or Redis has lost its data, both sides are compared again.
 
 Read next: `embedded.py`, the engine that this extends. Who starts it: `system/unit_data/unit_data.py`.
 """
@@ -17,7 +20,9 @@ import asyncio
 import os
 from collections import deque
 from collections.abc import Sequence
-from typing import Any
+from contextlib import suppress
+from itertools import groupby
+from typing import Any, NamedTuple
 
 import msgspec
 from redis.asyncio import Redis
@@ -27,18 +32,39 @@ from headworks.durations import backoff_s
 from headworks.values.embedded import Embedded
 from headworks.values.types import Reading, Value
 
-VALUES, READINGS = "hw:values", "hw:readings"
+VALUES, READINGS, STREAM, SENT = "hw:values", "hw:readings", "hw:stream", "hw:sent:"
 WAITING_MAX = 1_000_000  # readings: about 200 MB
 BATCH_MAX = 10_000
-KEPT_MAX = 100_000  # batches in the stream
+KEPT_BYTES_MAX = 64 * 1024 * 1024  # of the stream: about a million readings
 ANSWER_S, LOOK_MS = 5.0, 2000
 BACKOFF_S, BACKOFF_S_MAX = 0.2, 10.0
 CANCEL_S = 0.1
 _SET = """
-local pairs = cmsgpack.unpack(ARGV[1])
+local batch, sender, kept_max, readings, forgotten = ARGV[1], ARGV[2], tonumber(ARGV[3]), ARGV[4], ARGV[5]
+if redis.call('GET', KEYS[4]) == batch then return end
+local pairs = cmsgpack.unpack(ARGV[6])
 for i = 1, #pairs, 2000 do redis.call('HSET', KEYS[1], unpack(pairs, i, math.min(i + 1999, #pairs))) end
-return redis.call('XADD', KEYS[2], 'MAXLEN', '~', ARGV[2], '*', 'from', ARGV[3], 'readings', ARGV[4])
+for _, name in ipairs(cjson.decode(forgotten)) do redis.call('HDEL', KEYS[1], name) end
+if redis.call('XLEN', KEYS[2]) == 0 then redis.call('HSET', KEYS[3], 'bytes', 0) end
+local number = redis.call('HINCRBY', KEYS[3], 'number', 1)
+redis.call('XADD', KEYS[2], '*', 'from', sender, 'readings', readings, 'forgotten', forgotten, 'number', number)
+local bytes = redis.call('HINCRBY', KEYS[3], 'bytes', #readings + #forgotten + 100)
+while bytes > kept_max and redis.call('XLEN', KEYS[2]) > 1 do
+    local id, fields = unpack(redis.call('XRANGE', KEYS[2], '-', '+', 'COUNT', 1)[1])
+    redis.call('XDEL', KEYS[2], id)
+    if fields[7] == 'number' then bytes = redis.call('HINCRBY', KEYS[3], 'bytes', -#fields[4] - #fields[6] - 100) end
+end
+redis.call('SET', KEYS[4], batch, 'EX', 86400)
 """
+_decode = msgspec.json.decode
+_WRONG = (LookupError, ValueError, TypeError)  # of what another program has written
+
+
+class _Place(NamedTuple):
+    """The last entry of the stream that was read."""
+
+    id: str
+    number: int
 
 
 class RedisMirror:
@@ -52,8 +78,10 @@ class RedisMirror:
         self._redis: Any = Redis.from_url(url, **usual)
         self._reader: Any = Redis.from_url(url, **patient)
         self._id = os.urandom(8).hex()
-        self._waiting: deque[Value] = deque()
-        self._forgotten: set[str] = set()
+        self._waiting: deque[Value | str] = deque()  # readings, and names that were forgotten
+        self._sending: list[Value | str] = []  # the batch that is repeated until Redis confirms it
+        self._batches = 0
+        self._changed: set[str] | None = None  # while both sides are compared: names whose news are on their way
         self._more, self._is_receiving = asyncio.Event(), False
         self._troubles = {self._send_all: "", self._receive_all: ""}
         self.lost = 0
@@ -68,13 +96,15 @@ class RedisMirror:
     @property
     def waiting(self) -> int:
         """Readings that Redis does not have yet."""
-        return len(self._waiting)
+        return len(self._waiting) + len(self._sending)
 
     def _offer(self, values: Sequence[Value], gone: Sequence[str]) -> None:
         if self._is_receiving:
             return
+        if self._changed is not None:
+            self._changed.update(gone, (value.name for value in values))
         self._waiting.extend(values)
-        self._forgotten.update(gone)
+        self._waiting.extend(gone)
         while len(self._waiting) > WAITING_MAX:
             self._waiting.popleft()
             self.lost += 1
@@ -84,70 +114,92 @@ class RedisMirror:
         failures = 0
         while True:
             await self._more.wait()
-            some = [self._waiting.popleft() for _ in range(min(BATCH_MAX, len(self._waiting)))]
+            if not self._sending:
+                self._sending = [self._waiting.popleft() for _ in range(min(BATCH_MAX, len(self._waiting)))]
+                self._batches += 1
             try:
-                await self._send(some)
+                await self._send(self._sending)
             except (RedisError, OSError) as error:
-                self._waiting.extendleft(reversed(some))
                 failures += 1
                 self._troubles[self._send_all] = self._reason(error)
                 await asyncio.sleep(backoff_s(failures, BACKOFF_S, BACKOFF_S_MAX))
                 continue
-            failures, self._troubles[self._send_all] = 0, ""
-            if not self._waiting and not self._forgotten:
+            failures, self._troubles[self._send_all], self._sending = 0, "", []
+            if not self._waiting:
                 self._more.clear()
 
-    async def _send(self, values: Sequence[Value]) -> None:
-        if gone := list(self._forgotten):
-            await self._redis.hdel(VALUES, *gone)
-            self._forgotten.difference_update(gone)
-        if not values:
+    async def _send(self, changes: Sequence[Value | str]) -> None:
+        if not changes:
             return
+        last = {one if isinstance(one, str) else one.name: one for one in changes}.values()
         pairs = [
-            part for value in values for part in (value.name, _encode([value.value, value.at, value.quality, value.by]))
+            part
+            for one in last
+            if not isinstance(one, str)
+            for part in (one.name, _encode([one.value, one.at, one.quality, one.by]))
         ]
-        readings = _encode([[one.name, one.value, one.at, one.quality, one.by] for one in values])
-        arguments = (msgspec.msgpack.encode(pairs), KEPT_MAX, self._id, readings)
-        await self._redis.eval(_SET, 2, VALUES, READINGS, *arguments)
+        readings = [(one.name, one.value, one.at, one.quality, one.by) for one in changes if not isinstance(one, str)]
+        texts = _encode(readings), _encode([one for one in last if isinstance(one, str)]), msgspec.msgpack.encode(pairs)
+        keys = (VALUES, READINGS, STREAM, SENT + self._id)
+        await self._redis.eval(_SET, len(keys), *keys, self._batches, self._id, KEPT_BYTES_MAX, *texts)
 
     async def _receive_all(self) -> None:
         """First what there is, then what changes."""
-        failures, place = 0, ""
+        failures, place = 0, None
         while True:
             try:
-                if not place:
+                if place is None or (failures and not await self._reader.xrange(READINGS, place.id, place.id)):
                     place = await self._load()
-                found = await self._reader.xread({READINGS: place}, count=100, block=LOOK_MS)
-                for _, entries in found or ():
-                    for id, fields in entries:
-                        place = id.decode()
-                        if fields.get(b"from", b"").decode() != self._id:
-                            await self._take(msgspec.json.decode(fields[b"readings"]))
+                place = await self._receive(place)
                 failures, self._troubles[self._receive_all] = 0, ""
-            except (RedisError, OSError, msgspec.DecodeError, KeyError, ValueError, TypeError) as error:
+            except (RedisError, OSError) as error:
                 failures += 1
                 self._troubles[self._receive_all] = self._reason(error)
                 await asyncio.sleep(backoff_s(failures, BACKOFF_S, BACKOFF_S_MAX))
 
-    async def _load(self) -> str:
-        """Take over all values; the place in the stream from which on to read."""
-        newest = await self._reader.xrevrange(READINGS, count=1)
-        found = await self._reader.hgetall(VALUES)
-        waiting = {value.name for value in self._waiting}
-        names = {name.decode(): text for name, text in found.items()}
-        await self._take([[name, *msgspec.json.decode(text)] for name, text in names.items() if name not in waiting])
-        missing = [
-            value for value in await self._engine.list(limit=len(found) + WAITING_MAX) if value.name not in names
-        ]
-        self._offer([value for value in missing if value.name not in waiting], [])
-        return newest[0][0].decode() if newest else "0-0"
+    async def _receive(self, place: _Place) -> _Place | None:
+        """Take the next entries of the stream; None when some are missing before them."""
+        for _, entries in await self._reader.xread({READINGS: place.id}, count=20, block=LOOK_MS) or ():
+            for id, fields in entries:
+                place = place._replace(id=id.decode())
+                with suppress(*_WRONG):
+                    if b"number" in fields:
+                        if int(fields[b"number"]) != place.number + 1:
+                            return None
+                        place = place._replace(number=place.number + 1)
+                    if fields.get(b"from") != self._id.encode():
+                        readings, gone = _decode(fields[b"readings"]), _decode(fields.get(b"forgotten", b"[]"))
+                        await self._take(readings, gone)
+        return place
 
-    async def _take(self, readings: Sequence[Sequence[Any]]) -> None:
+    async def _load(self) -> _Place:
+        """Of each name both sides get the newer value; the place in the stream from which on to read."""
+        at_once = self._reader.pipeline().xrevrange(READINGS, count=1).hget(STREAM, "number").hgetall(VALUES)
+        waiting = {one if isinstance(one, str) else one.name for one in (*self._sending, *self._waiting)}
+        self._changed = waiting
+        try:
+            newest, number, found = await at_once.execute()
+        finally:
+            self._changed = None
+        own = {value.name: value for value in await self._engine.list(limit=WAITING_MAX)}
+        for key, text in found.items():
+            with suppress(*_WRONG):
+                name, (value, at, quality, by) = key.decode(), _decode(text)
+                if name not in waiting and (name not in own or own[name].at <= at):
+                    known = own.pop(name, None)
+                    if known is None or (known.value, known.at) != (value, at):
+                        await self._take([[name, value, at, quality, by]])
+        self._offer([value for value in own.values() if value.name not in waiting], [])
+        return _Place(newest[0][0].decode() if newest else "0-0", int(number or 0))
+
+    async def _take(self, readings: Sequence[Sequence[Any]], forgotten: Sequence[str] = ()) -> None:
         """Readings of others, which must not be sent back."""
         self._is_receiving = True
         try:
-            for name, value, at, quality, by in readings:
-                await self._engine.set([Reading(str(name), value, float(at), quality)], str(by))
+            for by, own in groupby(readings, lambda one: str(one[4])):
+                taken = [Reading(str(name), value, float(at), quality) for name, value, at, quality, _ in own]
+                await self._engine.set(taken, by)
+            await self._engine.forget(forgotten)
         finally:
             self._is_receiving = False
 

@@ -7,17 +7,19 @@ import socket
 import ssl
 import struct
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from headworks.model.specs import BrokerSpec, BrokerUserSpec
 from headworks.streams.broker.problem_reports import listener_problems
 from headworks.streams.broker.server.external_listener import DESCRIPTORS
+from headworks.streams.broker.usage import Quota, read_usage
 from headworks.streams.log.open_files import shares
 from headworks.system.processes.broker_access import AccessWriter
 from support.apache import FIRST_S, java, why_not
@@ -30,7 +32,8 @@ from support.waiting import TIMEOUT_S, wait_for
 pytestmark = pytest.mark.long
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule"
 FILES_MAX = 400
-PASSWORDS = {"central": "open-sesame-4711", "plant": "pä=ss,word"}
+PASSWORDS = {"central": "open-sesame-4711", "plant": "pä=ss,word", "slow": "snail"}
+RATE = 200_000
 
 
 class Secured:
@@ -55,6 +58,7 @@ class Secured:
         users = {
             "central": BrokerUserSpec(f"${{file:{self.home}/central}}", (read,), ("orders",), ("central*",)),
             "plant": BrokerUserSpec(f"${{file:{self.home}/plant}}", ("*",), ("*",), ("*",)),
+            "slow": BrokerUserSpec(f"${{file:{self.home}/slow}}", ("bulk",), ("bulk",), ("*",), RATE, RATE),
         }
         files = {"certificate": f"{self.home}/node.crt", "key": f"{self.home}/node.key"}
         self._writer.write(BrokerSpec(users, f"127.0.0.1:{self.port}", **files, **more))
@@ -121,6 +125,41 @@ def test_a_client_logs_in_and_reads(secured: Secured, mechanism: str, user: str)
     assert read_one(secured.settings(user, mechanism), "plc.level", f"{user}-{mechanism}") == b"plc.level"
 
 
+@pytest.mark.skipif(not shutil.which("kcat"), reason="needs kcat")
+def test_kcat_logs_in(secured: Secured) -> None:
+    """Its librdkafka is old on most systems, and repeats a part of the nonce."""
+    settings = [word for name, value in secured.settings().items() for word in ("-X", f"{name}={value}")]
+    command = ["kcat", "-C", "-e", "-q", "-b", f"127.0.0.1:{secured.port}", "-t", "plc.level", "-c", "1", *settings]
+    assert subprocess.run(command, capture_output=True, timeout=TIMEOUT_S, check=False).stdout == b"plc.level\n"
+
+
+def test_a_user_with_a_quota_is_slowed_down_and_reported(secured: Secured, wire: Wire) -> None:
+    """Three seconds' worth, of which one may go at once; the last request need not wait for itself."""
+    create(wire, "bulk")
+    producer = Producer(secured.settings("slow", **{"batch.size": 25_000}))
+    consumer = Consumer({**secured.settings("slow"), "group.id": "slow"})
+    began = time.monotonic()
+    for _ in range(30):
+        producer.produce("bulk", bytes(RATE // 10))
+    assert producer.flush(TIMEOUT_S) == 0
+    written = time.monotonic()
+    consumer.assign([TopicPartition("bulk", 0, 0)])
+    assert len(consumer.consume(30, TIMEOUT_S)) == 30
+    assert written - began > 1.5 and time.monotonic() - written > 0.9
+    consumer.close()
+    wire.ask("DeleteTopics", 1, topic_names=["bulk"], timeout_ms=10_000)
+
+    def used() -> list[Quota]:
+        found = [one for one in read_usage(secured.home).quotas if one.user == "slow" and one.bytes >= 3 * RATE]
+        return found if len(found) == 2 else []
+
+    assert [(one.direction, one.quota) for one in wait_for(used, "the report")] == [("write", RATE), ("read", RATE)]
+    limits = {one.name: one for one in read_usage(secured.home).limits}
+    assert 0 < limits["tls_connections"].used <= limits["connections"].used < limits["connections"].limit
+    (entry,) = wire.ask("DescribeClientQuotas", 0, components=[], strict=False).entries
+    assert {one.key: one.value for one in entry.values} == {"producer_byte_rate": RATE, "consumer_byte_rate": RATE}
+
+
 def test_a_user_reads_and_writes_what_it_may(secured: Secured) -> None:
     settings = secured.settings()
     assert write_one(settings, "orders") is None
@@ -176,6 +215,7 @@ def test_tools_show_the_users_to_the_platform_only(secured: Secured, wire: Wire)
     assert {one.user: [(each.mechanism, each.iterations) for each in one.credential_infos] for one in results} == {
         "central": [(1, 4096), (2, 4096)],
         "plant": [(1, 4096), (2, 4096)],
+        "slow": [(1, 4096), (2, 4096)],
     }
     with tls(secured) as client:
         assert client.ask("SaslHandshake", 1, mechanism="PLAIN").error_code == 0

@@ -7,6 +7,7 @@ import json
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -65,13 +66,14 @@ def test_two_platforms_see_the_same_values(redis: Server, tmp_path: Path) -> Non
             assert [(change.value, change.by) for change in (await watch.next()).values] == [(True, "hw")]
             await other.forget(["level"])
             await wait_for_async(lambda: asyncio.to_thread(lambda: redis.run("hexists", VALUES, "level") == "0"))
+            await wait_for_async(sees(one, "level", None))
 
     asyncio.run(body())
 
 
 def test_no_reading_is_lost_while_redis_is_away(redis: Server, tmp_path: Path) -> None:
     async def body() -> None:
-        redis.run("del", READINGS)
+        redis.run("flushall")
         async with shared(tmp_path, redis.url) as (values, mirror):
             for start in range(0, COUNT, 1000):
                 if start == COUNT // 2:
@@ -87,6 +89,79 @@ def test_no_reading_is_lost_while_redis_is_away(redis: Server, tmp_path: Path) -
         found = redis.run("--json", "xrange", READINGS, "-", "+")
         numbers = [one[1] for _, fields in json.loads(found) for one in json.loads(fields[3])]
         assert list(dict.fromkeys(numbers)) == list(range(COUNT))
+
+    asyncio.run(body())
+
+
+def test_the_stream_has_a_limit_in_bytes_and_a_slow_reader_gets_the_latest_values(
+    redis: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("headworks.values.redis.KEPT_BYTES_MAX", 100_000)
+    monkeypatch.setattr("headworks.values.redis.BATCH_MAX", 1000)
+
+    async def body() -> None:
+        redis.run("flushall")
+        async with (
+            shared(tmp_path / "one", redis.url) as (one, mirror),
+            shared(tmp_path / "two", redis.url) as (two, slow),
+        ):
+            await one.set([Reading("first", 0)], "plc")
+            await wait_for_async(sees(two, "first", 0))
+            go_on, take = asyncio.Event(), slow._take
+
+            async def later(*what: Any) -> None:
+                await go_on.wait()
+                await take(*what)
+
+            monkeypatch.setattr(slow, "_take", later)
+            await one.set([Reading("first", 1)], "plc")
+            await wait_for_async(lambda: asyncio.sleep(0, not mirror.waiting))
+            await one.set([Reading("rare", 7), *(Reading("often", number) for number in range(30_000))], "plc")
+            await wait_for_async(lambda: asyncio.sleep(0, not mirror.waiting))
+            assert int(redis.run("memory", "usage", READINGS, "samples", "0")) < 200_000
+            go_on.set()
+            await wait_for_async(sees(two, "rare", 7))
+
+    asyncio.run(body())
+
+
+def test_a_batch_whose_answer_was_lost_is_added_once(redis: Server, tmp_path: Path) -> None:
+    async def body() -> None:
+        redis.run("flushall")
+        async with shared(tmp_path, redis.url) as (values, mirror):
+            await values.set([Reading("level", 1)], "plc")
+            await wait_for_async(lambda: asyncio.sleep(0, not mirror.waiting))
+            await mirror._send(await values.get(["level"]))
+            assert redis.run("xlen", READINGS) == "1"
+
+    asyncio.run(body())
+
+
+def test_a_redis_that_has_lost_its_data_gets_the_values_again(redis: Server, tmp_path: Path) -> None:
+    async def body() -> None:
+        async with shared(tmp_path, redis.url) as (values, mirror):
+            await values.set([Reading("recipe", "stout")], "plc")
+            await wait_for_async(lambda: asyncio.to_thread(lambda: "cmd=xread " in redis.run("client", "list")))
+            await wait_for_async(lambda: asyncio.sleep(0, not mirror.waiting))
+            redis.run("flushall")
+            redis.kill()
+            await wait_for_async(lambda: asyncio.sleep(0, mirror.trouble), "a reason")
+            await asyncio.to_thread(redis.start)
+            await wait_for_async(lambda: asyncio.to_thread(redis.run, "hget", VALUES, "recipe"))
+
+    asyncio.run(body())
+
+
+def test_wrong_and_older_values_in_redis_do_no_harm(redis: Server, tmp_path: Path) -> None:
+    async def body() -> None:
+        redis.run("hset", VALUES, "junk", "no json", "level", '[1, 100, "good", "plc"]', "flow", '[2, 100, "good", ""]')
+        values = await open_values(tmp_path)
+        await values.set([Reading("level", 5, 200.0)], "plc")
+        await values.close()
+        async with shared(tmp_path, redis.url) as (values, _):
+            await wait_for_async(sees(values, "flow", 2))
+            await wait_for_async(lambda: asyncio.to_thread(lambda: redis.run("hget", VALUES, "level").startswith("[5")))
+            assert await value_of(values, "level") == 5
 
     asyncio.run(body())
 

@@ -3,28 +3,49 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 
 import pytest
 
 from headworks.errors import Unavailable
 from headworks.values import Changes, Engine, Reading, Watch, open_values
+from headworks.values.redis import VALUES, RedisMirror
+from support.redis import Server, redis_server
+from support.waiting import wait_for_async
 
 NAMES = 300
 
 
-@pytest.fixture
-def engine(tmp_path: Path) -> Callable[[Callable[[Engine], Awaitable[None]]], None]:
+@pytest.fixture(scope="module")
+def redis() -> Iterator[Server]:
+    with redis_server() as server:
+        yield server
+
+
+@pytest.fixture(params=["embedded", "redis"])
+def engine(tmp_path: Path, request: pytest.FixtureRequest) -> Callable[[Callable[[Engine], Awaitable[None]]], None]:
     """Runs a test's coroutine with an open engine, twice on the same folder when asked again."""
+    server: Server | None = request.getfixturevalue("redis") if request.param == "redis" else None
+    if server is not None:
+        server.run("flushall")
 
     def run(body: Callable[[Engine], Awaitable[None]]) -> None:
         async def whole() -> None:
             values = await open_values(tmp_path)
+            mirror = None if server is None else RedisMirror(values, server.url)
             try:
                 await asyncio.wait_for(body(values), 60)
+                if server is not None and mirror is not None:  # in the end Redis has the same
+                    await wait_for_async(lambda: asyncio.sleep(0, not mirror.waiting), "Redis to have all")
+                    there = json.loads(server.run("--json", "hgetall", VALUES))
+                    own = {one.name: one.value for one in await values.list(limit=10**6)}
+                    assert {name: json.loads(text)[0] for name, text in there.items()} == own
             finally:
+                if mirror is not None:
+                    await mirror.close()
                 await values.close()
 
         asyncio.run(whole())

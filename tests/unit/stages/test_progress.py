@@ -39,5 +39,5 @@ def test_a_chain_is_a_part_of_the_graph() -> None:
     ]
     units = {spec.full_name: {"stage": {"source": spec.stage.source, "targets": spec.stage.targets}} for spec in specs}
     lines = tree(edges({"spec": {"units": units}}), Display(0.0, None, False, False))
-    assert lines == ["good", "└─ up  through good"]
+    assert lines == ["good  raw → good, sqlite:x?table=t", "└─ up  through good: good → kafka://k1:9092/good"]
     assert "main/good" in units_of_group("main.good.to.sqlite.x.t")

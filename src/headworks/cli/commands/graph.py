@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections import deque
 from typing import NamedTuple
 
@@ -11,6 +12,7 @@ from headworks.cli.context import CliContext, print_lines
 from headworks.cli.options import answer_options
 from headworks.cli.text import Display
 from headworks.client import Answer
+from headworks.model.stages import parse_address
 from headworks.names import short
 
 WORDS = {"after": "after ", "feeds": "through "}  # before a condition
@@ -26,7 +28,7 @@ def graph(cli: CliContext, style: str | None) -> None:
     """Show what depends on what.
 
     Below each unit stand those that need it (`ready`, `succeeded` …), that its end starts (`after …`), or that read
-    its records (`through …`).
+    its records (`through …`). Beside a stage stands what it reads and writes.
     """
     answer = edges(cli.client().config(everything=True))
     if style:
@@ -56,7 +58,24 @@ def edges(config: Answer) -> Answer:
         for reader, other in stages.items()
         if other["source"] in stage["targets"]
     ]
-    return {"schema": "hw.graph/1", "units": list(units), "edges": found}
+    ends = {
+        name: {"from": _shown(one["source"]), "to": list(map(_shown, one["targets"]))} for name, one in stages.items()
+    }
+    return {"schema": "hw.graph/1", "units": list(units), "edges": found, "stages": ends}
+
+
+def _shown(address: str) -> str:
+    """Without passwords. An address whose variables stand for several of its parts cannot be taken apart yet."""
+    try:
+        return parse_address(address).shown
+    except ValueError:
+        return address.partition("?")[0].rpartition("@")[2]
+
+
+def _flow(answer: Answer, name: str, gap: str) -> str:
+    """What a stage reads and writes; empty for other units."""
+    ends = answer.get("stages", {}).get(name)
+    return f"{gap}{ends['from']} → {', '.join(ends['to'])}" if ends else ""
 
 
 def tree(answer: Answer, display: Display) -> list[str]:
@@ -78,7 +97,8 @@ def tree(answer: Answer, display: Display) -> list[str]:
             one = left.pop()
             edges = below.get(one.name, [])
             elsewhere = bool(edges) and (one.name in written or one.level >= LEVELS_MAX)
-            lines.append(f"{one.start}{short(one.name)}{display.paint(one.label, 'dim')}{' …' if elsewhere else ''}")
+            label = one.label + _flow(answer, one.name, ": " if one.label else "  ")
+            lines.append(f"{one.start}{short(one.name)}{display.paint(label, 'dim')}{' …' if elsewhere else ''}")
             if elsewhere:
                 roots.appendleft(one.name)
             else:
@@ -109,13 +129,15 @@ def dot(answer: Answer) -> list[str]:
     for edge in answer["edges"]:
         style = ', style="dashed"' if edge["kind"] == "after" else ""
         lines.append(f'  "{short(edge["from"])}" -> "{short(edge["to"])}" [label="{edge["condition"]}"{style}];')
+    for name in answer.get("stages", ()):
+        lines.append(f'  "{short(name)}" [xlabel={json.dumps(_flow(answer, name, ""), ensure_ascii=False)}];')
     return ["digraph platform {", *lines, "}"]
 
 
 def mermaid(answer: Answer) -> list[str]:
     """For Markdown."""
     number = {name: f"u{at}" for at, name in enumerate(answer["units"])}
-    lines = [f'  {number[name]}["{short(name)}"]' for name in answer["units"]]
+    lines = [f'  {number[name]}["{short(name)}{_flow(answer, name, "<br>")}"]' for name in answer["units"]]
     for edge in answer["edges"]:
         arrow = "-.->" if edge["kind"] == "after" else "-->"
         lines.append(f"  {number[edge['from']]} {arrow}|{edge['condition']}| {number[edge['to']]}")

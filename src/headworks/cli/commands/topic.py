@@ -7,7 +7,7 @@ command that is used starts the embedded broker. What they do is in `cli/topics/
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,7 +16,7 @@ import click
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, of_platform
 from headworks.client import Answer
-from headworks.errors import Unavailable
+from headworks.errors import Error, Unavailable
 
 if TYPE_CHECKING:
     from headworks.streams.client.interface import KafkaClient
@@ -167,7 +167,22 @@ def lag(cli: CliContext, groups: tuple[str, ...], name: str | None, over_s: floa
 
     with connected(cli) as (cluster, _):
         answer = tables.lag_of_groups(cluster, groups, name, over_s)
+    answer["stages"] = []
+    with suppress(Error):  # the broker answers also while the system process is away
+        stages = cli.client().at_once().call("GET", "/v1/stages")["stages"]
+        answer["stages"] = tables.stage_targets(stages, groups, name)
     cli.show(answer, tables.lag_view)
+
+
+@topic.command()
+@answer_options
+@click.pass_obj
+def limits(cli: CliContext) -> None:
+    """Show what is used of the embedded broker's limits, and of the quotas of its users."""
+    from headworks.cli.topics.limits import limits_view, used
+
+    with connected(cli) as (_, about):
+        cli.show(used(cli.home, about), limits_view)
 
 
 @topic.command()

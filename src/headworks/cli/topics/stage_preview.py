@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
+import time
+from contextlib import chdir, closing
 
 import msgspec
 
@@ -12,10 +15,14 @@ from headworks.cli.context import CliContext
 from headworks.cli.text import many
 from headworks.cli.topics.as_read import TopicReader
 from headworks.cli.topics.records import newest_records, print_records
+from headworks.config.run_environment import Launch, RunFacts, expand_unit
 from headworks.errors import NotFound, Refused
-from headworks.model.stages import StageSpec, parse_address
+from headworks.model.specs import UnitSpec
+from headworks.model.stages import Address, StageSpec, parse_address
 from headworks.names import short
-from headworks.stage.places import transform_of
+from headworks.stage.dead_letters import DeadLetters
+from headworks.stage.places import table_source, transform_of
+from headworks.stage.transform import Program, Transform
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
@@ -25,22 +32,19 @@ from headworks.streams.window_sql import WindowQuery
 
 def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
     """Print the results. `sql`: instead of the stage's own."""
-    stage = _stage(cli, name)
+    launch = _launch(cli, name)
+    stage = msgspec.json.decode(launch.env["HEADWORKS_STAGE"], type=StageSpec)
     if sql is not None:
         if problem := query_problem(sql):
             raise Refused(f"cannot try this query: {problem[0]}", hint="the table is called `records`")
         stage = msgspec.structs.replace(stage, sql=sql, program=(), plugin="")
     source = parse_address(stage.source)
-    if source.kind == "kafka":
-        with connect(source.place) as cluster:
-            found, reader = newest_records(cluster, source.name, limit), None
-    else:
-        with connected(cli) as (cluster, about):
-            found, reader = newest_records(cluster, source.name, limit), TopicReader(cli, source.name, about)
-    if not found:
-        raise NotFound(f"cannot try {name}: {source.name} has no records")
-    records = list(reader.convert_all(found, lambda told: cli.message(told, "yellow"))) if reader else found
-    made, failed = _transformed(stage, source.name, records, str(cli.home))
+    with chdir(launch.directory):  # addresses and programs name files from there
+        found = _newest(cli, source, limit)
+        if not found:
+            raise NotFound(f"cannot try {name}: {source.name} has no records")
+        transform = Program(stage.program, launch.env) if stage.program else transform_of(stage, str(cli.home))
+        made, failed = _transformed(stage, transform, found)
     if cli.form == "json":
         told = [json.loads(RecordFields(0, record).line(name)) for record in made]
         cli.show({"schema": "hw.records/1", "records": told}, lambda *_: [])
@@ -51,27 +55,50 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
     cli.message(f"{many(len(found), 'record')} of {source.name} became {len(made)}; nothing was written")
     for reason in failed[:3]:
         cli.message(f"would be a dead letter: {reason}", "yellow")
+    if transform.doubt:
+        cli.message(transform.doubt, "yellow")
 
 
-def _stage(cli: CliContext, name: str) -> StageSpec:
-    """The stage as it is applied."""
-    units = cli.client().config(everything=True)["spec"]["units"]
-    found = {full: one["stage"] for full, one in units.items() if one.get("stage")}
+def _newest(cli: CliContext, source: Address, limit: int) -> list[Record]:
+    """As the stage would get them."""
+    if source.kind == "kafka":
+        with connect(source.place) as cluster:
+            return [record for _, record in newest_records(cluster, source.name, limit)]
+    with connected(cli) as (cluster, about):
+        if source.kind == "topic":
+            found, reader = newest_records(cluster, source.name, limit), TopicReader(cli, source.name, about)
+            return [record for _, record in reader.convert_all(found, lambda told: cli.message(told, "yellow"))]
+        with closing(table_source(source, "oldest", DeadLetters(cluster, source.name, ""))) as table:
+            table.open()
+            return table.newest(limit)
+
+
+def _launch(cli: CliContext, name: str) -> Launch:
+    """The stage as it is applied, with its variables and secrets."""
+    platform = cli.client().config(everything=True)["spec"]
+    found = {full: one for full, one in platform["units"].items() if one.get("stage")}
     full = name if "/" in name else f"main/{name}"
     if full not in found:
         known = ", ".join(short(one) for one in sorted(found)) or "none"
         raise NotFound(f"cannot find the stage {name}", hint=f"there are: {known}")
-    return msgspec.convert(found[full], StageSpec)
+    facts = RunFacts(
+        str(cli.home),
+        f"{full}#0",
+        time.time(),
+        platform["name"],
+        platform["root"],
+        interpreter_dir=os.path.dirname(sys.executable),
+        path=os.environ.get("PATH", ""),
+    )
+    return expand_unit(msgspec.convert(found[full], UnitSpec), facts)
 
 
-def _transformed(
-    stage: StageSpec, topic: str, found: list[tuple[int, Record]], home: str
-) -> tuple[list[Record], list[str]]:
+def _transformed(stage: StageSpec, transform: Transform, found: list[Record]) -> tuple[list[Record], list[str]]:
     if not stage.window_s:
-        result = transform_of(stage, home).apply(topic, 0, [record for _, record in found])
+        result = transform.apply(parse_address(stage.source).name, 0, found)
         return result.records, list(result.failed.values())
     query, length_ms = WindowQuery(stage.sql), round(stage.window_s * 1000)
-    windows = {record.timestamp_ms - record.timestamp_ms % length_ms for _, record in found}
-    for _, record in found:
+    windows = {record.timestamp_ms - record.timestamp_ms % length_ms for record in found}
+    for record in found:
         query.add(record.timestamp_ms - record.timestamp_ms % length_ms, record)
     return [record for window in sorted(windows) for record in query.close(window, window)[0]], []

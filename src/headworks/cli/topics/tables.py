@@ -5,10 +5,11 @@ from __future__ import annotations
 import time
 from collections.abc import Container, Iterator, Mapping, Sequence
 
-from headworks.cli.text import Display, columns, many
+from headworks.cli.text import Display, columns, many, one_line
 from headworks.client import Answer
 from headworks.durations import span
 from headworks.errors import Corrupt, Error, NotFound, Refused
+from headworks.names import short
 from headworks.streams.client import group_offsets
 from headworks.streams.client.interface import COUNT, END, START, KafkaClient, TopicPartition
 from headworks.streams.client.replicas import copies_of
@@ -236,8 +237,9 @@ def lag_of_groups(cluster: KafkaClient, wanted: Sequence[str], name: str | None,
 def lag_view(answer: Answer, display: Display) -> list[str]:
     """Lags as a table."""
     faults = [display.paint(fault, "red") for fault in answer.get("faults", ())]
+    stages = _stages_view(answer.get("stages", ()), display)
     if not answer["partitions"]:
-        return faults or ["no group has said how far it is"]
+        return [*stages[1:], *faults] or ["no group has said how far it is"]
     rows = [
         [
             *(str(one[key]) for key in ("group", "topic", "partition", "offset", "end", "lag")),
@@ -251,4 +253,27 @@ def lag_view(answer: Answer, display: Display) -> list[str]:
         ]
         for one in answer["partitions"]
     ]
-    return [*columns(["GROUP", "TOPIC", "PARTITION", "AT", "END", "LAG", "CAUGHT UP"], rows, display), *faults]
+    return [*columns(["GROUP", "TOPIC", "PARTITION", "AT", "END", "LAG", "CAUGHT UP"], rows, display), *stages, *faults]
+
+
+def stage_targets(stages: Mapping[str, Sequence[Answer]], groups: Sequence[str], topic: str | None) -> list[Answer]:
+    """The targets of `hw.stages/1` that have one of these groups, and read this topic."""
+    return [
+        {"stage": instance, **one}
+        for instance, targets in stages.items()
+        for one in targets
+        if (not groups or one["group"] in groups) and topic in (None, one["source"])
+    ]
+
+
+def _stages_view(targets: Sequence[Answer], display: Display) -> list[str]:
+    """A second table, after an empty line."""
+    rows = [
+        [
+            *(short(one["stage"]), one["target"], str(one["waiting"])),
+            span(max(0.0, display.now - one["since"])) if one["since"] else "",
+            one_line(one["problem"]) or "connected",
+        ]
+        for one in targets
+    ]
+    return ["", *columns(["STAGE", "TARGET", "WAITING", "OLDEST", "STATE"], rows, display)] if rows else []

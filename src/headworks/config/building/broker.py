@@ -19,6 +19,7 @@ from headworks.errors import Refused
 from headworks.model.specs import BrokerSpec, BrokerUserSpec
 
 USERS_MAX = 1000
+RATE_BYTES_MIN = 1000
 EXPIRY_WARNED_DAYS = 14
 _USER = re.compile(r"[\w.@-]{1,64}", re.ASCII)
 
@@ -62,11 +63,16 @@ def _user(declared: Declared, name: str, settings: BrokerUser, checks: Checks) -
         declared.refuse(at, f"`{name}` cannot be the name of a user", hint, key=True)
     if not (settings.read or settings.write):
         declared.warn(at, f"`{name}` may neither read nor write", 'add `read: ["plc.*"]` or `write: [orders]`')
+    for key, rate in (("write_rate", settings.write_rate), ("read_rate", settings.read_rate)):
+        if rate is not None and rate < RATE_BYTES_MIN:
+            declared.refuse((*at, key), "no client works with so few bytes a second", "write at least `1kB`")
     return BrokerUserSpec(
         secret_reference(declared, settings.password, (*at, "password"), checks, f"{name}.password"),
         tuple(settings.read),
         tuple(settings.write),
         tuple(settings.groups) or (name, f"{name}-*", f"{name}.*"),
+        settings.write_rate,
+        settings.read_rate,
     )
 
 

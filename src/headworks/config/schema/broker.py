@@ -6,7 +6,7 @@ from typing import Annotated
 
 from pydantic import Field
 
-from headworks.config.schema.field_types import Boolean, Constant, Text
+from headworks.config.schema.field_types import Boolean, Constant, Size, Text
 from headworks.config.schema.section import Section, one_or_many
 
 
@@ -33,6 +33,10 @@ class BrokerUser(Section):
         description="Consumer groups and transactional ids that it may use. Default: its own name, and names that "
         "begin with that and `-` or `.`.",
     )
+    write_rate: Size | None = Field(
+        default=None, description="Its quota: bytes a second that it may write, such as `1MB`. Default: any number."
+    )
+    read_rate: Size | None = Field(default=None, description="Likewise, bytes a second that it may read.")
 
 
 class Broker(Section):

@@ -23,6 +23,7 @@ from headworks.streams.broker.login import LoginHandler
 from headworks.streams.broker.maintenance import Maintenance
 from headworks.streams.broker.pending_request import HANDLERS, Connection, PendingRequest, handlers_of, handles
 from headworks.streams.broker.produce import ProduceHandler
+from headworks.streams.broker.quotas import Quotas
 from headworks.streams.broker.records import RecordHandler
 from headworks.streams.broker.server.event_loop import EventLoop
 from headworks.streams.broker.topics import NODE, TopicHandler
@@ -47,6 +48,7 @@ class Broker:
         self._log, self._authorizer = log, Authorizer(log.home)
         self._authorizer.refresh()
         self.access = self._authorizer.access
+        self.quotas = Quotas(self.access, loop)
         self._logins = LoginHandler(self.access, loop)
         topics = TopicHandler(log, loop, cluster, groups.forget_topic, journals)
         inspection = InspectionHandler(log, loop, transactions.known, self.access)
@@ -86,6 +88,7 @@ class Broker:
             self._log.guard = self._authorizer.guard(pending.connection)
         else:
             self._log.guard = topic_guard(user, pending.api)
+            self.quotas.admit(user, pending)
         try:
             return method(pending) if user is None else answer_for(user, pending, method)
         finally:

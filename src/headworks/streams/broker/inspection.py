@@ -4,6 +4,7 @@ without access lists lacks. They change nothing.
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Mapping
 
 from headworks.errors import Error
@@ -31,7 +32,13 @@ from headworks.streams.protocol.inspection import (
 from headworks.streams.scram import HASHES, ITERATIONS
 
 STATES = {stage: stage.name.title().replace("_", "") for stage in TransactionState}  # PrepareCommit, as Kafka calls it
+ANY_NAME = 2  # how a request for quotas matches users
 NO_ACCESS_LISTS = "there are no access lists here"
+
+
+def _bits(number: float) -> int:
+    """Those of a float64."""
+    return int.from_bytes(struct.pack(">d", number))
 
 
 class InspectionHandler:
@@ -155,8 +162,18 @@ class InspectionHandler:
         return DeleteAcls.Response(results=[refused] * len(request.filters))
 
     @handles(DescribeClientQuotas)
-    def quotas(self, _: PendingRequest) -> DescribeClientQuotas.Response:
-        return DescribeClientQuotas.Response()
+    def quotas(self, pending: PendingRequest) -> DescribeClientQuotas.Response:
+        """Those of users; a user sees only its own."""
+        asked, login = pending.request.components, pending.connection.login
+        entry = DescribeClientQuotas.Response.Entry
+        entries = []
+        for name, user in sorted(self._access.now.users.items()):
+            rates = {"producer_byte_rate": user.write_rate, "consumer_byte_rate": user.read_rate}
+            values = [entry.Quota(key=key, value=_bits(rate)) for key, rate in rates.items() if rate is not None]
+            fits = all(one.type == "user" and (one.match_type == ANY_NAME or one.match == name) for one in asked)
+            if values and fits and (login is None or login.user == name):
+                entries.append(entry(entities=[entry.Entity(type="user", name=name)], values=values))
+        return DescribeClientQuotas.Response(entries=entries)
 
     @handles(DescribeUserScramCredentials)
     def passwords(self, pending: PendingRequest) -> DescribeUserScramCredentials.Response:

@@ -62,6 +62,9 @@ class Connection(Protocol):
     def limit_frames(self, bytes_max: int) -> None:
         """Refuse larger requests from now on."""
 
+    def pause(self, wait_ms: int) -> None:
+        """Begin no further request for so long."""
+
     def close(self) -> None:
         """End it."""
 
@@ -69,7 +72,7 @@ class Connection(Protocol):
 class PendingRequest:
     """`chunks` is None until there is an answer; an empty list means that none is wanted."""
 
-    __slots__ = ("api", "chunks", "client", "connection", "correlation", "on_sent", "request", "version")
+    __slots__ = ("api", "chunks", "client", "connection", "correlation", "on_answer", "on_sent", "request", "version")
 
     def __init__(self, api: type[Api], version: int, correlation: int, client: str, connection: Connection) -> None:
         self.api, self.version, self.correlation, self.client, self.connection = (
@@ -82,12 +85,15 @@ class PendingRequest:
         self.request: Any = None
         self.chunks: Chunks | None = None
         self.on_sent: Callable[[], None] | None = None
+        self.on_answer: Callable[[int], None] | None = None  # gets the size of the response
 
     def answer(self, response: Any) -> None:
         """Send this as soon as all earlier requests of the connection are answered."""
         if not self.connection.closed:
             body = self.api.write(response, self.version)
             self.chunks = response_frame(self.api, self.version, self.correlation, body)
+            if self.on_answer:
+                self.on_answer(sum(map(len, self.chunks)))
             self.connection.answered(self)
         else:
             self.sent()

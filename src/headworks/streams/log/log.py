@@ -226,9 +226,13 @@ class Log:
         if not name.startswith("__"):  # the broker's own topics are always created
             self._check_room(partitions)
 
+    @property
+    def partition_count(self) -> int:
+        """Of all topics that the broker writes."""
+        return sum(topic.partitions for topic in self._topics.values() if not topic.read_only)
+
     def _check_room(self, more: int) -> None:
-        there = sum(topic.partitions for topic in self._topics.values() if not topic.read_only)
-        topic_metadata.check_room(self._data, there, more)
+        topic_metadata.check_room(self._data, self.partition_count, more)
 
     def create(
         self,

@@ -61,11 +61,16 @@ def check(name: str, partitions: int, configs: Mapping[str, str]) -> TopicSettin
     return settings_of(configs)
 
 
+def partitions_max() -> int:
+    """For so many the machine has memory."""
+    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // MEMORY_PART // PARTITION_BYTES
+
+
 def check_room(data: Path, there: int, more: int) -> None:
     """Raises Refused when the machine cannot serve `more` partitions in addition to the existing `there`."""
-    disk, memory = os.statvfs(data), os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    disk = os.statvfs(data)
     for room, what in (
-        (memory // MEMORY_PART // PARTITION_BYTES - there, "its memory"),
+        (partitions_max() - there, "its memory"),
         (disk.f_favail // PARTITION_FILES if disk.f_files else more, f"the free inodes of the disk of {data}"),
     ):
         if more > room:

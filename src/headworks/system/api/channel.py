@@ -8,6 +8,7 @@ Messages are JSON objects with a `type`, at most 64 KiB each. A unit says:
     {"type": "report", "id": "…", "report": "…", "base64": false}
     {"type": "watch", "values": ["plc.*"], "shared": ["recipes"], "events": true}
     {"type": "dropped", "count": n}                             readings that its own buffer had no room for
+    {"type": "targets", "targets": [{…}]}                       a stage: as in GET /v1/stages
 
 and is told:
 
@@ -37,6 +38,7 @@ from starlette.websockets import WebSocket
 
 from headworks.errors import Error, Refused, Unavailable
 from headworks.model.events import HistoryEvent
+from headworks.model.stages import TargetState
 from headworks.system.api.context import ApiContext
 from headworks.system.api.given_values import listed
 from headworks.system.api.request_body import unit_of
@@ -101,6 +103,12 @@ class DroppedMessage(msgspec.Struct, frozen=True, tag="dropped"):
     count: int
 
 
+class TargetsMessage(msgspec.Struct, frozen=True, tag="targets"):
+    """How a stage gets on."""
+
+    targets: list[TargetState]
+
+
 _decoder = msgspec.json.Decoder(
     HelloMessage
     | ReadyMessage
@@ -110,6 +118,7 @@ _decoder = msgspec.json.Decoder(
     | ReportMessage
     | WatchMessage
     | DroppedMessage
+    | TargetsMessage
 )
 
 
@@ -160,6 +169,8 @@ class UnitConnection(WebSocketConnection):
                 await self._follow(message)
             case DroppedMessage(count):
                 self._unit_data.dropped += max(0, count)
+            case TargetsMessage(targets):
+                self._unit_data.note_targets(self._me, targets)
             case HelloMessage(after):
                 is_new, self._after = self._after < 0, max(0, after)
                 await self.send({"type": "hello", "run": self._me.run})

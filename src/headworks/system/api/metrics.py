@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from starlette.responses import PlainTextResponse
@@ -18,6 +19,8 @@ from headworks.core.deployed_apps import failed_release, release_name
 from headworks.errors import Error
 from headworks.host.platform_versions import Versions, versions_of
 from headworks.model.releases import OF_PLATFORM
+from headworks.streams.broker.usage import Usage, read_usage
+from headworks.system.api import stages
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.snapshot import Snapshot, counts, is_met
@@ -51,6 +54,12 @@ METRICS = {
     "headworks_topic_as_declared": ("gauge", "1 while a declared topic is as its declaration says"),
     "headworks_topic_next_offset": ("gauge", "The offset that the next record of a partition gets"),
     "headworks_group_lag_records": ("gauge", "Records that a group still has to read in a partition"),
+    "headworks_broker_limit": ("gauge", "Connections or partitions that the embedded broker can have"),
+    "headworks_broker_used": ("gauge", "Those that it has"),
+    "headworks_broker_user_quota_bytes_per_second": ("gauge", "What a user may write or read"),
+    "headworks_broker_user_bytes_total": ("counter", "What it has written or read, since the broker began"),
+    "headworks_broker_user_delayed_seconds_total": ("counter", "How long its quota has delayed it"),
+    **stages.METRICS,
     "headworks_commits_total": ("counter", "Turns written to the store"),
     "headworks_commit_seconds_total": ("counter", "Time spent waiting for the store"),
     "headworks_loop_turns_total": ("counter", "Turns of the loop"),
@@ -76,6 +85,9 @@ async def metrics(context: ApiContext, http: Http) -> PlainTextResponse:
     versions = await asyncio.to_thread(versions_of, context.home)
     health = samples(await context.health.measure(), context.health.machine)
     more = [*await _of_topics(context.broker, context.topics), *health, *_of_versions(versions)]
+    more += stages.samples(context)
+    if context.broker.state == "up":
+        more += _of_usage(read_usage(Path(context.home)))
     found = text(await context.snapshot(usage=True), totals, more)
     return PlainTextResponse(found, media_type="text/plain; version=0.0.4")
 
@@ -143,6 +155,18 @@ def _of_versions(versions: Versions | None) -> Iterator[Sample]:
         labels = {"app": OF_PLATFORM, "release": name}
         yield "headworks_app_rolled_back", labels, versions.rejected is not None
         yield "headworks_app_upgrading", labels, own.state == "trial"
+
+
+def _of_usage(usage: Usage) -> Iterator[Sample]:
+    for limit in usage.limits:
+        yield "headworks_broker_limit", {"resource": limit.name}, limit.limit
+        yield "headworks_broker_used", {"resource": limit.name}, limit.used
+    for one in usage.quotas:
+        labels = {"user": one.user, "direction": one.direction}
+        if one.quota is not None:
+            yield "headworks_broker_user_quota_bytes_per_second", labels, one.quota
+        yield "headworks_broker_user_bytes_total", labels, one.bytes
+        yield "headworks_broker_user_delayed_seconds_total", labels, one.delayed_s
 
 
 async def _of_topics(broker: Broker, topics: DeclaredTopics) -> list[Sample]:

@@ -53,7 +53,7 @@ class AccessWriter:
                 problems.append(f"the user {name!r} cannot log in: {error.message}")
                 continue
             made[known] = self._made.get(known) or self._keys(*known)
-            users[name] = BrokerUser(made[known], user.read, user.write, user.groups)
+            users[name] = BrokerUser(made[known], user.read, user.write, user.groups, user.write_rate, user.read_rate)
         self._made = made
         return Access(self._secret, users, spec.local_login, _listener(spec), tuple(problems))
 

@@ -25,6 +25,7 @@ from headworks.host.process_log import log
 from headworks.model.events import ProbeAnswered, RunReady, RunStatus
 from headworks.model.keys import names_in, request_in, request_key
 from headworks.model.report_limits import DETAIL_MAX
+from headworks.model.stages import TargetState
 from headworks.model.state import Run, State
 from headworks.names import app_of, instance_of
 from headworks.store import Store
@@ -108,6 +109,7 @@ class UnitData:
         self.watches: set[Watch] = set()  # of people who watch values
         self._home, self._folder = home, home / Layout.STORE_FOLDER
         self._statuses: dict[str, str] = {}  # run: its newest words, to be written down
+        self._targets: dict[str, tuple[str, list[TargetState]]] = {}  # instance of a stage: its run, and what that said
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def start(self, state: State, meter: Meter) -> None:
@@ -227,6 +229,18 @@ class UnitData:
             written = text
             await asyncio.sleep(STATUS_EVERY_S)
         del self._statuses[run]
+
+    def note_targets(self, who: CallingRun, targets: list[TargetState]) -> None:
+        """How a stage gets on. Only in memory: it says so again to the next system process."""
+        self._targets[who.instance] = who.run, targets
+
+    def stage_targets(self) -> dict[str, list[TargetState]]:
+        """By instance, what the stages that run have said last."""
+        runs = {
+            name: one.run.id for name in self._targets if (one := self.controller.state.instances.get(name)) and one.run
+        }
+        self._targets = {name: said for name, said in self._targets.items() if runs.get(name) == said[0]}
+        return {name: targets for name, (_, targets) in sorted(self._targets.items())}
 
     def health(self, who: CallingRun, ok: bool, detail: str) -> None:
         """How it feels; heard like the answer of a health probe."""

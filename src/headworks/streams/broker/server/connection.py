@@ -48,6 +48,7 @@ class SocketConnection:
         "_on_close",
         "_out",
         "_owed",
+        "_pauses",
         "_pending",
         "_queued",
         "_sent",
@@ -77,6 +78,7 @@ class SocketConnection:
             deque()
         )  # requests, each with the `_sent` that completes its response
         self._alone: PendingRequest | None = None
+        self._pauses = 0  # that are not over, because of a quota
         self._flushing = False
         self._mask = READ
         self.closed = False
@@ -92,6 +94,15 @@ class SocketConnection:
     def limit_frames(self, bytes_max: int) -> None:
         """Refuse larger requests from now on."""
         self._inbox.bytes_max = bytes_max
+
+    def pause(self, wait_ms: int) -> None:
+        """Begin no further request for so long."""
+        self._pauses += 1
+        self._loop.at(self._loop.now_ms() + wait_ms, self._resume)
+
+    def _resume(self) -> None:
+        self._pauses -= 1
+        self._flush_soon()
 
     # --- in ---------------------------------------------------------------------------------------------------------
 
@@ -136,7 +147,8 @@ class SocketConnection:
 
     @property
     def _full(self) -> bool:
-        return self._alone is not None or self._owed >= OWED_BYTES_MAX or len(self._pending) >= REQUESTS_MAX
+        is_waiting = self._alone is not None or self._pauses > 0
+        return is_waiting or self._owed >= OWED_BYTES_MAX or len(self._pending) >= REQUESTS_MAX
 
     def _handle(self, frame: memoryview) -> None:
         if self.closed:

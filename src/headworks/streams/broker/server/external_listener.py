@@ -19,6 +19,7 @@ from headworks.streams.access import AccessFile, ExternalAddress
 from headworks.streams.address import bind
 from headworks.streams.broker.server.event_loop import EventLoop
 from headworks.streams.broker.server.peer_user import Peer
+from headworks.streams.broker.usage import Limit
 from headworks.streams.log.open_files import own_shares
 
 if TYPE_CHECKING:
@@ -83,6 +84,11 @@ class ExternalListener:
         settings = self._settings
         told = settings.address if settings is not None and settings.address is not None else address
         self._loop.call(lambda: self._adopt(client, Peer(host, None, told, secure=True)))
+
+    def limits(self) -> list[Limit]:
+        """How many clients are connected, and may be."""
+        proxy = self._proxy
+        return [] if proxy is None else [Limit("tls_connections", proxy.connections, proxy.connections_max)]
 
     def problems(self) -> list[str]:
         """What keeps clients out, or soon will."""

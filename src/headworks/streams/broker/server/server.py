@@ -11,6 +11,7 @@ from collections.abc import Callable
 from headworks.streams.broker.server.connection import Handler, SocketConnection
 from headworks.streams.broker.server.event_loop import READ, EventLoop
 from headworks.streams.broker.server.peer_user import Peer
+from headworks.streams.broker.usage import Limit
 from headworks.streams.log.open_files import own_shares
 
 RECEIVE_BYTES = 256 * 1024
@@ -69,6 +70,10 @@ class Server:
         self._paused_ms = self._loop.now_ms()
         self._loop.change(self._listener.fileno(), 0)
         self._loop.at(self._loop.now_ms() + PAUSE_MS, lambda: self._loop.change(self._listener.fileno(), READ))
+
+    def limits(self) -> list[Limit]:
+        """How many clients are connected, and may be."""
+        return [Limit("connections", len(self.connections), self._connections_max)]
 
     def shortage(self) -> str:
         """The reason why new clients have to wait; empty when they do not."""

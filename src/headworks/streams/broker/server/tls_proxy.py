@@ -48,6 +48,11 @@ class TlsProxy:
         self._thread.start()
 
     @property
+    def connections(self) -> int:
+        """How many clients are connected."""
+        return len(self._clients)
+
+    @property
     def is_full(self) -> bool:
         """Whether new clients have to wait."""
         return len(self._clients) >= self.connections_max

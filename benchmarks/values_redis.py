@@ -1,0 +1,100 @@
+"""Values on Redis: readings of simulated PLCs at a fixed rate, from a unit through the platform to a reader of Redis.
+
+    python benchmarks/values_redis.py [--seconds 60] [--rate 100000]
+
+The unit calculates a hundred pumping stations with the model behind the example's PLC, and sends their registers with
+`unit.values`. This program reads the stream in Redis, and compares the number and the sum of what has arrived with
+what was sent. Target: 100,000 readings a second for a minute, none lost, memory bounded. Ends with 1 if one is missing.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import random
+import sys
+import time
+from pathlib import Path
+
+import msgspec
+import psutil
+from redis import Redis
+
+ROOT = Path(__file__).resolve().parent.parent
+sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "examples" / "station")]
+
+from headworks import unit
+from headworks.values.redis import READINGS
+
+STATIONS = 100
+END_S = 30.0  # for the last readings
+PLATFORM = """
+engines: {{values: "redis://:${{secret:redis}}@127.0.0.1:{port}/0"}}
+services:
+  plc: {{command: [python, {script}, --send, --seconds, "{seconds}", --rate, "{rate}"], restart: never}}
+"""
+
+
+def send(seconds: float, rate: int) -> None:
+    """As a unit. What it has sent is in the file `sent` afterwards."""
+    from plant import REGISTERS, Plant, step, to_registers
+
+    chance, plants = random.Random(1), [Plant()] * STATIONS
+    names = [f"station-{number}.{register.name}" for number in range(STATIONS) for register in REGISTERS]
+    rounds, total, began = round(seconds * rate / len(names)), 0, time.monotonic()
+    for number in range(rounds):
+        time.sleep(max(0.0, began + number * len(names) / rate - time.monotonic()))
+        plants = [step(plant, 0.1, chance) for plant in plants]
+        registers = [register for plant in plants for register in to_registers(plant)]
+        unit.values(dict(zip(names, registers, strict=True)))
+        total += sum(registers)
+    unit.flush(END_S)
+    Path("sent.new").write_text(json.dumps([rounds * len(names), total, time.monotonic() - began]))
+    Path("sent.new").rename("sent")
+    time.sleep(3600)
+
+
+def measure(seconds: float, rate: int) -> bool:
+    """Print the figures; whether all has arrived."""
+    from support.cli import site
+    from support.redis import PASSWORD, redis_server
+
+    with redis_server() as server, site() as here, Redis.from_url(server.url) as redis:
+        redis.config_set("appendonly", "no")  # Redis's default
+        (here.home / "secrets").mkdir(parents=True)
+        (here.home / "secrets/redis").touch(0o600)
+        (here.home / "secrets/redis").write_text(PASSWORD)
+        here.up(PLATFORM.format(port=server.port, script=Path(__file__).resolve(), seconds=seconds, rate=rate))
+        system, sent, began = psutil.Process(here.pid("system")), here.folder / "sent", time.monotonic()
+        place, count, total, last_at = b"0-0", 0, 0, began
+        memory: list[tuple[int, int]] = []  # of each second
+        while not (sent.exists() and count >= json.loads(sent.read_text())[0]) and time.monotonic() - last_at < END_S:
+            for _, entries in redis.xread({READINGS: place}, count=50, block=200) or ():
+                readings = [one for _, fields in entries for one in msgspec.json.decode(fields[b"readings"])]
+                place, last_at = entries[-1][0], time.monotonic()
+                count, total = count + len(readings), total + sum(one[1] for one in readings)
+            if time.monotonic() - began >= len(memory):
+                memory.append((system.memory_info().rss, redis.info("memory")["used_memory"]))
+        wanted, wanted_total, took_s = json.loads(sent.read_text())
+    print(f"sent                 {wanted:,} readings in {took_s:.1f} s: {wanted / took_s:,.0f} /s (target 100,000 /s)")
+    print(f"read from Redis      {count:,}; their sum is {'the same' if total == wanted_total else 'ANOTHER'}")
+    for at, name in enumerate(("the system process", "Redis")):
+        halves = [max(one[at] for one in part) / 1e6 for part in (memory[: len(memory) // 2 + 1], memory)]
+        print(f"{name:20} at most {halves[0]:.0f} MB in the first half, {halves[1]:.0f} MB until the end")
+    return bool((count, total) == (wanted, wanted_total))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--seconds", type=float, default=60.0)
+    parser.add_argument("--rate", type=int, default=100_000)
+    parser.add_argument("--send", action="store_true", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if options.send:
+        send(options.seconds, options.rate)
+    elif not measure(options.seconds, options.rate):
+        sys.exit(1)
+
+
+if __name__ == "__main__":
+    main()

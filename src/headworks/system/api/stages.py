@@ -1,0 +1,49 @@
+"""Stages: for each target whether it can be reached, and what waits for it, as the running stages have said last.
+
+Who says it: `stage/__main__.py`, over the units' channel. Who shows it: `hw topic lag` and `metrics.py`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from headworks.model.stages import TargetState
+from headworks.system.api.context import ApiContext
+from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.health.metrics import Sample
+
+METRICS = {
+    "headworks_stage_up": ("gauge", "1 while a stage can move records to this target"),
+    "headworks_stage_waiting_records": ("gauge", "Records that the target does not have yet"),
+    "headworks_stage_oldest_waiting_seconds": ("gauge", "Age of the oldest of them"),
+    "headworks_stage_delivered_records_total": ("counter", "Records that were processed for the target, in this run"),
+    "headworks_stage_dead_records_total": ("counter", "Records that became dead letters, in this run"),
+    "headworks_stage_late_records_total": ("counter", "Records that came after their window was closed, in this run"),
+    "headworks_stage_lost_records_total": ("counter", "Records that retention removed before they were read"),
+}
+
+
+class Stages(msgspec.Struct, frozen=True):
+    """Answer of GET /v1/stages: the targets by instance."""
+
+    stages: dict[str, list[TargetState]]
+    schema: str = "hw.stages/1"
+
+
+@endpoint("GET", "/v1/stages")
+async def stages(context: ApiContext, http: Http) -> Stages:
+    """The targets of running stages: their problems, and the records that wait."""
+    return Stages(context.unit_data.stage_targets())
+
+
+def samples(context: ApiContext) -> Iterator[Sample]:
+    """The metrics of all targets."""
+    now = context.clock.now().wall
+    for instance, targets in context.unit_data.stage_targets().items():
+        for one in targets:
+            age_s = max(0.0, now - one.since) if one.since else 0.0
+            values = (not one.problem, one.waiting, age_s, one.delivered, one.dead, one.late, one.lost)
+            for name, value in zip(METRICS, values, strict=True):
+                yield name, {"instance": instance, "target": one.target}, value
