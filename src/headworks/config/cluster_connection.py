@@ -15,8 +15,7 @@ import os
 
 import msgspec
 
-from headworks.config.reading.text_files import read_text
-from headworks.config.secrets import private_problem, secret_path
+from headworks.config.secrets import private_problem, read_password, secret_path
 from headworks.errors import Refused
 from headworks.streams.address import bootstrap_of
 from headworks.streams.kafka.connection import SCHEME, SECRET, ClusterConnection
@@ -52,4 +51,4 @@ def _read(home: str | os.PathLike[str], text: str) -> str:
     if problem := private_problem(path):
         hint = f"chmod 600 {path}" if problem.startswith("other") else "write the password of the Kafka cluster there"
         raise Refused(f"cannot connect to the Kafka cluster: {problem.removeprefix('cannot ')}", hint=hint)
-    return read_text(path, f"file {path}") or ""
+    return read_password(path, f"file {path}") or ""

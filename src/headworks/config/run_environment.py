@@ -303,15 +303,16 @@ class _Expander:
         """What a stage does, as JSON. Secrets in its addresses are quoted as in any URL."""
         addresses = [expand(text, self._quoted) for text in (stage.source, *stage.targets)]
         program = tuple(map(self.text, stage.program))
+        sql = stage.sql and (self.text(stage.sql) or " ")  # an empty file must not mean "without a query"
         made = msgspec.structs.replace(
-            stage, source=addresses[0], targets=tuple(addresses[1:]), sql=self.text(stage.sql), program=program
+            stage, source=addresses[0], targets=tuple(addresses[1:]), sql=sql, program=program
         )
         options = {name: self.text(text) for name, text in stage.options.items()}
         return msgspec.json.encode(msgspec.structs.replace(made, options=options)).decode()
 
     def _quoted(self, ref: Reference) -> str | None:
         value = self._answer(ref)
-        return quoted(value) if value is not None and ref.kind in ("secret", "file") else value
+        return quoted(value.rstrip("\r\n")) if value is not None and ref.kind in ("secret", "file") else value
 
     def probe(self, probe: Probe | None) -> Probe | None:
         if probe is None or probe.kind == "log":  # a pattern

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import stat
 from pathlib import Path
 from urllib.parse import quote
@@ -11,6 +12,8 @@ from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import Reference, VariableError, expand, parse
 from headworks.errors import Refused
 from headworks.home import Layout
+
+_EMPTY_LINES = re.compile(r"[\r\n]\s*\Z")
 
 
 def secret_problem(home: str, name: str) -> str:
@@ -35,8 +38,13 @@ def read_secret(home: str, name: str) -> str | None:
     path = Path(home, Layout.SECRETS, name)
     if problem:
         raise Refused(f"cannot use a secret: {problem}", hint=f"chmod 600 {path}")
-    text = read_text(path, f"secret `{name}`")
-    return None if text is None else text.rstrip("\r\n")
+    return read_password(path, f"secret `{name}`")
+
+
+def read_password(path: Path, what: str) -> str | None:
+    """As `read_text`, without the empty lines that editors leave at the end."""
+    text = read_text(path, what)
+    return None if text is None else _EMPTY_LINES.sub("", text)
 
 
 def with_secrets(home: str, text: str) -> str:
@@ -46,7 +54,7 @@ def with_secrets(home: str, text: str) -> str:
         if ref.kind == "secret":
             value = read_secret(home, ref.name)
         else:
-            value = read_text(Path(ref.name), f"file `{ref.name}`") if ref.kind == "file" else None
+            value = read_password(Path(ref.name), f"file `{ref.name}`") if ref.kind == "file" else None
         return None if value is None else quote(value, safe="")
 
     try:

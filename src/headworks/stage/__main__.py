@@ -21,6 +21,7 @@ from headworks.model.report_limits import DETAIL_MAX
 from headworks.model.stages import StageSpec, TargetState, group_of, parse_address
 from headworks.stage.delivery import Delivery, Progress
 from headworks.stage.places import deliveries_of
+from headworks.streams.record_sql import query_problem
 
 VARIABLE = "HEADWORKS_STAGE"
 END_S = 8.0  # for the batches that are being written; less than the usual `stop.grace`
@@ -57,7 +58,10 @@ def settings() -> StageSpec:
     text = os.environ.pop(VARIABLE, "")
     if not text:
         raise Refused("this program runs the `stages:` of a platform", hint="hw explain stages")
-    return msgspec.json.decode(text, type=StageSpec)
+    spec = msgspec.json.decode(text, type=StageSpec)
+    if spec.sql and (problem := query_problem(spec.sql)):  # its file was changed; each record would be a dead letter
+        raise Refused(f"cannot use the query: {problem[0]}", hint="correct it; the records wait")
+    return spec
 
 
 def instance() -> int:

@@ -63,7 +63,7 @@ class TopicSource:
         self._topic, self._group = place
         self.name = self._topic
         self._has_begun = False
-        self._id = ""
+        self._id, self._count = "", 0
         self.lost, self.doubt = 0, ""
         self._kept: dict[TopicPartition, int] = {}
         self._dead = DeadLetters(client, *place)
@@ -72,7 +72,7 @@ class TopicSource:
         """See `Source`."""
         topic = self._client.persist(self._look)
         self._id = topic.id.hex[:16] if topic.id.int else ""
-        count = len(topic.partitions)
+        count = self._count = len(topic.partitions)
         if count > PARTITIONS_MAX:
             raise Refused(f"cannot read {self._topic}: it has {count} partitions, and a stage reads {PARTITIONS_MAX}")
         number, of = self._chain.share
@@ -134,7 +134,8 @@ class TopicSource:
         places = list(wanted)
         starts, ends = self._client.offsets(places, START), self._client.offsets(places, END)
         found = {}
-        begins = starts if self._chain.start == "oldest" else ends
+        is_new = all(one is None for one in wanted.values())  # else partitions were added, whose records all count
+        begins = ends if is_new and self._chain.start == "newest" else starts
         for place, one in wanted.items():
             offset = begins[place] if one is None else one
             if 0 <= offset < starts[place]:
@@ -188,6 +189,8 @@ class TopicSource:
 
     def keep(self, places: Mapping[int, Position]) -> None:
         """See `Source`."""
+        if len(self._look().partitions) > self._count:  # the delivery opens it again
+            raise Unavailable(f"{self._topic} has more partitions now")
         if self._is_own:
             return
         changed = {(self._topic, number): one.offset for number, one in places.items()}

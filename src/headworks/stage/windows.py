@@ -51,7 +51,7 @@ class Windows:
         self._marks = dict(marks)
         self._open: dict[int, dict[int, int]] = {}  # window → partition → its first offset there
         self._times: dict[int, int] = {}  # by partition: the newest time
-        self.closed_ms = max((one.closed_ms for one in marks.values()), default=0)
+        self.closed_ms = min((one.closed_ms for one in marks.values()), default=0)
         self.late = 0  # records that came too late
 
     def add(self, partition: int, offset: int, time_ms: int, now_ms: float = inf) -> int | None:
@@ -59,12 +59,16 @@ class Windows:
         if time_ms <= now_ms + AHEAD_MS:
             self._times[partition] = max(time_ms, self._times.get(partition, 0))
         window = time_ms - time_ms % self._length_ms
-        if window + self._length_ms <= self.closed_ms:
+        if window + self._length_ms <= self._closed_in(partition):
             self.late += offset >= self._marks.get(partition, Mark()).seen
             return None
         first = self._open.setdefault(window, {})
         first[partition] = min(offset, first.get(partition, offset))
         return window
+
+    def _closed_in(self, partition: int) -> int:
+        """Another instance may have had this partition before, and have been further."""
+        return max(self.closed_ms, self._marks.get(partition, Mark()).closed_ms)
 
     def complete(self, behind: Mapping[int, bool], silent_ms: int, now_ms: float = inf) -> list[int]:
         """The windows to close now. `behind`: by partition, whether more records are there already; `silent_ms`: so
@@ -87,6 +91,6 @@ class Windows:
         """
         firsts = {number: [first[number] for first in self._open.values() if number in first] for number in following}
         return {
-            number: (min([*firsts[number], offset]), Mark(self.closed_ms, offset))
+            number: (min([*firsts[number], offset]), Mark(self._closed_in(number), offset))
             for number, offset in following.items()
         }

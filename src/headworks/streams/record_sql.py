@@ -133,7 +133,7 @@ def query_problem(sql: str, fields: Collection[str] | None = None) -> tuple[str,
     """Why SQLite refuses a query, and the unknown column if that is the reason; None when it is right. `fields`: those
     that a record can have; None: any.
     """
-    if problem := quoting_problem(sql):
+    if problem := quoting_problem(sql) if normalized(sql) else "there is no query":
         return problem, None
     database = sqlite3.connect(":memory:")
     sql, names = normalized(sql), [*OWN, *columns_of(fields or ())]

@@ -9,17 +9,19 @@ Read next: `record_sql.py`.
 from __future__ import annotations
 
 import re
+from itertools import takewhile
 
 _TOKEN = re.compile(
-    r"""--[^\n]*|/\*.*?(?:\*/|\Z)|'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]|\w+|\s+|.""", re.DOTALL
+    r"""--[^\r\n]*|/\*.*?(?:\*/|\Z)|'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]|\w+|\s+|.""", re.DOTALL
 )
 _WORD = re.compile(r'"[\w%*]+"')  # as the name of a field it would hardly have quotes
 _COMPARING = (["="], ["<", ">"], ["like"], ["glob"], ["in", "("])
 
 
 def _tokens(sql: str) -> list[str]:
-    """With a space for each comment."""
-    return [" " if one.startswith(("--", "/*")) else one for one in _TOKEN.findall(sql.removeprefix("\ufeff"))]
+    """With an ordinary space for each comment, and for the spaces of text that was copied from a page."""
+    found = _TOKEN.findall(sql.removeprefix("\ufeff"))
+    return [" " if one.startswith(("--", "/*")) or (one.isspace() and not one.isascii()) else one for one in found]
 
 
 def _is_quoted(token: str) -> bool:
@@ -32,6 +34,15 @@ def normalized(sql: str) -> str:
         "`" + one[1:-1].replace('""', '"').replace("`", "``") + "`" if _is_quoted(one) else one for one in _tokens(sql)
     ]
     return "".join(tokens).strip().rstrip("; \t\r\n")
+
+
+def groups_by_key(sql: str) -> bool:
+    """Whether each row of the result surely comes of records with one key."""
+    words = [one.casefold() for one in _tokens(sql) if one.strip()]
+    if words.count("select") != 1 or words.count("group") != 1 or {"over", "join", "limit", "distinct"} & {*words}:
+        return False
+    terms = " ".join(takewhile(lambda one: one not in ("having", "order", ";"), words[words.index("group") + 2 :]))
+    return "key" in re.sub(r"\(.*\)", "()", terms).split(" , ")
 
 
 def quoting_problem(sql: str) -> str:

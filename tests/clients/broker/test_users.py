@@ -52,7 +52,7 @@ class Secured:
 
     def set_password(self, name: str, password: str) -> None:
         (self.home / name).touch(mode=0o600)
-        (self.home / name).write_text(f"{password}\n")
+        (self.home / name).write_text(f"{password}\r\n\n \n")  # as editors leave it
 
     def change(self, read: str = "plc.*", **more: Any) -> None:
         users = {

@@ -174,6 +174,22 @@ def test_rows_of_a_table_arrive_once(kind: str, arena: Arena, tmp_path: Path) ->
     assert sorted(read()) == list(range(rows)), stage.log()
 
 
+def test_partitions_that_are_added_are_read(broker: Running, tmp_path: Path) -> None:
+    feed(broker, "growing", range(1))
+    with running_stage(tmp_path, broker.address, StageSpec("growing", ("grown",), start="newest")) as stage:
+        with connect(broker.address) as client:
+            wait_for(lambda: client.committed("main.stage.to.grown"), "the stage to begin")
+            client.add_partitions("growing", 8)
+        produce(broker.address, "growing", [{"n": n, "key": n} for n in range(50)])
+        wait_for(lambda: len(consume(broker.address, "grown")) == 50, stage.log())
+
+
+def test_a_wrong_query_makes_no_dead_letters(broker: Running, tmp_path: Path) -> None:
+    """It may come from a file that was changed after `hw apply`."""
+    with running_stage(tmp_path, broker.address, StageSpec("any", ("other",), sql="select from")) as stage:
+        assert stage.process is not None and stage.process.wait(60) == 1 and "cannot use the query" in stage.log()
+
+
 def test_a_column_without_numbers_is_named(arena: Arena, tmp_path: Path) -> None:
     with closing(sqlite3.connect(tmp_path / "orders.db")) as table:
         table.execute("create table orders (id text, n integer)")

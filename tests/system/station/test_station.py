@@ -58,3 +58,20 @@ def test_the_station_collects_and_survives_kills(station: Site) -> None:
     wait_for((station.home / "station" / "report.txt").exists, "the report that follows a rollup")
     station.hw("run", "storm").good()
     wait_for(lambda: "a storm begins" in station.hw("logs", "plc").out, "the PLC to tell of the storm")
+
+
+def test_the_means_wait_for_the_cluster_and_arrive_once(station: Site) -> None:
+    """With windows of a second, so that nobody waits for a minute."""
+    text = (station.folder / "platform.yaml").read_text()
+    assert "window: 1m" in text
+    (station.folder / "platform.yaml").write_text(text.replace("window: 1m", "window: 1s"))
+    port = free_port()
+    uplink = station.folder / "uplink.yaml"
+    uplink.write_text(uplink.read_text().replace("127.0.0.1:9092", f"127.0.0.1:{port}"))
+    station.hw("up", str(station.folder), "-f", str(uplink), "--wait").good()
+    wait_for(lambda: "waiting for kafka" in station.hw("why", "uplink").out, "means that wait")
+    with site() as central:
+        central.up(f"engines: {{streams: 'embedded://127.0.0.1:{port}'}}\n")
+        arrived = wait_for(lambda: central.hw("topic", "tail", "station.minutes", "-n", "999", "--raw").out, "means")
+    assert '"readings":' in arrived
+    assert station.hw("topic", "tail", "plc.minutes", "-n", "999", "--raw").out.startswith(arrived)

@@ -11,6 +11,7 @@ from headworks.errors import Refused
 from headworks.stage.transform import Program, Sql, record_of_line
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_sql import query_problem
+from headworks.streams.sql_text import groups_by_key
 from headworks.streams.window_sql import WindowQuery
 
 
@@ -43,7 +44,7 @@ def test_a_text_in_double_quotes_is_explained(part: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "sql", ["\ufeffselect a from records", "-- all\r\nselect a\r\nfrom records; -- end\r\n", "select a from records ;;"]
+    "sql", ["\ufeffselect a from records", "-- all\r\nselect a\r\nfrom records; -- end\r\n", "select a from records ;;", "-- x\rselect\u00a0a\rfrom records"]
 )
 def test_a_query_may_be_as_editors_save_it(sql: str) -> None:
     assert query_problem(sql) is None and made(sql, b'{"a":1}') == [{"a": 1}]
@@ -57,6 +58,22 @@ def test_times_may_have_each_usual_unit(time: Any) -> None:
     (record,) = Sql("select at as time, 1 as n from records").apply("t", 0, [Record(None, value, (), 0)]).records
     assert record.timestamp_ms == 1700000000250
     assert record_of_line(json.dumps({"time": time, "value": 1}).encode(), 0).timestamp_ms == 1700000000250
+
+
+@pytest.mark.parametrize(
+    ("sql", "is_by_key"),
+    [
+        ("select key, avg(a) as a from records group by KEY having a > 1", True),
+        ("select count(*) from records group by unit, key;", True),
+        ("select unit as key, count(*) from records group by unit", False),
+        ("select count(*) from records group by substr(key, 1, 2)", False),
+        ("select count(*) from records group by coalesce(a, key, b)", False),
+        ("select count(*) from (select key from records group by key)", False),
+        ("select key from records group by key order by count(*) limit 1", False),
+    ],
+)
+def test_instances_can_share_a_window_only_by_keys(sql: str, is_by_key: bool) -> None:
+    assert groups_by_key(sql) == is_by_key
 
 
 def test_a_tombstone_stays_one() -> None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import random
+import re
 from pathlib import Path
 
 import pyarrow.parquet as pq
@@ -12,6 +14,7 @@ from headworks.stage.parquet import ParquetTarget
 from headworks.stage.window_delivery import WindowDelivery
 from headworks.stage.windows import Mark, Windows
 from headworks.streams.log.record_batch import Record
+from headworks.streams.window_sql import WindowQuery
 from support.listed_source import ListedSource
 
 MINUTE, LATE = 60_000, 10_000
@@ -52,6 +55,12 @@ def test_a_record_of_another_year_is_a_dead_letter(tmp_path: Path) -> None:
     target = ParquetTarget(str(tmp_path), "s", 0.0)
     WindowDelivery("files", (source, target), "select count(*) as n from records", (60.0, 0.0)).run(source.over)
     assert list(source.dead) == [1] and pq.read_table(tmp_path)["n"].to_pylist() == [2]
+
+
+def test_partitions_of_two_instances_keep_what_each_had_closed() -> None:
+    windows = Windows(MINUTE, LATE, {0: Mark(MINUTE, 9), 1: Mark(2 * MINUTE, 9)})
+    assert windows.add(0, 5, 70_000) == MINUTE and windows.add(1, 5, 70_000) is None
+    assert windows.places({0: 6, 1: 6}) == {0: (5, Mark(MINUTE, 6)), 1: (6, Mark(2 * MINUTE, 6))}
 
 
 def test_the_partition_that_is_furthest_behind_decides() -> None:
@@ -107,3 +116,14 @@ def _run(partitions: tuple[list[int], ...], chance: random.Random, crashes: floa
                 at[number] += 1
                 continue
             break
+
+
+def test_S9_the_means_of_a_minute_need_less_than_a_tenth_of_the_bytes() -> None:
+    """With the query of the example, and its reading each second."""
+    sql = re.findall(r"sql: (.*)", (Path(__file__).parents[3] / "examples/station/platform.yaml").read_text())[0]
+    readings = [json.dumps({"level": 1.6 + n / 997, "flow": n / 7, "pump": 1}).encode() for n in range(60)]
+    query = WindowQuery(sql)
+    for value in readings:
+        query.add(0, Record(None, value, (), 0))
+    ((mean,), count) = query.close(0, 0)
+    assert count == 60 and 10 * len(mean.value or b"") < sum(map(len, readings))

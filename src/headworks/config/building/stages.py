@@ -10,17 +10,22 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 
 import msgspec
 
 from headworks.config.building.declared import Declared
 from headworks.config.reading.suggestions import did_you_mean
+from headworks.config.reading.text_files import read_text
+from headworks.config.reading.variables import VariableError, expand
 from headworks.config.schema.stages import Stage
 from headworks.durations import duration
+from headworks.errors import Error
 from headworks.model.limits import NAME
 from headworks.model.specs import TopicSpec, UnitSpec
 from headworks.model.stages import NEEDS_TABLE, Address, StageSpec, group_of, is_topic, parse_address
 from headworks.streams.kafka.connection import CHECK_HOST, PROPERTIES, PROTOCOL
+from headworks.streams.sql_text import groups_by_key
 
 PROGRAM = ("python", "-m", "headworks.stage")  # each run gets the Python of Headworks for it
 WINDOW_S_MIN = 0.1
@@ -91,8 +96,8 @@ def _window(declared: Declared, settings: Stage) -> float:
         declared.refuse(("window",), "a window needs `sql`", "say what comes of its records", key=True)
     if settings.window < WINDOW_S_MIN:
         declared.refuse(("window",), f"a window has at least {WINDOW_S_MIN:g} s", "")
-    if settings.instances is not None:
-        hint = "take `instances` out: one stage sees all partitions"
+    if settings.instances is not None and not groups_by_key(settings.sql or ""):
+        hint = "take `instances` out, or `group by key`: all records with one key are in one partition"
         declared.refuse(("instances",), "each instance would see a part of a window", hint, key=True)
     return 0.0 if settings.bypass else settings.window
 
@@ -140,13 +145,21 @@ def _sql(declared: Declared, settings: Stage) -> str:
     if len(sql) > SQL_CHARS_MAX:
         declared.refuse(("sql",), f"this is longer than {SQL_CHARS_MAX} characters", "write several stages")
         return ""
-    if "${" not in sql:
+    if (text := _with_files(sql)) is not None:
         from headworks.streams.record_sql import query_problem
 
-        if problem := query_problem(sql):
+        if problem := query_problem(text):
             declared.refuse(("sql",), f"SQLite does not accept this: {problem[0]}", "the table is called `records`")
             return ""
     return "" if settings.bypass else sql
+
+
+def _with_files(sql: str) -> str | None:
+    """The query as a run would get it now; None when only the run can know."""
+    try:
+        return expand(sql, lambda ref: read_text(Path(ref.name), "query") if ref.kind == "file" else None)
+    except (VariableError, Error):
+        return None
 
 
 def check_stages(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str, TopicSpec]) -> None:

@@ -12,8 +12,7 @@ from pathlib import Path
 import msgspec
 
 from headworks import files
-from headworks.config.reading.text_files import read_text
-from headworks.config.secrets import private_problem, secret_path
+from headworks.config.secrets import private_problem, read_password, secret_path
 from headworks.errors import Error, Refused
 from headworks.home import Layout
 from headworks.model.specs import BrokerSpec
@@ -69,7 +68,7 @@ class AccessWriter:
         path = secret_path(self._home, reference)
         if problem := private_problem(path):
             raise Refused(problem)
-        password = read_text(path, f"file {path}")
+        password = read_password(path, f"file {path}")
         if not password:
             raise Refused(f"{path} is empty")
         return password

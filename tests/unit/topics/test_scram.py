@@ -1,0 +1,64 @@
+"""SCRAM as RFC 5802 describes it, with the example of RFC 7677, and the account behind quotas."""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+from base64 import b64decode, b64encode
+
+import pytest
+
+from headworks.errors import Denied
+from headworks.streams.broker.quotas import Account
+from headworks.streams.scram import ScramExchange, keys_of
+
+SALT = b64decode("W22ZaJ0SNY7soEsUEjb6gQ==")
+FIRST = "n=user,r=rOprNGfwEbeRWgbNEkqO"
+
+
+def proof_of(password: str, signed: str) -> bytes:
+    client = hmac.digest(hashlib.pbkdf2_hmac("sha256", password.encode(), SALT, 4096), b"Client Key", "sha256")
+    signature = hmac.digest(hashlib.sha256(client).digest(), signed.encode(), "sha256")
+    return bytes(one ^ other for one, other in zip(client, signature, strict=True))
+
+
+def log_in(final: str, password: str = "pencil", more: bytes = b"") -> bytes:
+    exchange = ScramExchange("SCRAM-SHA-256", lambda _: (SALT, keys_of("SCRAM-SHA-256", "pencil", SALT)))
+    challenge = exchange.challenge(f"n,,{FIRST}".encode()).decode()
+    final = final.format(challenge.split(",")[0][2:])
+    proof = proof_of(password, f"{FIRST},{challenge},{final}") + more
+    return exchange.prove(f"{final},p={b64encode(proof).decode()}".encode())
+
+
+def test_keys_and_this_client_are_those_of_the_example() -> None:
+    nonce = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0"
+    signed = f"{FIRST},r={nonce},s={b64encode(SALT).decode()},i=4096,c=biws,r={nonce}"
+    server = hmac.digest(keys_of("SCRAM-SHA-256", "pencil", SALT).server, signed.encode(), "sha256")
+    assert b64encode(proof_of("pencil", signed)) == b"dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="
+    assert b64encode(server) == b"6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="
+
+
+@pytest.mark.parametrize("final", ["c=biws,r={}", "c=biws,r={},x=more", "c=biws,r=rOprNGfwEbeRWgbNEkqO{}"])
+def test_a_client_with_the_password_is_let_in(final: str) -> None:
+    assert log_in(final).startswith(b"v=")
+
+
+@pytest.mark.parametrize(
+    ("final", "password", "more"),
+    [
+        ("c=biws,r={}", "pen", b""),
+        ("c=biws,r={}", "pencil", b"x"),
+        ("c=eSws,r={}", "pencil", b""),
+        ("c=biws,r=rOprNGfwEbeRWgbNEkqO", "pencil", b""),
+    ],
+    ids=["password", "length", "binding", "nonce"],
+)
+def test_others_are_not(final: str, password: str, more: bytes) -> None:
+    with pytest.raises(Denied):
+        log_in(final, password, more)
+
+
+def test_a_quota_allows_one_second_at_once_and_then_its_average() -> None:
+    account = Account()
+    assert [account.charge(1000, 1000, now_ms) for now_ms in (0, 0, 500, 60_000, 60_000)] == [0, 1000, 1500, 0, 1000]
+    assert (account.bytes, account.delayed_ms) == (5000, 3000) and account.charge(10**9, None, 60_000) == 0
