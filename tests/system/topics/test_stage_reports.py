@@ -29,7 +29,9 @@ def here() -> Iterator[Site]:
     """It declares no topic, and its PostgreSQL is away."""
     with site() as place:
         with closing(sqlite3.connect(place.folder / "shop.db")) as shop:
-            shop.executescript("create table sales (id integer, who text); insert into sales values (1, 'Ann'), (2, 'Li')")
+            shop.executescript(
+                "create table sales (id integer, who text); insert into sales values (1, 'Ann'), (2, 'Li')"
+            )
         (place.folder / "pass.sh").write_text('grep "$WORD" || true')
         (place.home / "secrets").mkdir(parents=True)
         (place.home / "secrets/db").touch(0o600)
@@ -65,7 +67,9 @@ def test_a_table_and_a_program_are_tried_from_any_folder(here: Site) -> None:
 def test_the_limits_of_the_broker_are_shown(here: Site) -> None:
     limits = {one["name"]: one for one in here.hw("topic", "limits", "--json").good().json["limits"]}
     assert limits.keys() == {"connections", "partitions"}
-    assert f'headworks_broker_limit{{resource="connections"}} {limits["connections"]["limit"]}' in here.hw("metrics").out
+    assert (
+        f'headworks_broker_limit{{resource="connections"}} {limits["connections"]["limit"]}' in here.hw("metrics").out
+    )
 
 
 def test_a_stage_that_is_stopped_is_not_reported_as_connected(here: Site) -> None:

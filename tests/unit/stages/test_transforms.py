@@ -44,7 +44,13 @@ def test_a_text_in_double_quotes_is_explained(part: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "sql", ["\ufeffselect a from records", "-- all\r\nselect a\r\nfrom records; -- end\r\n", "select a from records ;;", "-- x\rselect\u00a0a\rfrom records"]
+    "sql",
+    [
+        "\ufeffselect a from records",
+        "-- all\r\nselect a\r\nfrom records; -- end\r\n",
+        "select a from records ;;",
+        "-- x\rselect\u00a0a\rfrom records",
+    ],
 )
 def test_a_query_may_be_as_editors_save_it(sql: str) -> None:
     assert query_problem(sql) is None and made(sql, b'{"a":1}') == [{"a": 1}]
