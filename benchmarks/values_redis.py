@@ -20,11 +20,11 @@ import msgspec
 import psutil
 from redis import Redis
 
-ROOT = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "examples" / "station")]
-
 from headworks import unit
 from headworks.values.redis import READINGS
+
+ROOT = Path(__file__).resolve().parent.parent
+sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "examples" / "station")]
 
 STATIONS = 100
 END_S = 30.0  # for the last readings

@@ -22,7 +22,9 @@ from support.tidy_names import (
 SAME_NAME = {"Shared": "units import one for threads or one for asyncio, and both names are public"}
 
 # A short module may have one user for the reason behind it.
-ON_ITS_OWN = {"headworks/streams/log/retention.py": "engineers who know Kafka look for this name"}
+ON_ITS_OWN = {
+    "headworks/system/api/stages.py": "each resource of the API has the module with its name",
+"headworks/streams/log/retention.py": "engineers who know Kafka look for this name"}
 
 # A name that others use keeps its spelling.
 OLD_TERMS_KEPT = {

@@ -166,9 +166,10 @@ class TableTarget:
             self._add(missing)
         types = self._columns
         made = {name: one for name, one in zip(names, fields.values(), strict=True) if name in types}
-        if self._database.types.exact in (types[name] for name, one in made.items() if isinstance(one, float)):
+        exact = self._database.types.exact
+        if any(isinstance(one, float) and types[name] == exact for name, one in made.items()):
             digits = zip(names, _with_all_digits(record, fields), strict=True)
-            made |= {name: one for name, one in digits if types.get(name) == self._database.types.exact}
+            made |= {name: one for name, one in digits if types.get(name) == exact}
         own = {name: row.columns[name] for name in OWN if name in types and made.get(name) is None}
         if record.value is None and "key" not in own:  # a tombstone says nothing but its key
             return {}

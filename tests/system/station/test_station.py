@@ -60,8 +60,9 @@ def test_the_station_collects_and_survives_kills(station: Site) -> None:
     wait_for(lambda: "a storm begins" in station.hw("logs", "plc").out, "the PLC to tell of the storm")
 
 
+@pytest.mark.nightly
 def test_the_means_wait_for_the_cluster_and_arrive_once(station: Site) -> None:
-    """With windows of a second, so that nobody waits for a minute."""
+    """With windows of a second, so that the test need not wait for a minute."""
     text = (station.folder / "platform.yaml").read_text()
     assert "window: 1m" in text
     (station.folder / "platform.yaml").write_text(text.replace("window: 1m", "window: 1s"))

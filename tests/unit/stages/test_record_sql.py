@@ -126,7 +126,7 @@ def test_an_endless_query_ends(monkeypatch: pytest.MonkeyPatch) -> None:
         ("select a from record", "no such table: record"),
         ("delete from records", "no such table: records"),
         ("select 1; select 2", "one statement"),
-        ("", "incomplete input"),
+        ("", "there is no query"),
     ],
 )
 def test_wrong_queries_are_found_without_a_record(sql: str, told: str) -> None:

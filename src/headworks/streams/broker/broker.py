@@ -88,7 +88,7 @@ class Broker:
             self._log.guard = self._authorizer.guard(pending.connection)
         else:
             self._log.guard = topic_guard(user, pending.api)
-            self.quotas.admit(user, pending)
+            self.quotas.count(user, pending)
         try:
             return method(pending) if user is None else answer_for(user, pending, method)
         finally:

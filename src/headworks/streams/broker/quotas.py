@@ -53,7 +53,7 @@ class Quotas:
         self._accounts: dict[tuple[str, str], Account] = {}
         self._measured: tuple[int, dict[tuple[str, str], int]] = (loop.now_ms(), {})
 
-    def admit(self, user: BrokerUser, pending: PendingRequest) -> None:
+    def count(self, user: BrokerUser, pending: PendingRequest) -> None:
         """A user's request is about to be answered."""
         if pending.api is Produce:
             size = sum(len(records) for _, records in pending.request.batches)

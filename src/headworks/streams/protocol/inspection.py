@@ -1,7 +1,7 @@
 """Requests of tools that inspect a cluster.
 
 About replicas: a broker with one node has one replica of each partition, so none can move, and no other leader can be
-elected. About access lists, quotas and passwords, which clients cannot change: some tools send these before other requests,
+elected. About access lists, quotas and passwords, which are fixed here: some tools send these before other requests,
 so they get Kafka's response for a cluster without an authorizer, or an empty list.
 """
 
