@@ -24,7 +24,8 @@ SAME_NAME = {"Shared": "units import one for threads or one for asyncio, and bot
 # A short module may have one user for the reason behind it.
 ON_ITS_OWN = {
     "headworks/system/api/stages.py": "each resource of the API has the module with its name",
-"headworks/streams/log/retention.py": "engineers who know Kafka look for this name"}
+    "headworks/streams/log/retention.py": "engineers who know Kafka look for this name",
+}
 
 # A name that others use keeps its spelling.
 OLD_TERMS_KEPT = {
