@@ -27,7 +27,7 @@ from headworks.streams.protocol.api import PartitionResult, TopicResult
 
 Reassigned = AlterPartitionReassignments.Response.Topic
 ONE_NODE = f"cannot place replicas there: this broker has only the node {NODE}"
-NO_QUOTAS = "cannot change quotas: this broker has none"
+NO_QUOTAS = "cannot change quotas: `broker:` in platform.yaml sets them"
 DECLARED_USERS = "cannot change a password here: `broker:` in platform.yaml declares the users"
 
 
