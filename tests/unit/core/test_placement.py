@@ -171,6 +171,7 @@ def steps(act: Callable[[], Shares]) -> tuple[Shares, int]:
         return trace
 
     before = sys.gettrace()
+    sys._getframe().f_trace_opcodes = True  # Python 3.12 reports instructions only if a frame has asked before
     sys.settrace(trace)
     try:
         return act(), count
