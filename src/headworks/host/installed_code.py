@@ -27,6 +27,7 @@ BROKER = (
     "home.py",
     "names.py",
     "procfs.py",
+    "regexes.py",
     "sd_notify.py",
     "model",
     "schedules",
