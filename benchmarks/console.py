@@ -27,6 +27,7 @@ sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 
 import headworks
 from headworks.model.specs import Logs
+from headworks.system.runs.usage_meter import EVERY_S
 from support.browser import Tab, browsing, chromium, new_tab, start_console
 from support.platform import Platform, running, service, task
 from support.processes import with_environment
@@ -208,6 +209,10 @@ def many_units(browser: Browser, found: Found, options: argparse.Namespace) -> N
             for _ in range(options.rounds):
                 found.values.setdefault("busy click", []).extend(clicks(tab, options.units))
         time.sleep(LINGER_S)
+        if options.idle >= EVERY_S:  # the first report of what each run uses belongs to the start
+            reports = platform.home / "runtime/units/main" / f"unit-{options.units - 1:05}/0/reports.json"
+            wait_for(lambda: '"resources"' in reports.read_text(), "the first minute", timeout_s=START_S_MAX)
+            time.sleep(1)
         found.add({f"idle {name}": value for name, value in processor(platform, options.idle).items()})
 
 

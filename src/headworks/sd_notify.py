@@ -12,7 +12,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
-SIGN_S_MAX = 10.0
+FIRST_SIGN_S_MAX = 10.0  # the first one that repeats READY
+SIGN_S_MAX = 20.0  # each wakes this process and boot
 
 
 class Notify:
@@ -31,13 +32,13 @@ class Notify:
             with suppress(OSError):
                 self._socket.sendto(text.encode(), self._address)
 
-    def pulse(self, after: Callable[[float, Callable[[], None]], object]) -> None:
+    def pulse(self, after: Callable[[float, Callable[[], None]], object], wait_s_max: float = FIRST_SIGN_S_MAX) -> None:
         """Send a watchdog message now and then regularly. `after(seconds, function)` schedules a call on the event
         loop. Each message repeats READY, since the receiver may have been away the first time.
         """
         if self._every_s:
             self.send("READY=1\nWATCHDOG=1")
-            after(self._every_s, partial(self.pulse, after))
+            after(min(wait_s_max, self._every_s), partial(self.pulse, after, SIGN_S_MAX))
 
     def end(self) -> None:
         """Send no more watchdog messages."""

@@ -70,6 +70,8 @@ def receive(runs: _Runs, run: Run, sock: socket.socket) -> None:
     notes = parse(sock.recv(MESSAGE_BYTES_MAX))
     settled = "WATCHDOG" in notes or "READY" in notes  # else more time that it was given while loading still counts
     run.heard_at, run.misses = max(0.0 if settled else run.heard_at, time.monotonic()), 0
+    if run.state == RUNNING and run.timer and 0 < run.timer[0] - time.monotonic() < 0.75 * run.spec["watchdog_s"]:
+        check_watchdog(runs, run)  # boot is awake now, so the timer need not wake it
     if notes.get("READY") == "1":
         runs.ready(run)
     if "STATUS" in notes and notes["STATUS"] != run.status_text:

@@ -13,6 +13,8 @@ from typing import NamedTuple
 
 from headworks.procfs import boot_id
 
+STAT_BYTES_MAX = 4096
+
 
 class Stat(NamedTuple):
     """The fields of /proc/PID/stat that Headworks needs. `state` is X when there is no such process."""
@@ -28,12 +30,16 @@ class Stat(NamedTuple):
 def stat(pid: int) -> Stat:
     """What the kernel says about this process."""
     try:
-        with open(f"/proc/{pid}/stat", "rb") as file:
-            fields = file.read().rpartition(b")")[2].split()  # the name before it may contain anything
+        file = os.open(f"/proc/{pid}/stat", os.O_RDONLY)  # `open` makes twice as many calls, for each of all processes
+        try:
+            line = os.read(file, STAT_BYTES_MAX)
+        finally:
+            os.close(file)
     except OSError:
         return Stat()
-    parent, session, start, rss = (int(fields[number]) for number in (1, 3, 19, 21))
-    return Stat(fields[0].decode(), parent, session, sum(map(int, fields[11:15])), start, rss)
+    fields = line.rpartition(b")")[2].split(None, 22)  # the name before it may contain anything
+    ticks = int(fields[11]) + int(fields[12]) + int(fields[13]) + int(fields[14])
+    return Stat(fields[0].decode(), int(fields[1]), int(fields[3]), ticks, int(fields[19]), int(fields[21]))
 
 
 def is_running(pid: int, start_ticks: int | None = None) -> bool:

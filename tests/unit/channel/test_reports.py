@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 from collections.abc import Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -13,7 +14,17 @@ from headworks.errors import Refused
 from headworks.model.report_limits import REPORT_BYTES_MAX
 from headworks.model.state import Exit, Instance, Now, Run
 from headworks.system.unit_data import reports
-from headworks.system.unit_data.reports import KEPT, KEPT_RUNS, Report, Reports, derived, merged, reported, resources
+from headworks.system.unit_data.reports import (
+    KEPT,
+    KEPT_RUNS,
+    REPEATED_RUNS_MAX,
+    Report,
+    Reports,
+    derived,
+    merged,
+    reported,
+    resources,
+)
 
 NOW = Now(steady=1000.0, wall=5000.0)
 
@@ -77,3 +88,13 @@ def test_no_report_is_lost_when_two_threads_write_at_the_end(tmp_path: Path, mon
         go.set()
         last.result()
     assert [report.report for report in reports.read(reporter.path("main/web")).reports] == ["1", "2"]
+
+
+@pytest.mark.parametrize(("runs", "expected"), [(REPEATED_RUNS_MAX, [10, 10, 20]), (REPEATED_RUNS_MAX + 1, [10, 20])])
+def test_the_usage_of_many_runs_is_written_only_when_it_changes(tmp_path: Path, runs: int, expected: list[int]) -> None:
+    reporter = reports.Reporter(tmp_path)
+    for minute, rss_bytes in enumerate((10, 10, 20)):
+        used = {f"main/web.{number}#1": (0.0, rss_bytes) for number in range(runs)}
+        reporter.add_usage(used, Now(60.0 * minute, 60.0 * minute))
+    asyncio.run(reporter.finish())
+    assert [one.report["rss_bytes"] for one in reports.read(reporter.path("main/web.0")).reports] == expected

@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import secrets
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from pathlib import Path
 from typing import Any
@@ -28,13 +28,14 @@ from headworks.host.output.files import folder_of
 from headworks.host.output.kept_runs import kept_runs
 from headworks.model.report_limits import REPORT_BYTES_MAX
 from headworks.model.state import Instance, Now, Run, State
-from headworks.names import run_number
+from headworks.names import instance_of, run_number
 from headworks.streams.log.journal_writer import JournalWriter
 
 FILE_NAME = "reports.json"
 KEPT = {"own": 100, "resources": 60}  # of each kind; `spawn` and `exit` share a ring
 KEPT_RUNS = 100
 OWN_BYTES_MAX = 4 << 20  # all own reports of an instance together
+REPEATED_RUNS_MAX = 16  # with more living runs, usage is reported only when it has changed: each report is a new file
 GATHER_S = 0.1  # reports that come close together are written together
 
 
@@ -135,6 +136,7 @@ class Reporter:
         self._writer = JournalWriter(self._write, late_s=GATHER_S)
         self._late: dict[str, list[Report]] = {}  # what could not be written, by instance
         self._told: dict[str, list[str]] = {}  # instance: ids of what was derived last
+        self._used: dict[str, tuple[float | None, int]] = {}  # run: what it used at the last measurement
 
     def path(self, instance: str) -> Path:
         """The file of an instance."""
@@ -152,6 +154,13 @@ class Reporter:
             if fresh := [report for report in found if report.id not in told]:
                 self.add(name, fresh)
                 self._told[name] = [report.id for report in found]
+
+    def add_usage(self, used: Mapping[str, tuple[float | None, int]], now: Now) -> None:
+        """Report what all living runs use: processor in percent, and bytes."""
+        known, self._used = self._used if len(used) > REPEATED_RUNS_MAX else {}, dict(used)
+        for run, usage in used.items():
+            if known.get(run) != usage:
+                self.add(instance_of(run), [resources(run, *usage, now)])
 
     def add(self, instance: str, reports: list[Report]) -> None:
         """Have these written soon."""

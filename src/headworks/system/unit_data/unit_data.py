@@ -34,7 +34,7 @@ from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import start_task
 from headworks.system.runs.usage_meter import EVERY_S, Meter
 from headworks.system.unit_data.pushes import Pushes
-from headworks.system.unit_data.reports import Reporter, resources
+from headworks.system.unit_data.reports import Reporter
 from headworks.system.unit_data.shared_data import Writer
 from headworks.system.unit_data.shared_data_files import SharedTables
 from headworks.values import Watch, open_values
@@ -183,8 +183,7 @@ class UnitData:
         while True:
             await asyncio.sleep(EVERY_S)
             now = self.clock.now()
-            for run, (cpu_percent, rss_bytes) in (await meter.sample(self.controller.state, now.steady)).items():
-                self.reporter.add(instance_of(run), [resources(run, cpu_percent, rss_bytes, now)])
+            self.reporter.add_usage(await meter.sample(self.controller.state, now.steady), now)
 
     # --- what a unit says about itself
 
