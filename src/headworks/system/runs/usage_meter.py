@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
 
 from headworks.host.resource_usage import sample
 from headworks.model.state import State
@@ -24,6 +25,7 @@ class Meter:
         self.latest: dict[str, tuple[float | None, int]] = {}  # run: CPU in percent of one processor, bytes
         self._cpu: dict[str, tuple[float, float]] = {}  # run: instant, CPU seconds
         self._one = asyncio.Lock()
+        self._thread = ThreadPoolExecutor(1, "usage")  # in a shared pool, each piece of work wakes several threads
 
     async def sample(
         self, state: State, now_steady: float, only: Iterable[str] | None = None
@@ -35,7 +37,7 @@ class Meter:
             fresh_from = time.monotonic() - FRESH_S
             if runs and all(run.id in self._cpu and self._cpu[run.id][0] > fresh_from for run in runs.values()):
                 return self.latest
-            found = await asyncio.to_thread(sample, runs.keys()) if runs else {}
+            found = await asyncio.get_running_loop().run_in_executor(self._thread, sample, runs.keys()) if runs else {}
             at = time.monotonic()
             latest, cpu = ({}, {}) if only is None else (dict(self.latest), self._cpu)
             for pid, usage in found.items():
