@@ -40,6 +40,7 @@ pools:                          # limits that several tasks share
 
 alerts:                         # events tell of problems that last; tasks send messages about them
   after: 30s                    # a planned restart is over by then
+  failed_after: 0s              # the same for a unit that is not tried again
   remind: 2h                    # until it is solved, or a person takes care of it
 
 zone: UTC                       # time zone of units that name none

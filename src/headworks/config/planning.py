@@ -129,7 +129,7 @@ def digest(spec: PlatformSpec) -> str:
     topics = [_topic_as_first_stored(topic) for _, topic in sorted(spec.topics.items())]
     shared = [] if spec.shared_topics == ("*",) else [spec.shared_topics]  # keeps older digests unchanged
     health = [] if spec.health == HealthSettings() else [spec.health]
-    alerts = [] if spec.alerts == AlertSettings() else [spec.alerts]
+    alerts = [] if spec.alerts == AlertSettings() else [_alerts_as_first_stored(spec.alerts)]
     console = [] if spec.console is None else [spec.console]
     disk = [] if spec.disk_limit_bytes is None else [{"disk_limit": spec.disk_limit_bytes}]
     apps = [{"apps_directory": spec.apps_directory}] if spec.apps_directory else []
@@ -153,6 +153,10 @@ def _as_first_stored(unit: UnitSpec) -> dict[str, Any]:
     if not stop["command"]:
         del stop["command"]
     return fields
+
+
+def _alerts_as_first_stored(alerts: AlertSettings) -> object:
+    return alerts if alerts.failed_after_s else {"after_s": alerts.after_s, "remind_s": alerts.remind_s}
 
 
 def _topic_as_first_stored(topic: TopicSpec) -> dict[str, Any]:

@@ -1,7 +1,8 @@
 """Alerts: when a problem is worth telling people, when they are reminded, and when it is over. Pure.
 
 A problem must last for `alerts: {after: …}`. So a planned restart is none, and neither is a crash after which the unit
-runs again at once. It is over when all was well for the same time, so a unit that comes and goes is one alert.
+runs again at once. A unit that is not tried again is an alert at once (`failed_after`), since waiting changes nothing.
+An alert is over when all was well for the time of `after`, so a unit that comes and goes is one alert.
 
     found problems ─► judge() ─► AlertsSeen ─► seen(): state and events in one commit
 
@@ -33,6 +34,7 @@ class Memory(Struct):
 
     wrong: dict[str, float] = field(default_factory=dict)
     well: dict[str, float] = field(default_factory=dict)
+    final: set[str] = field(default_factory=set)  # of the problems at the last look
 
 
 class Findings(Struct, frozen=True):
@@ -49,12 +51,16 @@ def judge(
 ) -> AlertsSeen | None:
     """What follows from what is found now; None when nothing does."""
     raised, repeated, solved = list[Alert](), list[Problem](), dict[str, str]()
+    memory.final.clear()
     for problem in found.problems:
+        if problem.final:
+            memory.final.add(problem.about)
         memory.well.pop(problem.about, None)
         since = memory.wrong.setdefault(problem.about, now.steady)
         alert = alerts.get(problem.about)
         if alert is None:
-            if now.steady - since >= settings.after_s and len(alerts) + len(raised) < ALERTS_MAX:
+            is_due = now.steady - since >= _wait_s(problem.about, memory, settings)
+            if is_due and len(alerts) + len(raised) < ALERTS_MAX:
                 raised.append(Alert(problem, now.wall - (now.steady - since), now.wall, now.wall))
         elif (again_at := _again_at(alert, settings)) is not None and now.wall >= again_at:
             repeated.append(problem)
@@ -72,9 +78,14 @@ def next_look_s(alerts: Mapping[str, Alert], memory: Memory, settings: AlertSett
     for a change.
     """
     due = [at + settings.after_s - now.steady for at in memory.well.values()]
-    due += [at + settings.after_s - now.steady for about, at in memory.wrong.items() if about not in alerts]
+    untold = ((about, at) for about, at in memory.wrong.items() if about not in alerts)
+    due += [at + _wait_s(about, memory, settings) - now.steady for about, at in untold]
     due += [at - now.wall for alert in alerts.values() if (at := _again_at(alert, settings)) is not None]
     return min((wait_s for wait_s in due if wait_s > 0), default=None)
+
+
+def _wait_s(about: str, memory: Memory, settings: AlertSettings) -> float:
+    return settings.failed_after_s if about in memory.final else settings.after_s
 
 
 def _again_at(alert: Alert, settings: AlertSettings) -> float | None:

@@ -16,6 +16,7 @@ class Problem(msgspec.Struct, frozen=True):
     failed: bool = False  # else it still works, or is tried again
     waiting: int = 0  # instances that wait for it
     run: str = ""  # its output tells why
+    final: bool = False  # Headworks does not try again, so it does not pass by itself
 
 
 class Alert(msgspec.Struct, frozen=True):

@@ -48,6 +48,12 @@ class HealthPart(msgspec.Struct, frozen=True):
     more: int = 0  # parts that are left out
     counted: bool = True  # false: this machine cannot measure it, so the state of its group does not depend on it
     node: str | msgspec.UnsetType = msgspec.UNSET  # of a group, in answers of several nodes
+    transient: bool = False  # degraded, but too briefly to be a fault: no event, no alert and no exit code tells of it
+
+    @property
+    def lasting_state(self) -> HealthState:
+        """The state without what may pass."""
+        return HealthState.OK if self.transient else self.state
 
     def on(self, node: str) -> HealthPart:
         """The same with the name of its node in all ids, such as `storage@edge-1`."""
@@ -76,14 +82,16 @@ def group(above: str, name: str, parts: Iterable[HealthPart], fine: str, /, **va
         reason += f"; and {wrong - 1} more problem{'s' if wrong > 2 else ''}"
     id = f"{above}{SEPARATOR}{name}" if above else name
     counts = dict(Counter(one.state.value for one in below))
+    is_counted = bool(measured or not below)
+    is_transient = wrong > 0 and all(one.lasting_state is HealthState.OK for one in measured)
     return HealthPart(
-        name, id, state, reason, values=values, counts=counts, parts=below, counted=bool(measured or not below)
+        name, id, state, reason, values=values, counts=counts, parts=below, counted=is_counted, transient=is_transient
     )
 
 
 def worst_first(parts: Iterable[HealthPart]) -> list[HealthPart]:
     """The worst first, else in their order. Parts that cannot be measured here are last."""
-    return sorted(parts, key=lambda one: -SEVERITY[one.state] if one.counted else 1)
+    return sorted(parts, key=lambda one: (-SEVERITY[one.state] if one.counted else 1, one.transient))
 
 
 def all_parts(parts: Sequence[HealthPart]) -> Iterable[HealthPart]:
@@ -136,7 +144,7 @@ MACHINE = ("compute", "storage", "network")
 def machine_parts(report: HealthReport) -> list[HealthPart]:
     """What is wrong with the machine."""
     found = [part for group in report.parts if group.name in MACHINE for part in group.parts if part.counted]
-    return [part for part in found if part.state is not HealthState.OK]
+    return [part for part in found if part.lasting_state is not HealthState.OK]
 
 
 def machine_problems(report: HealthReport) -> list[str]:

@@ -330,6 +330,7 @@ class AlertSettings(msgspec.Struct, frozen=True):
 
     after_s: float = 30.0
     remind_s: float = 7200.0  # 0: never
+    failed_after_s: float = 0.0  # in place of `after_s`, for a unit that is not tried again
 
 
 class PlatformSpec(msgspec.Struct, frozen=True):

@@ -18,6 +18,7 @@ from websockets.sync.client import unix_connect
 
 from headworks.model.specs import HealthSettings, PlatformSpec, TopicSpec
 from headworks.model.triggers import Data
+from support.cli import HW
 from support.disks import fill, mounted
 from support.platform import Platform, running, service, task
 from support.waiting import wait_for
@@ -139,21 +140,34 @@ def test_H2_disks_without_inodes(platform: Platform, tmp_path: Path) -> None:
 
 @pytest.mark.alone
 def test_H2_busy_processors(platform: Platform) -> None:
-    """What they do is shown at once; it is a fault when it lasts."""
+    """They are degraded at once. It is a fault, with events, alerts and an exit code, only when it lasts."""
     apply(platform, patience_s=600)
+
+    def told() -> list[str]:
+        return [one["kind"] for one in platform.get("/v1/events?limit=1000")["events"] if one["about"] == "compute:cpu"]
+
     busy = [subprocess.Popen(["sh", "-c", "while :; do :; done"]) for _ in range(os.cpu_count() or 1)]
     try:
-        wait_for(lambda: row(platform, "compute:cpu")["values"]["usage_ratio"] > 0.95, "busy processors")
-        assert row(platform, "compute:cpu")["state"] == "ok"
+        began = time.monotonic()
+        found = wait_for(lambda: now if (now := row(platform, "cpu"))["state"] == "degraded" else None, "the row")
+        assert time.monotonic() - began < SOON_S
+        assert found["transient"] and found["values"]["usage_ratio"] > 0.9
+        command = [HW, "health", "compute", "--home", str(platform.home)]
+        assert subprocess.run(command, capture_output=True, check=False).returncode == 0
+        assert "processors" not in str(platform.get("/v1/problems")["platform"])
+        assert not told()
         apply(platform, patience_s=2)
-        found = wait_for(lambda: now if (now := row(platform, "cpu"))["state"] == "degraded" else None, "a fault")
-        assert "have been in use for 2 s" in found["reason"]
+        found = wait_for(lambda: now if not (now := row(platform, "cpu"))["transient"] else None, "a fault")
+        assert found["state"] == "degraded" and "have been in use for 2 s" in found["reason"]
+        assert wait_for(told, "the event") == ["HealthDegraded"]
+        assert subprocess.run(command, capture_output=True, check=False).returncode == 3
     finally:
         for one in busy:
             one.kill()
             one.wait()
     apply(platform)
-    assert row(platform, "compute:cpu")["state"] == "ok"  # so long it has not lasted
+    found = row(platform, "compute:cpu")
+    assert found["state"] == "ok" or found["transient"]  # so long it has not lasted
 
 
 def test_H2_a_killed_broker(platform: Platform) -> None:

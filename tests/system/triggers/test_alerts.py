@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import json
 import subprocess
+import time
+
+import pytest
 
 from headworks.model.specs import AlertSettings, PlatformSpec, Restart
 from headworks.model.triggers import After, Data
@@ -66,6 +69,7 @@ def test_one_cause_is_one_message_and_a_planned_restart_is_none() -> None:
         platform.kill_system()
         (alert,) = platform.get("/v1/alerts")["alerts"]
         assert (alert["about"], alert["note"], alert["waiting"]) == ("main/db", "a disk comes", 50)
+        assert alert.pop("output") == ["no space on /data"]
         assert platform.get("/v1/why/db")["alert"] == platform.get("/v1/problems")["problems"][0]["alert"] == alert
         status, answer = platform.call("POST", "/v1/alerts/web", {})
         assert (status, answer["code"]) == (404, "no_alert")
@@ -75,3 +79,28 @@ def test_one_cause_is_one_message_and_a_planned_restart_is_none() -> None:
         assert "db runs again, after" in server.posts[-1].body["subject"]
         assert {one["unit"] for post in server.posts for one in post.body["items"]} == {"main/db"}
         assert platform.get("/v1/alerts")["alerts"] == []
+
+
+@pytest.mark.parametrize("limit_s", [20.0, pytest.param(1.0, marks=[pytest.mark.nightly, pytest.mark.alone])])
+def test_H7_the_message_of_a_failing_script_is_in_state_and_alert_at_once(limit_s: float) -> None:
+    """With the default settings, under which other problems wait for 30 s."""
+    with running() as platform, http_server() as server:
+        trigger = Data("events", mode="batch", count=100, within_s=0.1, where='value.kind == "AlertRaised"')
+        fails = ["sh", "-c", "echo no file in /in >&2; date +%s.%N > ended; exit 1"]
+        platform.apply(
+            task("load", fails, directory=str(platform.home)),
+            task("retried", ["false"], retries=1, restart=Restart(backoff_s=600.0)),
+            task("alert", ["hw", "alert", "webhook", server.url], triggers=(trigger,)),
+        )
+        platform.ask("run", "main/retried", wait_s=0)
+        wait_for(lambda: platform.instance("main/retried")["failures"], "a failure with a retry")
+        platform.ask("run", "main/load")
+        (alert,) = wait_for(lambda: platform.get("/v1/alerts")["alerts"], "the alert")
+        assert (alert["about"], alert["output"]) == ("main/load", ["no file in /in"])
+        assert platform.get("/v1/why/load")["output"] == ["no file in /in"]
+        ended = float((platform.home / "ended").read_text())
+        in_state_s = time.time() - ended
+        (item,) = wait_for(lambda: server.posts, "the message")[0].body["items"]
+        sent_s = time.time() - ended
+        print(f"in state and alert after {in_state_s:.2f} s, at the webhook after {sent_s:.2f} s")
+        assert item["output"] == ["no file in /in"] and sent_s < limit_s

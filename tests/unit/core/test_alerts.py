@@ -102,3 +102,19 @@ def test_reminders_can_be_switched_off_and_a_flood_has_a_limit() -> None:
     assert len(watched.look(*many, settings=silent)) == ALERTS_MAX
     watched.wait(100_000)
     assert watched.look(*many, settings=silent) == []
+
+
+def test_H7_what_is_not_tried_again_is_told_at_once_and_only_once() -> None:
+    failed = Problem("main/load", "main/load failed: exit 1", failed=True, final=True)
+    watched = Watched()
+    assert watched.look(failed, DOWN) == ["AlertRaised: main/load failed: exit 1"]
+    for _ in range(5):  # every other run fails
+        watched.wait(2)
+        assert watched.look(well=["main/load"]) == []
+        watched.wait(2)
+        assert watched.look(failed) == []
+    patient, watched = AlertSettings(failed_after_s=100.0), Watched()
+    assert watched.look(failed, settings=patient) == []
+    assert next_look_s({}, watched.memory, patient, watched.now) == 100.0
+    watched.wait(100)
+    assert len(watched.look(failed, settings=patient)) == 1

@@ -38,7 +38,17 @@ def test_a_short_peak_is_no_fault_and_is_shown_at_once() -> None:
     cpu = judged(*idle, busy(102, 4))["compute:cpu"]
     assert (cpu.state, cpu.values["usage_ratio"]) == (HealthState.OK, 0.166667)
     cpu = judged(*idle, busy(100, 0), busy(102, 4))["compute:cpu"]
-    assert (cpu.state, cpu.reason) == (HealthState.OK, "100 % of 2 processors in use")
+    assert (cpu.state, cpu.lasting_state) == (HealthState.DEGRADED, HealthState.OK)
+    assert cpu.reason == "100 % of 2 processors in use: a fault if it lasts for 1 min"
+    assert judged(*idle, busy(100, 0), busy(102, 4), busy(104, 5))["compute:cpu"].state is HealthState.OK
+
+
+def test_a_group_is_transient_only_if_all_its_problems_are() -> None:
+    peak = judged(busy(0, 0), busy(2, 4))["compute:cpu"]
+    alone = group("", "compute", [peak, part("compute", "memory", HealthState.OK, "")], "")
+    assert (alone.state, alone.lasting_state) == (HealthState.DEGRADED, HealthState.OK)
+    both = group("", "compute", [peak, part("compute", "memory", HealthState.DEGRADED, "full")], "")
+    assert (both.lasting_state, both.parts[0].reason) == (HealthState.DEGRADED, "full")
 
 
 def test_processors_that_are_busy_for_long_are_one_problem() -> None:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from headworks.cli.text import Display, age, clock, without_controls, wrapped
+from headworks.cli.text import Display, age, clock, cut, without_controls, wrapped
 from headworks.client import Answer
 from headworks.names import short, short_names
+
+OUTPUT_LINES = 3
 
 
 def view(answer: Answer, display: Display) -> list[str]:
@@ -20,6 +22,7 @@ def lines_of(one: Answer, display: Display) -> list[str]:
     waiting = f"; {one['waiting']} wait for it" if one["waiting"] else ""
     text = f"{short_names(without_controls(one['text']))}{waiting}, for {age(one['since_at'], display)}"
     lines = wrapped(f"{mark} {text}", display.width, hang=2)
+    lines += [cut(f"  | {without_controls(line)}", display.width) for line in one.get("output", ())[-OUTPUT_LINES:]]
     if one["taken_by"]:
         note = f": {without_controls(one['note'])}" if one["note"] else ""
         taken = f"{one['taken_by']} takes care of it since {clock(one['taken_at'], now=display.now)}{note}"

@@ -63,8 +63,8 @@ def alert() -> None:
 def ls(cli: CliContext) -> None:
     """List problems that are not solved yet.
 
-    A problem becomes an alert when it lasts for the time of `alerts: {after: …}`. Units that wait for a broken one are
-    no alerts of their own.
+    A problem becomes an alert when it lasts for the time of `alerts: {after: …}`, and at once when a unit is not tried
+    again. Units that wait for a broken one are no alerts of their own.
     """
     from headworks.cli.alerts.open import view
 

@@ -36,9 +36,14 @@ def health(cli: CliContext, part: str | None, at: str | None) -> None:
         part, cli.node = split_node(part)
     answer = cli.all_nodes().health(part=part, at=None if at is None else past(at, time.time()))
     cli.show(answer, part_view if part else view, lambda shown: [one["id"] for one in shown["parts"]])
-    is_well = all(one["state"] == "ok" for one in answer["parts"]) if part else answer["state"] == "ok"
-    if (answer["enabled"] and not is_well) or answer.get("unreachable"):
+    if (answer["enabled"] and not is_well(answer, whole=not part)) or answer.get("unreachable"):
         raise click.exceptions.Exit(Exit.UNMET)
+
+
+def is_well(answer: Answer, *, whole: bool = True) -> bool:
+    """Whether the platform, or the part that was asked for, has no fault. What is transient is none."""
+    parts = [one for one in answer["parts"] if one["counted"] or not whole]
+    return all(one["state"] == "ok" or one.get("transient") for one in parts)
 
 
 def past(text: str, now: float) -> float:
@@ -93,7 +98,7 @@ def reason_text(one: Answer, display: Display) -> str:
 def problems(part: Answer) -> Iterator[Answer]:
     """The parts without parts below them that are not well."""
     for one in part["parts"]:
-        if one["state"] != "ok" and one["counted"]:
+        if one["state"] != "ok" and one["counted"] and not one.get("transient"):
             yield from problems(one) if one["parts"] else [one]
 
 

@@ -1,12 +1,14 @@
 """Judges processors, memory, pressure, open files and processes. Pure.
 
-Busy processors are no fault: only what lasts for `patience` counts. Memory, files and processes that have nearly run
-out fail at once, because programs fail with them.
+Busy processors are degraded at once, but transient: only what lasts for `patience` is a fault. Memory, files and
+processes that have nearly run out fail at once, because programs fail with them.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+
+from msgspec import structs
 
 from headworks.core.health.levels import level, rest_of
 from headworks.core.health.readings_over_time import Course
@@ -48,7 +50,12 @@ def _processors(course: Course) -> Iterator[HealthPart]:
     reason = f"{many}" if share is None else f"{percent(share)} of {many} in use"
     if state is not HealthState.OK:
         reason = f"{percent(lasting or 0.0)} of {many} have been in use for {span(patience_s)}"
-    yield part(COMPUTE, "cpu", state, reason, usage_ratio=share, processors=found.count)
+    cpu = part(COMPUTE, "cpu", state, reason, usage_ratio=share, processors=found.count)
+    shown = course.previous[cpu.id].state if cpu.id in course.previous else HealthState.OK
+    if state is HealthState.OK and level(share or 0.0, course.settings.cpu, was=shown) is not HealthState.OK:
+        reason += f": a fault if it lasts for {span(patience_s)}"
+        cpu = structs.replace(cpu, state=HealthState.DEGRADED, reason=reason, transient=True)
+    yield cpu
     # Of busy processors `cpu` tells. Else these programs wait for something that does not answer, such as a disk.
     many_wait = state is HealthState.OK and course.lasts(
         lambda one: one.processors is not None and one.processors.load > LOAD_MAX * found.count

@@ -51,9 +51,9 @@ class Course(Struct, frozen=True):
         return first is not None and all(holds(one) for one in self.readings if one.at_s >= first.at_s)
 
     def was(self, id: str) -> HealthState:
-        """The last state of a part."""
+        """The last state of a part, without what may pass."""
         known = self.previous.get(id)
-        return known.state if known is not None else HealthState.OK
+        return known.lasting_state if known is not None else HealthState.OK
 
 
 def with_reading(readings: Sequence[Machine], new: Machine, patience_s: float) -> list[Machine]:

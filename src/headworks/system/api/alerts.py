@@ -14,14 +14,18 @@ from headworks.model.state import State
 from headworks.names import short, unit_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.logs import run_output
 from headworks.system.api.request_body import body_of, caller_of
 from headworks.system.api.requests import asked_by, committed
 
 NOTE_CHARS_MAX = 500
+EXPLAINED_MAX = 10  # with their last output
 
 
 class AlertShape(msgspec.Struct, frozen=True):
-    """`about`: a unit, or a part of the machine as in `hw health`. `taken_by`: who takes care of it, if anyone does."""
+    """`about`: a unit, or a part of the machine as in `hw health`. `taken_by`: who takes care of it, if anyone does.
+    `output`: the last lines of the run that tells why; only in the list of alerts, for its newest ten.
+    """
 
     about: str
     text: str
@@ -32,6 +36,7 @@ class AlertShape(msgspec.Struct, frozen=True):
     taken_by: str = ""
     taken_at: float | None = None
     note: str = ""
+    output: list[str] | msgspec.UnsetType = msgspec.UNSET
 
 
 class Alerts(msgspec.Struct, frozen=True):
@@ -55,7 +60,12 @@ class Acknowledgement(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 async def alerts(context: ApiContext, http: Http) -> Alerts:
     """Problems that people were told of and that are not solved."""
     known = sorted(context.controller.state.alerts.values(), key=lambda one: one.since_at)
-    return Alerts([shape(one) for one in known])
+    found = [shape(one) for one in known]
+    for number, one in list(enumerate(known))[-EXPLAINED_MAX:]:
+        if one.problem.run:
+            output = await run_output(http, context.home, one.problem.run)
+            found[number] = msgspec.structs.replace(found[number], output=output)
+    return Alerts(found)
 
 
 @endpoint("POST", "/v1/alerts/{about:path}", body=Acknowledgement)

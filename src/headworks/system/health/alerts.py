@@ -9,6 +9,7 @@ Units that wait for a broken one are counted with that one: one cause is one ale
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
@@ -26,7 +27,9 @@ from headworks.system.health.monitor import HealthMonitor
 from headworks.system.health.units import UNITS, health_of
 from headworks.system.loop.controller import Controller
 
-TOGETHER_S = 1.0  # changes of so long are looked at together
+TOGETHER_S = 1.0  # changes of so long are looked at together …
+URGENT_S = 0.02  # … or of so long when a unit has failed for good,
+BUSY_SHARE = 0.1  # as long as looking takes no more of the time
 AT_ONCE_MAX = 500  # units; more are looked at in a thread, so that nothing waits for it
 BAD = frozenset({HealthState.DEGRADED, HealthState.FAILED})
 HELD_UP = frozenset({Status.WAITING, Status.SKIPPED})
@@ -39,13 +42,16 @@ class AlertWatch:
     def __init__(self, controller: Controller, health: HealthMonitor) -> None:
         self._controller, self._health = controller, health
         self._memory = Memory()
-        self._changed = asyncio.Event()
+        self._changed, self._urgent = asyncio.Event(), asyncio.Event()
         self._names = set(controller.state.instances)  # instances to look at
         self._unsettled: set[str] = set()  # those that were not as they should be
 
     def on_commit(self, state: State, keys: set[str]) -> None:
         """Look at what has changed. A commit without changes has only events, which health may have reported."""
         names = names_in(keys, "processes")
+        found = (state.instances.get(name) for name in names)
+        if any(one is not None and _is_final(one) and one.unit not in state.alerts for one in found):
+            self._urgent.set()
         for unit in names_in(keys, "armed"):  # a task is late, or still runs when it should begin again
             if (spec := state.unit(unit)) is not None and spec.kind == "task":
                 names.update(spec.instance_names())
@@ -57,12 +63,14 @@ class AlertWatch:
         """Look after changes, and when time makes a difference; ends by being cancelled."""
         await self._controller.first_turn_done.wait()
         while True:
+            began = time.monotonic()
             wait_s = await self._look()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(wait_s):
-                    await self._changed.wait()
-            await asyncio.sleep(TOGETHER_S)
+            rest_s = min(TOGETHER_S, max(URGENT_S, (time.monotonic() - began) / BUSY_SHARE))
+            await _until(self._changed, wait_s)
+            await _until(self._urgent, TOGETHER_S - rest_s)
+            await asyncio.sleep(rest_s)
             self._changed.clear()
+            self._urgent.clear()
 
     async def _look(self) -> float | None:
         """Report what is new. Returns after how long to look again if nothing changes."""
@@ -105,6 +113,7 @@ class AlertWatch:
                 any(health is HealthState.FAILED for _, health, _ in found),
                 waiting[unit],
                 why_in_words.telling_run(snapshot, found[0][0].name) or "",
+                any(_is_final(instance) for instance, _, _ in found),
             )
             for unit, found in wrong.items()
         ]
@@ -112,7 +121,7 @@ class AlertWatch:
     def _problems_of_parts(self) -> Iterator[Problem]:
         """Of the machine, the store and the topics."""
         for one in self._parts():
-            if one.counted and one.state in BAD:
+            if one.counted and one.lasting_state in BAD:
                 yield Problem(one.id, one.reason, one.state is HealthState.FAILED)
 
     def _parts(self) -> Iterable[HealthPart]:
@@ -127,7 +136,7 @@ class AlertWatch:
             part = next((one for one in self._parts() if one.id == about), None)
             if part is None:
                 return "" if self._health.latest is None else f"{about} is not there any more"
-            return f"well again: {part.reason}" if part.state is HealthState.OK else ""
+            return f"well again: {part.reason}" if part.lasting_state is HealthState.OK else ""
         spec = state.unit(about)
         if spec is None:
             return f"{about} is no longer in the configuration"
@@ -138,6 +147,16 @@ class AlertWatch:
         if spec.kind == "task":
             return f"{about} succeeded" if any(one.status is Status.DONE for one in found) else f"{about} was stopped"
         return f"{about} runs again" if any(one.run is not None for one in found) else f"{about} was stopped"
+
+
+async def _until(event: asyncio.Event, wait_s: float | None) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(wait_s):
+            await event.wait()
+
+
+def _is_final(instance: Instance) -> bool:
+    return instance.status is Status.FAILED and not instance.starts
 
 
 def _is_settled(state: State, instance: Instance) -> bool:

@@ -58,8 +58,9 @@ def samples(report: HealthReport, machine: Machine | None) -> Iterator[Sample]:
 
 
 def _states(group: str, name: str, one: HealthPart) -> Iterator[Sample]:
+    labels = {"group": group, "part": name}
     for state in HealthState:
-        yield "headworks_health_state", {"group": group, "part": name, "state": state.value}, one.state is state
+        yield "headworks_health_state", {**labels, "state": state.value}, one.lasting_state is state
 
 
 def _compute(machine: Machine) -> Iterator[Sample]:

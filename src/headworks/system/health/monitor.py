@@ -14,6 +14,7 @@ import asyncio
 import os
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from msgspec import Struct, structs
@@ -60,6 +61,7 @@ class HealthMonitor:
     """Makes the reports."""
 
     def __init__(self, home: Path, watched: Watched) -> None:
+        self._thread = ThreadPoolExecutor(1, "health")  # in a shared pool, each piece of work wakes several threads
         self.history = HealthHistory(home / Layout.HEALTH_HISTORY)
         self.machine: Machine | None = None  # the newest reading
         self._watched = watched
@@ -119,7 +121,7 @@ class HealthMonitor:
     async def _measure(self) -> HealthReport:
         spec, now, snapshot = self._spec, self._watched.clock.now(), await self.snapshot()
         store = await self._watched.store.measure()
-        *machine, topics = await asyncio.to_thread(self._read, snapshot)
+        *machine, topics = await asyncio.get_running_loop().run_in_executor(self._thread, self._read, snapshot)
         parts = [*machine, store, topics]
         (whole,) = with_since([group("", WHOLE, map(shortened, parts), "all is well")], self._previous, now.wall)
         name, at = spec.name if spec is not None else None, round(now.wall, 3)
@@ -154,9 +156,9 @@ class HealthMonitor:
     def _tell(self, report: HealthReport) -> None:
         """Changes as events, one for each interface, file system and so on. Those of units are known already."""
         for one in (one for above in report.parts if above.id != UNITS for one in above.parts):
-            was = self._previous[one.id].state if one.id in self._previous else HealthState.OK
-            if one.state is not was and one.counted:
-                self._watched.controller.report(change(one, was, report.at))
+            was = self._previous[one.id].lasting_state if one.id in self._previous else HealthState.OK
+            if one.lasting_state is not was and one.counted:
+                self._watched.controller.report(change(structs.replace(one, state=one.lasting_state), was, report.at))
 
     def _record(self, report: HealthReport) -> None:
         """Keep it in the history: one each minute, and soon after a change."""
