@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from headworks.cli.text import cells
+from headworks.cli.top.listing import reason
 from headworks.cli.top.model import Choice, Notice, UnitAction
 from support.live_scenes import NOW, a_problem, a_scene, a_unit, after, lines_of, listed, some_output, text_of
 
@@ -148,3 +149,9 @@ def test_only_what_is_visible_is_drawn() -> None:
     hidden = {name: {"ok": True} for name in [*scene.platform.units][50:]}  # nothing can be drawn of them
     known = replace(scene.platform, units={**scene.platform.units, **hidden})
     assert "unit-0005" in text_of(replace(scene, platform=known))
+
+
+def test_the_reason_of_a_failure_ends_with_what_the_program_said_last() -> None:
+    problem = {"instance": "main/load", "found": "failed", "failures": 1, "because": ["main/load is failed: exit 1"]}
+    assert reason({**problem, "output": ["reading", "no file in /in", ""]}) == "exit 1: no file in /in"
+    assert reason({**problem, "output": []}) == "exit 1"

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     import asyncio
 
 OTHERS_S = 2.0  # between two looks at other nodes: they do not tell of changes
+HEALTH_S = 2.2  # a fault is shown within five seconds, also one that takes two to measure
 AGAIN_S = 0.5  # while the system process is away
 REFUSED_MAX, CROWDED_S = 3, 5.0  # when it answers, but takes no further live clients, they ask less often
 SHARE = 0.05  # of the time at most is spent on one question
@@ -87,7 +88,7 @@ class Feed:
             self._why,
             self._ends,
             PeriodicQuestion(self._measure_usage, 5.0 if client.node is None else OTHERS_S),
-            PeriodicQuestion(lambda: {"health": client.health()}, 10.0),
+            PeriodicQuestion(lambda: {"health": client.health()}, HEALTH_S),
             self._schedules,
         ]
         self._pushed: set[str] = set()  # instances that have changed since usage was asked for

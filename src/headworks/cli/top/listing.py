@@ -69,9 +69,12 @@ def _problems(platform: PlatformState, shown: set[str]) -> Iterator[Row]:
 
 
 def reason(problem: Answer) -> str:
-    """Why an instance is in trouble: the nearest cause, as `hw why` says it."""
+    """Why an instance is in trouble: the nearest cause, as `hw why` says it, and what the program said last."""
     said = f"{problem['instance']} is {problem['found']}: "
     text = short_names(problem["because"][0].removeprefix(said)) if problem["because"] else ""
+    last = next((line.strip() for line in reversed(problem.get("output", ())) if line.strip()), "")
+    if last and last not in text and problem["found"] in ("failed", "backoff", "retrying"):
+        text += f": {last}"
     is_told = problem["failures"] < 2 or "in a row" in text
     return text if is_told else f"failed {problem['failures']} times in a row: {text}"
 

@@ -83,8 +83,10 @@ def _summary(platform: PlatformState) -> list[tuple[str, str]]:
     parts = [(many(count, "problem"), "red")] if count else []
     parts.append((f"{well} of {total} as configured" if well < len(platform.units) else f"{total} as configured", ""))
     if platform.health.get("enabled"):
-        wrong = [one["name"] for one in platform.health["parts"] if one["state"] in ("degraded", "failed")]
         state = platform.health["state"]
+        wrong = [one["name"] for one in platform.health["parts"] if one["state"] in ("degraded", "failed")]
+        busy = [one["name"] for one in platform.health["parts"] if one.get("transient")]
+        wrong = [name for name in wrong if name not in busy] or busy
         parts.append((f"health {state}{': ' if wrong else ''}{', '.join(wrong)}", STATE_COLOURS.get(state, "")))
     if platform.host:
         parts.append((f"on {platform.host}", "dim"))
