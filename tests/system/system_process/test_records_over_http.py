@@ -17,6 +17,7 @@ from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import TopicPartition
 from headworks.streams.log.record_batch import Record
 from headworks.system.api.groups import page_of_groups
+from headworks.system.api.records import ALL_ASKED_MAX, GroupTopics
 from support.platform import Platform, running
 
 MANY = 1500
@@ -105,6 +106,42 @@ def test_many_groups_need_few_requests(platform: Platform) -> None:
     (busy,) = platform.get("/v1/records?filter=busy")["topics"]
     assert (busy["groups"], len(busy["readers"])) == (GROUPS, 200)
     assert min(reader["lag"] for reader in busy["readers"]) == 2  # 300 groups are 1 to 5 behind: these are the slowest
+
+
+def test_a_page_of_topics_asks_only_for_their_readers_and_for_new_groups(platform: Platform) -> None:
+    asked: list[str] = []
+
+    class NotingClient(EmbeddedClient):
+        def offsets_of_groups(self, names: Sequence[str]) -> dict[str, dict[TopicPartition, int]]:
+            asked[:] = names
+            return super().offsets_of_groups(names)
+
+    with NotingClient(platform.get("/v1/topics")["bootstrap"]) as client:
+        for topic, many in (("crowded", ALL_ASKED_MAX), ("calm", 1)):
+            client.create_topic(topic, 1, {})
+            for number in range(many):
+                client.commit_offsets(f"{topic}-{number}", {(topic, 0): 0})
+        known = GroupTopics()
+        known.lags(client, {"calm"})
+        assert len(asked) > ALL_ASKED_MAX
+        client.commit_offsets("calm-new", {("calm", 0): 0})
+        assert sorted(one.group for one in known.lags(client, {"calm"})) == sorted(asked) == ["calm-0", "calm-new"]
+
+
+@pytest.mark.nightly
+@pytest.mark.alone
+def test_pages_of_ten_thousand_groups_take_less_than_a_second() -> None:
+    with running() as platform:
+        with connect(platform.call("POST", "/v1/topics")[1]["bootstrap"]) as client:
+            for number in range(50):
+                client.create_topic(f"topic-{number:02}", 1, {})
+            for number in range(10_000):
+                client.commit_offsets(f"group-{number:05}", {(f"topic-{number % 50:02}", 0): 0})
+        for page in ("records", "records?filter=topic-07", "records?sort=lag", "groups", "groups?sort=lag"):
+            began = time.monotonic()
+            platform.get(f"/v1/{page}")
+            print(f"{page}: {(took_s := time.monotonic() - began):.2f} s")
+            assert took_s < 1.0, page
 
 
 def test_a_page_of_groups_asks_only_for_these_unless_it_is_sorted_by_lag(platform: Platform) -> None:

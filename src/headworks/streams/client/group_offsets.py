@@ -61,10 +61,10 @@ def lags(cluster: KafkaClient, groups: Iterable[str], topic: str | None = None) 
     places = sorted({place for own in found.values() for place in own if topic in (None, place[0])} & _there(cluster))
     ends, _ = cluster.offsets_and_damage(places, END)
     return [
-        Lag(group, *place, own[place], end)
+        Lag(group, *place, own[place], ends[place])
         for group, own in found.items()
-        for place, end in ends.items()
-        if place in own
+        for place in sorted(own)
+        if place in ends
     ]
 
 

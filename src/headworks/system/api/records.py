@@ -13,7 +13,7 @@ import asyncio
 import base64
 import heapq
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Literal, TypeVar
 
@@ -46,6 +46,8 @@ RECORDS_MAX = 500
 READERS_MAX = 200  # listed for each topic
 SHOWN_BYTES = 4096  # of a value; the call for one record has all of it
 TIME_MAX = 4e9
+ALL_ASKED_MAX = 200  # groups; of more it is remembered which topics they read …
+REMEMBERED_S = 30.0  # … for so long
 
 
 class TopicUse(msgspec.Struct, frozen=True):
@@ -93,6 +95,35 @@ class RecordPage(msgspec.Struct, frozen=True):
     left: int
     cursor: str
     schema: str = "hw.record.page/1"
+
+
+class GroupTopics:
+    """Which topics each group reads. A broker tells that only with the offsets of all groups, so with many groups a
+    page with some topics asks only for their readers, and for groups that are new.
+    """
+
+    def __init__(self) -> None:
+        self._topics: dict[str, set[str]] = {}
+        self._asked_all_at = -REMEMBERED_S
+
+    def lags(self, client: KafkaClient, topics: Collection[str]) -> list[Lag]:
+        """Of all groups that read one of these topics, and perhaps of others. In any thread."""
+        from headworks.streams.client import group_offsets
+
+        names, now = group_offsets.readers(client), time.monotonic()
+        asks_all = len(names) <= ALL_ASKED_MAX or now - self._asked_all_at > REMEMBERED_S
+        known = {} if asks_all else self._topics
+        asked = [name for name in names if not known.get(name) or not known[name].isdisjoint(topics)]
+        found = group_offsets.lags(client, asked)
+        read: dict[str, set[str]] = {}
+        for lag in found:
+            read.setdefault(lag.group, set()).add(lag.topic)
+        self._topics = known | read
+        self._asked_all_at = now if asks_all else self._asked_all_at
+        return found
+
+
+_group_topics = GroupTopics()
 
 
 @endpoint("GET", "/v1/records", query=("filter", "all", "sort"))
@@ -197,11 +228,10 @@ async def with_client(context: ApiContext, look: Callable[[KafkaClient], T]) -> 
 
 def _uses(client: KafkaClient, is_wanted: Callable[[str], bool], *, by_lag: bool = False) -> tuple[list[TopicUse], int]:
     """The first topics that are wanted, by name or by lag, and how many there are."""
-    from headworks.streams.client import group_offsets
     from headworks.streams.client.interface import END, START
 
     there = {name: one for name, one in client.topics().items() if is_wanted(name)}
-    lags = group_offsets.lags(client, group_offsets.readers(client))
+    lags = _group_topics.lags(client, set(there if by_lag else sorted(there)[:TOPICS_MAX]))
     largest = _largest_lags(lags) if by_lag else {}
     shown = sorted(there, key=lambda name: (-largest.get(name, 0), name))[:TOPICS_MAX]
     places = [(name, part.number) for name in shown for part in there[name].partitions]
