@@ -85,3 +85,10 @@ def test_each_panel_has_data(prometheus: str) -> None:
             elif not ask(prometheus, target["expr"]):
                 empty.append(panel["title"])
     print("without data on this machine:", empty)
+
+
+def test_no_panel_shows_a_number_for_a_platform_that_is_not_heard_of(prometheus: str) -> None:
+    """Else a platform that is away would have no problems."""
+    for panel in json.loads((FOLDER / "dashboard.json").read_text())["panels"]:
+        for target in panel["targets"]:
+            assert not ask(prometheus, target["expr"].replace("$platform", "away")), panel["title"]
