@@ -205,6 +205,7 @@ def many_units(browser: Browser, found: Found, options: argparse.Namespace) -> N
             for number, page in enumerate(others):
                 page.goto(f"{tab.url}#/{'units' if number % 2 else 'overview'}")
                 page.locator("main .panel").first.wait_for(timeout=RESULT_S_MAX * 1000)
+            tab.page.bring_to_front()  # as for a user who clicks in it: Chromium paints other tabs once a second
             found.add({"tabs": processor(platform, min(options.idle, TABS_S))["cpu"]})
             for _ in range(options.rounds):
                 found.values.setdefault("busy click", []).extend(clicks(tab, options.units))
