@@ -20,11 +20,13 @@ import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Literal
+from typing import Literal, NamedTuple
 from urllib.parse import urlsplit
 
+import pytest
 from playwright.sync_api import Browser, ConsoleMessage, Page, ViewportSize, expect, sync_playwright
 
+from support.accessibility import axe_core, barriers
 from support.platform import Platform
 
 WIDTHS = (360, 900, 1400)
@@ -33,8 +35,26 @@ TIMEOUT_MS = 60_000  # a busy machine is slow
 PICTURES = Path(__file__).resolve().parents[2] / "build" / "pictures"
 REPORTS = """addEventListener("securitypolicyviolation", (event) =>
   console.error(`policy broken: ${event.violatedDirective} ${event.blockedURI}`));"""
+TOO_WIDE = """() => [document.documentElement, ...document.querySelectorAll("dialog[open], .notice")]
+  .filter((one) => one.scrollWidth > one.clientWidth || one.getBoundingClientRect().right > innerWidth)
+  .map((one) => `too wide: ${one.nodeName} ${one.ariaLabel}`)"""
 
 expect.set_options(timeout=TIMEOUT_MS)
+
+
+class Look(NamedTuple):
+    """The width of the window, and the theme."""
+
+    width: int
+    theme: str
+
+    def __str__(self) -> str:
+        return f"{self.width}-{self.theme}"
+
+
+USUAL = Look(1400, "light")
+ALL_LOOKS = [Look(width, theme) for width in WIDTHS for theme in THEMES]
+LOOKS = [pytest.param(one, marks=() if one == USUAL else pytest.mark.nightly) for one in ALL_LOOKS]
 
 
 class Tab:
@@ -74,11 +94,32 @@ class Tab:
         """Go to a page of the console, such as `units?show=problems`."""
         self.page.goto(f"{self.url}#/{place}")
 
+    def check_access(self) -> None:
+        """What is shown now has no barriers, and fits into the window."""
+        if not self.page.evaluate("'axe' in window"):
+            self.page.evaluate(axe_core().read_text())
+        found = [*barriers(self.page), *self.page.evaluate(TOO_WIDE)]
+        assert not found, found
+
+    def close_notices(self) -> None:
+        """Close the messages of actions that are over."""
+        self.page.evaluate('document.querySelectorAll(".notice:not(.busy) .close").forEach((one) => one.click())')
+
     def picture(self, name: str, *, full: bool = True) -> Path:
         """What the page looks like: all of it, or what is visible."""
         path = PICTURES / f"{name}.png"
         self.page.screenshot(path=path, full_page=full)
         return path
+
+
+def agree(tab: Tab) -> str:
+    """Confirm the question of a button. Returns the command that it shows."""
+    yes = tab.page.locator("dialog button.first")
+    expect(yes).to_be_enabled()
+    line = tab.page.locator("dialog .cmd code").last.inner_text()
+    tab.check_access()
+    yes.click()
+    return line
 
 
 def start_console(platform: Platform, role: str = "operator") -> str:

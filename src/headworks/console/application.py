@@ -149,7 +149,7 @@ class Application:
         """A change of the platform. A browser says from which page it comes; a program has a token."""
         if "origin" not in http.headers and "authorization" not in http.headers:
             raise Denied("cannot tell which page this request is from", code="bad_origin")
-        return await platform_calls.change(self._client, http, await self._visitors.who(http))
+        return await platform_calls.change(self._client, self._secrets, http, await self._visitors.who(http))
 
     async def live(self, line: WebSocket) -> None:
         """Changes, until the tab is closed."""

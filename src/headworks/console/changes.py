@@ -2,7 +2,7 @@
 
 One connection to the system process serves every tab, and only as long as there is one. All units are kept here as
 they are now, so that each tab gets the part of their list that it shows (`shown_rows.py`) without a question to the
-platform. Processor time and memory of units change all the time; they are asked for now and then.
+platform. Processor time and memory of units change all the time; they are asked for while a tab shows them.
 
 Each tab takes what it has not seen yet when it is ready to send (`tab.py`). Which units have printed something:
 `output_changes.py`.
@@ -71,6 +71,8 @@ class Follower(OutputFollower, Protocol):
 
     wake: asyncio.Event
 
+    @property
+    def shows_rows(self) -> bool: ...
     def put_units(self, names: set[str]) -> None: ...
     def put_event(self, event: msgspec.Raw) -> None: ...
 
@@ -87,6 +89,7 @@ class Changes:
         self.output = OutputChanges(client, self.units)
         self._counts: dict[str, int] | None = None
         self._cost_s = 0.0
+        self.rows_wanted = asyncio.Event()  # a tab has asked for rows
         self._tabs: set[Follower] = set()
         self._tasks: list[asyncio.Task[None]] = []
         self._end: asyncio.TimerHandle | None = None
@@ -200,8 +203,11 @@ class Changes:
                 tab.wake.set()
 
     async def _look_at_usage(self) -> None:
-        await asyncio.sleep(USAGE_FIRST_S)
         while True:
+            while not any(tab.shows_rows for tab in self._tabs):
+                self.rows_wanted.clear()
+                await self.rows_wanted.wait()
+                await asyncio.sleep(USAGE_FIRST_S)
             began = time.monotonic()
             try:
                 status, body = await asyncio.to_thread(self._client.exchange, "GET", "/v1/units")

@@ -20,15 +20,14 @@ from headworks.console.authentication import Visitor
 from headworks.console.secret_filter import SecretFilter
 from headworks.errors import Denied, NotFound, Refused
 from headworks.http_client import with_query
-from headworks.http_server import json_response
 
 READ = re.compile(
     r"v1/(platform|apps|units|units/.+|why/.+|problems|events|requests|requests/[^/]+(/targets)?|next|pauses|health|schedule"
-    r"|alerts|graph|logs|logs/.+|search|topics|records|records/.+|groups|groups/[^/]+/offsets|console)"
+    r"|alerts|graph|logs|logs/.+|search|topics|records|records/.+|groups|groups/[^/]+/offsets|console|apps/[^/]+/releases)"
 )
 FILE = re.compile(r"v1/records/[^/]+/\d+/\d+")  # bytes, as they are but for secrets
 SEARCHED = re.compile(r"v1/(units|logs|records/.+)")  # here the platform takes secrets out, before it searches
-CHANGE = re.compile(r"v1/(requests|groups/[^/]+/offsets|alerts/.+)")
+CHANGE = re.compile(r"v1/(requests|groups/[^/]+/offsets|alerts/.+|apps/[^/]+/(upgrade|rollback))")
 BODY_BYTES_MAX = 1 << 20
 WAIT_S_MAX = 60.0
 ANSWER_S = 30.0
@@ -90,7 +89,7 @@ async def read(answers: SharedAnswers, secrets: SecretFilter, http: Request) -> 
     return Response(secrets.body(body, settings=path.startswith("v1/units/")), status, media_type="application/json")
 
 
-async def change(client: Client, http: Request, visitor: Visitor) -> Response:
+async def change(client: Client, secrets: SecretFilter, http: Request, visitor: Visitor) -> Response:
     """Ask the platform for a change, in the name of the visitor."""
     path = http.path_params["path"]
     if not CHANGE.fullmatch(path):
@@ -101,7 +100,16 @@ async def change(client: Client, http: Request, visitor: Visitor) -> Response:
     body = await body_of(http)
     asked = {**body, "by": f"{visitor.name} (console)"}
     answer = await asyncio.to_thread(client.call, "POST", f"/{_quoted(path)}", asked)
-    return json_response(answer, 202)
+    _leave_out_values(answer)
+    await secrets.refresh()
+    return Response(secrets.body(msgspec.json.encode(answer)), 202, media_type="application/json")
+
+
+def _leave_out_values(answer: dict[str, Any]) -> None:
+    """The plan of an upgrade names what changes, without the values: the secrets of other releases are not known."""
+    for wave in answer.get("waves", ()):
+        for one in wave["changes"]:
+            one["why"] = list(dict.fromkeys(text.partition(": ")[0] for text in one["why"]))
 
 
 async def body_of(http: Request) -> dict[str, Any]:

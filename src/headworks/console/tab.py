@@ -7,7 +7,8 @@
     {"type": "output", "name": "…", "end": n}        the unit that it follows has printed something
     {"type": "beat", "at": …, "away": "…"}           every two seconds: the time, and why the platform does not answer
 
-The tab says what it shows: `{"follow": "main/web"}`, or an empty name for none, and `{"rows": {…}}`, or null.
+The tab says what it shows: `{"follow": "main/web"}`, or an empty name for none, and `{"rows": {…}}`, or null. A
+hidden tab shows no rows.
 
 A tab that reads slowly gets fewer messages: units as they are then, and only the newest events. No tab waits for
 another. When beats stay away, the page knows that the connection is lost.
@@ -53,11 +54,16 @@ class Tab:
         self._output: dict[str, int] = {}
         self._rows: ShownRows | None = None
 
+    @property
+    def shows_rows(self) -> bool:
+        """Whether its user sees the list of units."""
+        return self._rows is not None
+
     def put_units(self, names: set[str]) -> None:
         """These have changed or are gone. Without names only processor time and memory have."""
         if names:
             self._units = names | (self._units or set())
-        if names or self._units is not None or self._rows is not None:
+        if names or self._units is not None or self.shows_rows:
             self.wake.set()
 
     def put_event(self, event: msgspec.Raw) -> None:
@@ -93,6 +99,7 @@ class Tab:
             elif wanted.rows is not UNSET:
                 self._rows = self._rows or ShownRows()
                 self._rows.show(wanted.rows)
+                self._changes.rows_wanted.set()
                 self._has_asked.set()
                 self.wake.set()
         except (msgspec.DecodeError, Refused):

@@ -17,7 +17,7 @@ from support.platform import Platform, running, service, task
 
 PLACES = (
     "overview", "units", "unit/main%2Frecorder", "unit/main%2Fnightly", "logs", "logs?find=table", "schedule", "topics",
-    "topics/plc.raw", "groups", "graph", "events", "events?show=requests", "health",
+    "topics/plc.raw", "groups", "graph", "versions", "versions/main", "events", "events?show=requests", "health",
 )  # fmt: skip
 USUAL = {(360, "dark"), (1400, "light")}  # the other combinations are looked at each night
 BROKEN = ["sh", "-c", "echo reading; echo the table is missing >&2; exit 3"]
@@ -71,3 +71,35 @@ def test_no_page_has_barriers(platform: Platform, browser: Browser, width: int, 
             if tab.page.evaluate("document.documentElement.scrollWidth > innerWidth"):
                 found.append(f"{place}: it is wider than the window")
     assert not found, "\n".join(found)
+
+
+# Each state with its shape; and what can have the focus but did not get it.
+STATES = """() => [...document.querySelectorAll(".state")].map(
+  (one) => [one.classList[1], one.textContent.trim(), one.querySelector("path").getAttribute("d")])"""
+NOTE_FOCUS = """() => addEventListener("focusin", ({ target }) => {
+  const style = getComputedStyle(target.closest(".graph a")?.querySelector(".box") ?? target);
+  target.reached = !target.matches(":focus-visible") || style.outlineStyle !== "none" || style.strokeWidth === "2.5px";
+})"""
+CONTROLS = """() => [...document.querySelectorAll("a[href], button, input, select, summary, [tabindex='0']")]
+  .filter((one) => one.checkVisibility() && !one.disabled && one.tabIndex >= 0)"""
+
+
+@pytest.mark.nightly
+def test_the_keyboard_reaches_all_controls_and_no_state_needs_its_colour(platform: Platform, browser: Browser) -> None:
+    shapes: dict[str, str] = {}
+    with browsing(platform, browser) as tab:
+        for place in PLACES:
+            tab.open(place)
+            tab.page.reload()
+            tab.page.locator("main .panel").first.wait_for()
+            expect(tab.page.get_by_text("Loading …")).to_have_count(0)
+            tab.page.get_by_role("button", name="Pause updates").click()  # so that the controls stay the same
+            for kind, word, shape in tab.page.evaluate(STATES):
+                assert word and shapes.setdefault(shape, kind) == kind, place
+            tab.page.evaluate(NOTE_FOCUS)
+            controls = tab.page.evaluate_handle(CONTROLS)
+            for _ in range(controls.evaluate("all => all.length") + 30):  # a field for a time has several parts
+                tab.page.keyboard.press("Tab")
+            missed = "all => all.filter((one) => one.isConnected && !one.reached).map((one) => one.outerHTML)"
+            assert controls.evaluate(missed) == [], place
+    assert {"fine", "held", "trouble"} <= set(shapes.values())

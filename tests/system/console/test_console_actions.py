@@ -75,9 +75,11 @@ def test_the_title_counts_problems(platform: Platform, tab: Tab) -> None:
     expect(tab.page).to_have_title(re.compile(r"^Overview"))
     assert platform.ask("run", "main/import")["status"] == "failed"
     expect(tab.page).to_have_title(re.compile(r"^\(1\) Overview"))
+    expect(tab.page.locator("#icon")).to_have_attribute("href", "icon-problem.svg")
     (platform.home / "data").touch()
     assert platform.ask("run", "main/import")["status"] == "done"
     expect(tab.page).to_have_title(re.compile(r"^Overview"))
+    expect(tab.page.locator("#icon")).to_have_attribute("href", "icon.svg")
 
 
 def test_live_updates_can_be_paused(platform: Platform, tab: Tab) -> None:

@@ -25,7 +25,7 @@ from headworks.model.specs import AlertSettings, ConsoleSpec, PlatformSpec
 from headworks.model.triggers import Cron
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
-from support.browser import Tab, browsing
+from support.browser import ALL_LOOKS, USUAL, Look, Tab, agree, browsing
 from support.cli import HW
 from support.console import Console
 from support.platform import Platform, running, service, task
@@ -91,7 +91,8 @@ BUTTONS = {
 }  # fmt: skip
 
 
-USUAL = {"restart", "backfill", "Take over", "Move", "Pause all"}  # the others are tried each night
+OF_APPS = {"Upgrade", "Roll back", "Pause upgrade", "Resume upgrade", "Cancel upgrade"}  # test_console_versions.py
+DAILY = {"restart", "backfill", "Take over", "Move", "Pause all"}  # the others are tried each night
 
 
 def test_no_button_is_missing_here() -> None:
@@ -99,9 +100,9 @@ def test_no_button_is_missing_here() -> None:
     verbs = re.search(r"const VERBS = {(.*?)\n};", code, re.DOTALL)
     assert verbs is not None
     named = set(re.findall(r"^  (\w+): \[", verbs[1], re.MULTILINE))
-    made = re.findall(r"(?<![\w./])button\((?!label)(.*)", code)
+    made = re.findall(r"(?<![\w./])button\((?!label)(?=(.*))", code)
     labels = {found[1] if (found := re.match(r'\[?"([^"]+)"', one)) else one for one in made}
-    assert named | (labels - {"Past runs …"}) == BUTTONS.keys()
+    assert named | (labels - {"Past runs …"}) == BUTTONS.keys() | OF_APPS
 
 
 @pytest.fixture(scope="module")
@@ -216,9 +217,21 @@ def on_page(tab: Tab, name: str) -> Locator:
     return tab.page.locator("main, .banner").get_by_role("button", name=label).first
 
 
+def carry_out(tab: Tab, button: Locator, name: str) -> list[str]:
+    """Press, confirm, and see the result. Returns the command that the question shows."""
+    button.click()
+    lines = [] if name == "Give back" else [agree(tab)]  # that takes nothing away, and so asks nothing
+    results = tab.page.locator(".notice")
+    expect(results.last).to_have_class(re.compile("bad" if name in FAILING else "good"))
+    expect(results.last).to_be_in_viewport()
+    tab.check_access()
+    tab.close_notices()
+    return lines
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=() if name in USUAL else pytest.mark.nightly) for name in BUTTONS]
+    "name", [pytest.param(name, marks=() if name in DAILY else pytest.mark.nightly) for name in BUTTONS]
 )
 def test_a_button_its_command_and_the_api_do_the_same(platform: Platform, tab: Tab, viewer: Tab, name: str) -> None:
     compared, posts, lines = Compared(platform, BUTTONS[name]), list[Request](), list[str]()
@@ -231,16 +244,7 @@ def test_a_button_its_command_and_the_api_do_the_same(platform: Platform, tab: T
         posts.clear()
         compared.begin()
         lines.append(str(button.get_attribute("data-action")))
-        button.click()
-        if name != "Give back":  # which takes nothing away, and so asks nothing
-            yes = tab.page.locator("dialog button.first")
-            expect(yes).to_be_enabled()
-            lines.append(tab.page.locator("dialog .cmd code").last.inner_text())
-            yes.click()
-        results = tab.page.locator(".notice")
-        expect(results.last).to_have_class(re.compile("bad" if name in FAILING else "good"))
-        while results.count():
-            results.first.get_by_role("button", name="Close").click()
+        lines.extend(carry_out(tab, button, name))
 
     page = compared.events(press)
     command = [HW, *shlex.split(lines[-1])[1:], "--home", str(platform.home)]
@@ -261,3 +265,20 @@ def test_a_button_its_command_and_the_api_do_the_same(platform: Platform, tab: T
         "POST", f"/api{path}", sent, cookie=console.log_in("viewer"), origin=f"http://{console.host}"
     )
     assert (refused.status, refused.json["code"]) == (403, "viewer")
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("look", [one for one in ALL_LOOKS if one != USUAL], ids=str)
+def test_every_button_works_at_the_other_widths_and_themes(platform: Platform, browser: Browser, look: Look) -> None:
+    with browsing(platform, browser, width=look.width, theme=look.theme) as tab:
+        for name, button in BUTTONS.items():
+            compared = Compared(platform, button)
+
+            def press(_: object, name: str = name, compared: Compared = compared) -> None:
+                found = on_page(tab, name)
+                compared.begin()
+                carry_out(tab, found, name)
+
+            events = compared.events(press)
+            assert any(kind.startswith("RequestFailed") for kind in events) == (name in FAILING), (name, events)

@@ -10,7 +10,7 @@ from support.platform import running, service
 
 PLACES = {
     "overview": "All 1 unit", "units": "Units", "unit/main%2Fpump": "pump", "logs": "Logs", "schedule": "Schedule",
-    "topics": "Topics", "graph": "Graph", "events": "Events", "health": "",
+    "topics": "Topics", "graph": "Graph", "versions": "Versions", "events": "Events", "health": "",
 }  # fmt: skip
 PUMP = ["sh", "-c", "while ! [ -e open ]; do sleep 0.05; done; printf x; exec sleep 1000"]
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import re
+import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -75,3 +77,22 @@ def test_an_earlier_minute_is_part_of_the_address(tab: Tab) -> None:
     expect(tab.page.get_by_text("no report from that time")).to_be_visible()
     tab.page.keyboard.press("End")
     expect(tab.page.get_by_text(re.compile("hw health$"))).to_be_visible()
+
+
+@pytest.mark.alone
+def test_busy_processors_are_on_their_row_within_five_seconds(tab: Tab) -> None:
+    row = tab.page.locator('[data-key="compute:cpu"]')
+    expect(row).to_contain_text("processor")
+    busy = [subprocess.Popen(["sh", "-c", "while :; do :; done"]) for _ in os.sched_getaffinity(0)]
+    try:
+        begun = time.monotonic()
+        tab.page.wait_for_function("row => row.textContent.includes('degraded')", arg=row.element_handle())
+        assert time.monotonic() - begun < SOON_S
+        expect(row).to_contain_text("a fault if it lasts for 15 min")
+        tab.open("overview")
+        expect(tab.page.get_by_role("heading", name="Recent events")).to_be_visible()
+        expect(tab.page.get_by_role("main")).not_to_contain_text("processors")
+    finally:
+        for one in busy:
+            one.kill()
+            one.wait()

@@ -24,7 +24,18 @@ from support.ports import free_port
 from support.waiting import wait_for
 
 PATH = "/plant-7/"
-PLACES = ("overview", "units", "unit/main%2Fpump", "logs", "schedule", "topics", "graph", "events", "health")
+PLACES = (
+    "overview",
+    "units",
+    "unit/main%2Fpump",
+    "logs",
+    "schedule",
+    "topics",
+    "graph",
+    "versions",
+    "events",
+    "health",
+)
 PUMP = ["sh", "-c", "while ! [ -e open ]; do sleep 0.02; done; echo x; exec sleep 1000"]
 CONFIG = """daemon off; master_process off; pid {folder}/pid; error_log stderr;
 events {{}}

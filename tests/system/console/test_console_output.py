@@ -145,3 +145,17 @@ def test_errors_alone_and_the_download(tab: Tab) -> None:
         tab.page.get_by_role("link", name="Download").click()
     assert download.value.path().read_text().startswith("line 0\nline 1\n")
     assert download.value.path().read_text().count("\n") == LINES + 2
+
+
+def test_both_streams_are_in_order_and_levels_leave_out_other_lines(browser: Browser) -> None:
+    turns = 'for n in 1 2 3; do echo "INFO $n"; echo "WARNING $n" >&2; done; echo ERROR 4; exec sleep 1000'
+    with running() as platform:
+        platform.apply(service("both", ["sh", "-c", turns]))
+        with browsing(platform, browser) as tab:
+            tab.open("unit/main%2Fboth")
+            lines, warnings = tab.page.locator(".log .line code"), [f"error: WARNING {n}" for n in (1, 2, 3)]
+            both = [f"{word} {n}" for n in (1, 2, 3) for word in ("INFO", "error: WARNING")]  # as screen readers say it
+            expect(lines).to_have_text([*both, "ERROR 4"])
+            for kind, left in {"stderr": warnings, "warning": [*warnings, "ERROR 4"], "error": ["ERROR 4"]}.items():
+                tab.page.get_by_role("combobox", name="Which lines").select_option(kind)
+                expect(lines).to_have_text(left)

@@ -13,6 +13,7 @@ from playwright.sync_api import Browser, expect
 
 from support.browser import Tab, browsing
 from support.platform import Platform, running, service
+from support.waiting import wait_for
 
 APP = b"app: shop\n"
 BROKEN = ["sh", "-c", "echo the table is missing >&2; exit 3"]
@@ -137,3 +138,28 @@ def test_many_problems_are_listed_at_one_glance_with_what_their_output_means(tab
         expect(problems.filter(has_text="broken-1")).to_contain_text("the table is missing")
         tab.open("unit/main%2Fweb")
         expect(tab.page.get_by_role("definition").filter(has_text=f"Port {port} is taken")).to_be_visible()
+
+
+def test_a_hidden_tab_gets_no_rows_and_catches_up_when_it_is_seen(platform: Platform, browser: Browser) -> None:
+    hide = """hidden => {
+      Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
+      document.dispatchEvent(new Event("visibilitychange"));
+    }"""  # a browser without a window never hides a page
+    platform.apply(service("web", ["sleep", "1000"]))
+    platform.until_found("main/web", "ready")
+    with browsing(platform, browser) as tab:
+        frames: list[str] = []
+        tab.page.on("websocket", lambda line: line.on("framereceived", lambda text: frames.append(str(text))))
+        tab.open("units?filter=web")
+        tab.page.reload()
+        row = tab.page.locator('tr[data-key="main/web"]')
+        expect(row).to_contain_text("ready")
+        tab.page.evaluate(hide, True)
+        platform.ask("stop", "main/web")
+        try:
+            wait_for(lambda: tab.page.title() and "RunStopped" in "".join(frames), "the event")
+            assert not [text for text in frames if '"type":"rows"' in text and '"found":"inactive"' in text]
+            tab.page.evaluate(hide, False)
+            expect(row).to_contain_text("inactive")
+        finally:
+            platform.ask("start", "main/web")

@@ -144,6 +144,32 @@ def test_a_group_goes_on_at_the_offsets_that_were_shown(tab: Tab, platform: Plat
     expect(tab.page.get_by_role("listitem").filter(has_text="archive")).to_contain_text("has read all")
 
 
+@pytest.mark.parametrize(
+    "place", [*(pytest.param(one, marks=pytest.mark.nightly) for one in ("start", "time")), "offset"]
+)
+def test_a_group_is_moved_to_the_start_a_time_or_an_offset(tab: Tab, platform: Platform, place: str) -> None:
+    topic, now_ms = f"to-{place}", int(time.time() * 1000)
+    with connect(platform.get("/v1/topics")["bootstrap"]) as client:
+        client.create_topic(topic, 3, {})
+        for hours in (3, 2, 0, 0):  # the page offers the time of an hour ago
+            for number in range(3):
+                record = Record(None, b"1", timestamp_ms=now_ms - hours * 3_600_000)
+                client.producer().append(topic, [record], partition=number)
+        client.commit_offsets(topic, {(topic, number): 4 for number in range(3)})
+        tab.open(f"topics/{topic}")
+        tab.page.get_by_role("button", name=f"Move {topic}").click()
+        tab.page.get_by_role("combobox", name="Go on").select_option(place)
+        if place == "offset":
+            tab.page.get_by_label("Offset, in each partition").fill("3")
+        offset = {"start": 0, "time": 2, "offset": 3}[place]
+        rows = tab.page.get_by_role("table", name="New offsets").locator("tbody td:nth-child(3)")
+        expect(rows).to_have_text([str(offset)] * 3)
+        assert place != "offset" or "--to 3 " in tab.page.locator("dialog .cmd").inner_text()
+        tab.page.locator("dialog button.first").click()
+        expect(tab.page.get_by_role("log", name="Results of actions")).to_contain_text("was moved")
+        assert client.offsets_and_lost(topic)[0] == {(topic, number): offset for number in range(3)}
+
+
 def test_a_foreign_client_that_keeps_a_group_from_being_moved_is_named(tab: Tab, platform: Platform) -> None:
     bootstrap, named = platform.get("/v1/topics")["bootstrap"], "'billing-7' on 127.0.0.1"
     with connect(bootstrap) as client:

@@ -76,7 +76,7 @@ export const commandOf = (verb, targets) => `hw ${verb} ${targets.map(short).joi
 /** A word for a shell. */
 export const quoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 /** Words as one types them: in quotes where a shell needs that. */
-export const shellLine = (words) => words.map((word) => (/^[\w./:=@%+,-]+$/.test(word) ? word : quoted(word))).join(" ");
+export const shellLine = (words) => words.map((word) => (/^[\w./:=@%+,-]+$/.test(word) ? word : word.includes("'") && !/["$`\\!]/.test(word) ? `"${word}"` : quoted(word))).join(" ");
 
 const nameOf = (targets) => (targets.length === 1 ? short(targets[0]) : many(targets.length, "unit"));
 function named(targets) {
@@ -173,6 +173,14 @@ export async function carryOut(wanted, what) {
   } catch (fault) {
     if (!(fault instanceof Fault)) throw fault;
     told.fail(`${title}: ${fault.message}`, fault.hint, fault);
+  }
+}
+
+/** The request with this id, once it is over. */
+export async function outcome(id, told) {
+  for (;;) {
+    const { requests: [request] } = await patiently(() => get(`v1/requests/${id}?wait=${WAIT_S}`), told);
+    if (request.status !== "open") return request;
   }
 }
 

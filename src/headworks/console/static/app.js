@@ -198,14 +198,14 @@ async function chooseZone() {
 }
 
 function drawClock() {
-  const text = `${clock(now())} ${zone(now())}`;
+  const text = [clock(now()).slice(0, 5), h("span", { class: "long" }, clock(now()).slice(5)), ` ${zone(now())}`];
   const isFree = known.me?.zone_fixed === false;
   patch(byId("clock"), [isFree ? h("button", { type: "button", class: "quiet", onclick: chooseZone }, text, h("span", { class: "hidden" }, ", choose the time zone")) : h("span", {}, text)]);
   byId("clock").title = isFree ? `Time zone: ${known.zone}. Click to choose another.` : `Time zone of the platform: ${known.zone}`;
 }
 
 setInterval(() => {
-  if (known.heard) drawClock();
+  if (known.heard && !document.hidden) drawClock();
   if (isLost()) drawState();
 }, 1000);
 

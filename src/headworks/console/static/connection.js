@@ -104,7 +104,7 @@ export function connect() {
   mine.onopen = () => {
     if (mine !== socket) return;
     if (followed) follow(followed);
-    if (list) send({ rows: { ...list.query, turn } });
+    if (list) askForRows();
   };
   mine.onmessage = (event) => { if (mine === socket) take(JSON.parse(event.data)); };
   mine.onclose = () => {
@@ -143,12 +143,15 @@ export function loadCounts() {
 }
 
 let list = null, turn = 0;
+/** A hidden tab gets no rows, and costs neither the console nor the browser anything for them. */
+const askForRows = () => send({ rows: list && !document.hidden ? { ...list.query, turn } : null });
+document.addEventListener("visibilitychange", () => { if (list) askForRows(); });
 /** Show these rows of the list of units: `{ filter, show, sort, offset, limit }`. `take` gets them now and after each change:
  *  `{ rows, offset, count, counts }`. Without live updates it gets them once. */
 export async function showRows(query, take) {
   list = query && { query, take, rows: list?.rows ?? new Map() };
   const mine = ++turn;
-  if (!known.stopped) { send({ rows: query && { ...query, turn } }); return; }
+  if (!known.stopped) { askForRows(); return; }
   if (!query) return;
   const answer = await get(`v1/units?${new URLSearchParams(query)}`);
   const rows = answer.units.map((unit) => ({ ...unit, id: `${unit.app}/${unit.name}${unit.instance === null ? "" : `.${unit.instance}`}` }));

@@ -27,7 +27,7 @@ export class Log {
     this.told = h("span", { class: "soft small", role: "status" });
     this.line = h("span", {});
     this.more = h("button", { type: "button", class: "more", hidden: true, onclick: () => this.toEnd() });
-    this.node = h("section", { class: "panel output" }, this.tools(), h("div", { class: "pane" }, this.box, this.more), h("footer", { class: "tools" }, this.line, h("button", { type: "button", class: "quiet", title: "Home", onclick: () => this.toStart() }, "Beginning"), timeField("Go to", null, (at) => { if (at !== null) this.toTime(at); }), this.told));
+    this.node = h("section", { class: "panel output" }, this.tools(), h("div", { class: "pane" }, this.box, this.more), h("footer", { class: "tools" }, this.line, h("button", { type: "button", class: "quiet", title: "Home", onclick: () => this.toStart() }, "Beginning"), timeField("Go to", null, (at) => { if (at !== null) this.toTime(at); }), this.told, h("span", { class: "tools saves" }, this.download, this.timed)));
     view.leave(on("output", (message) => { if (message.name === this.name) this.grown(message.end); }));
     view.leave(on("state", () => this.grown(this.last)));
     const seen = () => this.grown(this.last);
@@ -57,7 +57,7 @@ export class Log {
     this.timed = h("a", { class: "button", download: "", title: `Download, with the time of each line in ${known.zone}` }, "With times");
     return h("header", {}, h("h2", {}, "Output"), h("div", { class: "tools" }, this.search, this.kind, this.followButton,
       toggle("Wrap", localStorage.getItem("log-wrap") !== "no", (value) => { remember("wrap", value); this.setWrap(value); }),
-      toggle("Large", remembered("large"), (value) => { remember("large", value); this.view.draw(); }), this.download, this.timed));
+      toggle("Large", remembered("large"), (value) => { remember("large", value); this.view.draw(); })));
   }
 
   get filters() {

@@ -5,7 +5,7 @@ import { Fault, get, now, post } from "./connection.js";
 import { command, count, h, many, short } from "./parts.js";
 import { instant, timeField, timeWord, typed } from "./times.js";
 
-const PLACES = { start: "From the oldest record on", end: "From now on: leave out what is there", time: "From a time on" };
+const PLACES = { start: "From the oldest record on", end: "From now on: leave out what is there", time: "From a time on", offset: "From an offset on" };
 
 /** A button for a group; it is off while programs read with it, for they would not notice. */
 export function moveGroup({ group, unit, movable, members }, topic, done) {
@@ -30,14 +30,15 @@ async function nameMembers(group, topic) {
 }
 
 function ask(group, topic, done) {
-  const asked = { place: "start", at: instant(typed(now() - 3600)) };
+  const asked = { place: "start", at: instant(typed(now() - 3600)), offset: "" };
   let found = null, turn = 0;
   const preview = h("div", { role: "status" });
   const line = h("div", {});
   const field = h("div", { hidden: true }, timeField("Time", asked.at, (at) => { asked.at = at; look(); }));
-  const choice = h("label", {}, "Go on", h("select", { onchange: (event) => { asked.place = event.currentTarget.value; field.hidden = asked.place !== "time"; look(); } },
+  const number = h("label", { hidden: true }, "Offset, in each partition", h("input", { inputmode: "numeric", autocomplete: "off", oninput: (event) => { asked.offset = event.currentTarget.value.trim(); look(); } }));
+  const choice = h("label", {}, "Go on", h("select", { onchange: (event) => { asked.place = event.currentTarget.value; field.hidden = asked.place !== "time"; number.hidden = asked.place !== "offset"; look(); } },
     Object.entries(PLACES).map(([value, text]) => h("option", { value }, text))));
-  const setMissing = confirm({ title: `Move ${group}`, label: "Move", text: `This changes which records of ${topic} the group reads next, and nothing else.`, body: [choice, field, preview], line },
+  const setMissing = confirm({ title: `Move ${group}`, label: "Move", text: `This changes which records of ${topic} the group reads next, and nothing else.`, body: [choice, field, number, preview], line },
     () => move(group, topic, found, done));
 
   async function look() {
@@ -45,9 +46,10 @@ function ask(group, topic, done) {
     found = null;
     setMissing(true);
     if (asked.place === "time" && asked.at === null) { preview.replaceChildren("Choose a time."); return; }
-    const to = { start: "earliest", end: "latest", time: timeWord(asked.at) }[asked.place];
+    if (asked.place === "offset" && !/^\d{1,15}$/.test(asked.offset)) { preview.replaceChildren("Enter an offset, such as 1200."); return; }
+    const to = asked.place === "time" ? timeWord(asked.at) : { start: "earliest", end: "latest", offset: asked.offset }[asked.place];
     line.replaceChildren(command(`hw topic reset ${group} ${topic} --to ${to} --yes`));
-    const query = new URLSearchParams({ topic, ...(asked.place === "time" ? { since: asked.at } : { from: asked.place }) });
+    const query = new URLSearchParams({ topic, ...({ time: { since: asked.at }, offset: { offset: asked.offset } }[asked.place] ?? { from: asked.place }) });
     try {
       const answer = await get(`v1/groups/${encodeURIComponent(group)}/offsets?${query}`);
       if (mine !== turn) return;

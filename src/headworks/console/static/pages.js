@@ -8,6 +8,7 @@ import { page as schedule } from "./pages/schedule.js";
 import { page as topics } from "./pages/topics.js";
 import { page as groups } from "./pages/groups.js";
 import { page as graph } from "./pages/graph.js";
+import { page as versions } from "./pages/versions.js";
 import { page as events } from "./pages/events.js";
 import { page as health } from "./pages/health.js";
 
@@ -20,6 +21,7 @@ export const PAGES = [
   { name: "topics", title: "Topics", page: topics },
   { name: "groups", within: "topics", page: groups },
   { name: "graph", title: "Graph", page: graph },
+  { name: "versions", title: "Versions", page: versions },
   { name: "events", title: "Events", page: events },
   { name: "health", title: "Health", page: health },
 ];

@@ -38,7 +38,7 @@ export const short = (text) => text.replace(/(^|[^\w./-])main\//g, "$1");
 export function eventText({ about, text }) {
   const name = short(about);
   const rest = short(text);
-  return rest.startsWith(name) && /[ #:]/.test(rest.charAt(name.length)) ? rest.slice(name.length).trim() : rest;
+  return rest.startsWith(name) && /[ #:]/.test(rest.charAt(name.length)) ? rest.slice(name.length).replace(/^:/, "").trim() : rest;
 }
 /** Such events are about the id of a request, which tells a reader nothing. */
 export const isRequest = ({ kind }) => kind.startsWith("Request");

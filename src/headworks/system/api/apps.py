@@ -53,7 +53,7 @@ from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.file_rollback import roll_back_files
 from headworks.system.api.release_plan import plan_waves
 from headworks.system.api.request_body import body_of, caller_of
-from headworks.system.api.requests import committed
+from headworks.system.api.requests import asked_by, committed
 from headworks.system.api.snapshot import Snapshot
 from headworks.system.processes.candidate_apps import candidates
 from headworks.system.requests import validate_release
@@ -181,7 +181,8 @@ async def add_release(context: ApiContext, http: Http) -> Upgrade:
 @endpoint("POST", "/v1/apps/{app}/upgrade", body=UpgradeBody, status=202)
 async def upgrade(context: ApiContext, http: Http) -> Upgrade:
     """Upgrade an app to one of its releases, or pause, continue or cancel an upgrade."""
-    body, by, app = await body_of(http, UpgradeBody), await caller_of(http), http.path_params["app"]
+    body, app = await body_of(http, UpgradeBody), http.path_params["app"]
+    by = asked_by(body.by) or await caller_of(http)
     if (several := shared_apps.of(context, app)) is not None:
         return await shared_apps.change(context, several, app, body, by)
     async with context.controller.applying:
@@ -206,7 +207,8 @@ async def rollback(context: ApiContext, http: Http) -> Upgrade:
 
     For `main`: apply the settings again that platform.yaml had before.
     """
-    body, by, app = await body_of(http, UpgradeBody), await caller_of(http), http.path_params["app"]
+    body, app = await body_of(http, UpgradeBody), http.path_params["app"]
+    by = asked_by(body.by) or await caller_of(http)
     if (several := shared_apps.of(context, app)) is not None:
         return await shared_apps.change(context, several, app, body, by, is_back=True)
     async with context.controller.applying:

@@ -8,8 +8,8 @@ const FIRST = 500;
 const MOST = 100_000; // in one answer
 // Kinds of events by what people look for; docs/reference/events.md has all.
 const KINDS = {
-  problems: ["AlertRaised", "AlertRepeated", "RunFailed", "RunDegraded", "WatchdogMissed", "LimitReached", "GaveUp", "StartSkipped", "StartDropped", "StopEscalated", "ScheduleSkipped", "FinishMissed", "DataMissing", "RequestFailed", "BootLost", "HealthFailed", "HealthDegraded"],
-  changes: ["Requested", "RequestDone", "RequestFailed", "ConfigApplied", "PlatformStarted", "ShutdownBegan", "TriggersPaused", "TriggersResumed", "GroupMoved", "AlertTaken"],
+  problems: ["AlertRaised", "AlertRepeated", "RunFailed", "RunDegraded", "WatchdogMissed", "LimitReached", "GaveUp", "StartSkipped", "StartDropped", "StopEscalated", "ScheduleSkipped", "FinishMissed", "DataMissing", "RequestFailed", "BootLost", "HealthFailed", "HealthDegraded", "UpgradeFailed", "RolledBack"],
+  changes: ["Requested", "RequestDone", "RequestFailed", "ConfigApplied", "PlatformStarted", "ShutdownBegan", "TriggersPaused", "TriggersResumed", "GroupMoved", "AlertTaken", "UpgradeStarted", "UpgradeDone", "RolledBack"],
 };
 const BAD = new Set(KINDS.problems);
 const SHOWN = { all: "All events", problems: "Problems", changes: "Changes", requests: "Requests" };

@@ -9,7 +9,7 @@ const TITLES = { compute: "Processors and memory", storage: "Disks", network: "N
 const DAY_MIN = 24 * 60;
 const shape = (state) => badge(LOOKS[state] ?? "trouble", state);
 
-const SAID = new Set(["up", "read_only", "found"]); // the reason says the same
+const SAID = new Set(["up", "read_only", "found", "usage_ratio", "processors"]); // the reason says the same
 
 /** A measured value; its unit is the end of its name. */
 function valued(name, value) {
@@ -22,10 +22,13 @@ function valued(name, value) {
 function part(one) {
   const values = Object.entries(one.values).filter(([name]) => one.state !== "ok" && !SAID.has(name)).map(([name, value]) => valued(name, value));
   const [name, reason] = [short(one.name), short(one.reason)];
-  return h("li", { "data-key": one.id }, h("div", { class: "name" }, shape(one.state), h("b", {}, one.id.startsWith("units:") ? h("a", { href: linkTo(one.name) }, name) : name), h("span", {}, reason.startsWith(`${name} `) ? reason.slice(name.length + 1) : reason),
-    one.state !== "ok" && one.since_at && h("span", { class: "soft small" }, "since ", time(one.since_at))),
-    one.try && one.state !== "ok" && command(short(one.try)),
-    values.length > 0 && h("dl", { class: "values small soft" }, values.map(([title, text]) => h("div", {}, h("dt", {}, title), h("dd", { class: "num" }, text)))),
+  const share = one.values.usage_ratio ?? one.values.used_ratio;
+  return h("li", { "data-key": one.id }, h("div", { class: "name" }, shape(one.state), h("b", {}, one.id.startsWith("units:") ? h("a", { href: linkTo(one.name) }, name) : name),
+    h("div", { class: "told" },
+      h("p", {}, reason.startsWith(`${name} `) ? reason.slice(name.length + 1) : reason, one.state !== "ok" && one.since_at && h("span", { class: "soft small" }, " since ", time(one.since_at))),
+      share !== undefined && !one.parts.length && h("div", { class: `meter ${one.state}`, "aria-hidden": "true" }, h("i", { style: { width: `${Math.round(100 * share)}%` } })),
+      values.length > 0 && h("dl", { class: "values small soft" }, values.map(([title, text]) => h("div", {}, h("dt", {}, title), h("dd", { class: "num" }, text)))),
+      one.try && one.state !== "ok" && command(short(one.try)))),
     one.parts.length > 0 && h("ul", { class: "plain parts" }, one.parts.map(part)), others(one));
 }
 
@@ -51,7 +54,7 @@ function slider(view) {
 }
 
 export async function page(view) {
-  view.refresh({ every_s: 2 }); // a fault is on its row within 5 s
+  view.refresh({ every_s: 1.2 }); // a fault is on its row within 5 s, also one that takes two seconds to measure
   const choose = view.keep("time", () => slider(view));
   const { at = "" } = view.query;
   const line = `hw health${at && ` --at ${timeWord(Number(at))}`}`;
@@ -60,9 +63,9 @@ export async function page(view) {
   const { found } = seen;
   if (found instanceof Fault) return [head("Health", "", choose, command(line)), h("section", { class: "panel" }, nothing(found.message, capital(found.hint)))];
   if (!found.enabled) return [head("Health"), h("section", { class: "panel" }, nothing("Health is switched off.", "Remove health: off from platform.yaml to switch it on.", "hw apply"))];
-  const wrong = found.parts.filter((one) => !["ok", "unknown"].includes(one.state)).map((one) => (TITLES[one.id] ?? one.name).toLowerCase());
+  const wrong = found.parts.filter((one) => !["ok", "unknown"].includes(one.state) && !one.transient).map((one) => (TITLES[one.id] ?? one.name).toLowerCase());
   return [
-    head("Health", [at && ["As it was at ", time(found.at), ". "], wrong.length ? `Problems: ${wrong.join(", ")}` : "No problems."], choose, command(line)),
+    head("Health", [at && ["As it was at ", time(found.at), ". "], wrong.length ? `Problems: ${wrong.join(", ")}` : found.parts.some((one) => one.transient) ? "No problems, but the processors are busy." : "No problems."], choose, command(line)),
     h("div", { class: "groups" }, found.parts.map(group)),
   ];
 }

@@ -1,7 +1,7 @@
 // Overview: what is wrong, why, and the command that helps. Then what happened, and what comes.
 
 import { action } from "../actions.js";
-import { Fault, known, loadCounts, now } from "../connection.js";
+import { Fault, known, loadCounts, now, on } from "../connection.js";
 import { capital, command, count, eventText, h, isRequest, linkTo, many, nothing, panel, short, since, span, state, time, when } from "../parts.js";
 import { pauseOfAll } from "../pauses.js";
 import { care, coded, stateAndCauses } from "../alerts.js";
@@ -10,6 +10,7 @@ const EVENTS = 10;
 const GLANCE = 3; // so many problems fit on the screen
 const LAG_FIRST_MS = 2000; // when the page is complete
 const LAG_MS = 15_000;
+const SIDE_MS = 15_000;
 const BEHIND_MAX = 5;
 
 const reasonOf = (one, text) => text.replace(`${short(one.instance)} is ${one.found}: `, "");
@@ -93,18 +94,31 @@ function appsPanel({ apps, candidates }) {
   const names = new Set(apps.map((one) => one.name));
   const file = (one) => one.path.split("/").pop();
   return panel("Apps", command("hw app ls"), h("ul", { class: "list" },
-    deployed.map((one) => h("li", { "data-key": one.name }, h("b", {}, one.name), h("span", {}, appState(one)))),
+    deployed.map((one) => h("li", { "data-key": one.name }, h("a", { href: `#/versions/${encodeURIComponent(one.name)}` }, one.name), h("span", {}, appState(one)))),
     candidates.map((one) => h("li", { "data-key": one.path }, h("b", {}, one.app || file(one)),
       h("span", {}, one.trouble || [`${file(one)} can be started: `, command(`hw app start ${names.has(one.app) ? file(one) : one.app}`)])))));
 }
 
 const fact = (name, number, text, href) => h("div", {}, h("dt", {}, name), h("dd", {}, h("a", { href }, number), " ", h("span", {}, text)));
 
+/** Events, upcoming runs and apps change only together with an event, or slowly. */
+async function sidePanels(view) {
+  const seen = view.keep("side", () => {
+    const one = { at: -Infinity };
+    for (const kind of ["events", "units", "state"]) view.leave(on(kind, () => { one.at = -Infinity; }));
+    return one;
+  });
+  if (performance.now() - seen.at > SIDE_MS) {
+    seen.at = performance.now();
+    seen.found = Promise.all([view.get(`v1/events?limit=${EVENTS}`), view.get("v1/next?each=1&count=6"), view.get("v1/apps")]);
+    seen.found.catch(() => { seen.at = -Infinity; });
+  }
+  return seen.found;
+}
+
 export async function page(view) {
   view.refresh({ units: true, events: true, every_s: 4 }); // a fault of the machine is there within 5 s
-  const [found, { events }, { firings }, apps] = await Promise.all([
-    view.get("v1/problems"), view.get(`v1/events?limit=${EVENTS}`), view.get("v1/next?each=1&count=6"), view.get("v1/apps"), loadCounts(),
-  ]);
+  const [found, [{ events }, { firings }, apps]] = await Promise.all([view.get("v1/problems"), sidePanels(view), loadCounts()]);
   const { counts } = known;
   if (!counts.all) {
     return [h("h1", {}, "No units yet"), h("section", { class: "panel" },
@@ -119,7 +133,7 @@ export async function page(view) {
       found.platform.map((one) => h("article", { class: "problem" }, h("p", { class: "cause bad" }, capital(one.text)), one.fix && h("p", {}, one.fix), command(one.try))),
       late.map((one) => h("article", { class: "problem", "data-key": `${one.topic} ${one.group}` }, h("p", { class: "cause warn" }, `${one.group} is ${many(one.lag, "record")} behind in `, h("a", { href: `#/topics/${encodeURIComponent(one.topic)}` }, one.topic),
         one.rate > 0 && `: as many as come in ${span(one.lag / one.rate)}`), command(`hw topic lag --topic ${one.topic}`)))),
-    found.upgrades?.length > 0 && h("section", { class: "panel", "aria-label": "Upgrades" }, found.upgrades.map((one) => h("p", { class: "in" }, capital(short(one))))),
+    found.upgrades?.length > 0 && h("section", { class: "panel", "aria-label": "Upgrades" }, found.upgrades.map((one) => h("p", { class: "in" }, `${capital(short(one))}. `, h("a", { href: "#/versions" }, "Versions")))),
     h("dl", { class: "panel facts" },
       fact("As configured", count(counts.ok), `of ${many(counts.all, "unit")}`, "#/units?show=ok"),
       fact("With problems", count(counts.problems), counts.problems === 1 ? "unit" : "units", "#/units?show=problems"),

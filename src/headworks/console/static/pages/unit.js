@@ -43,7 +43,7 @@ function reasons(view, why, unit) {
   const name = short(why.instance);
   const [first, ...roots] = why.because.filter((text) => text !== why.cause).map((text) => short(text));
   return panel("Why", command(`hw why ${name}`), h("div", { class: "in" }, h("dl", { class: "pairs" },
-    h("dt", {}, "state"), h("dd", {}, state(unit.found), ` for ${since(unit.since_at)}, wanted: ${unit.wanted}`),
+    h("dt", {}, "state"), h("dd", {}, state(unit.found), ` for ${since(unit.since_at)}`, (unit.kind !== "task" || unit.wanted === "held") && `, wanted: ${unit.wanted}`),
     h("dt", {}, "because"), h("dd", {}, why.cause && h("p", { class: "cause" }, coded(capital(why.cause))), h("p", {}, coded(first.replace(`${name} is ${unit.found}: `, ""))), roots.map((text) => h("p", { class: "soft" }, coded(text)))),
     h("dt", {}, "next"), h("dd", {}, unit.again_at ? `it is started again in ${span(Math.max(0, unit.again_at - now()))}` : why.next),
     why.alert && [h("dt", {}, "alert"), h("dd", { class: "tools" }, care(why.alert, () => view.draw()))],
@@ -67,10 +67,11 @@ function runs({ unit, run, waiting }, events) {
         h("td", { class: event.kind === "RunFailed" && "bad" }, capital(eventText(event).replace(/^#\d+ /, "")), " ", again(event), cause(event.data.run)))))), waits);
 }
 
-function settings({ name, spec, needs, next }) {
+function settings({ name, spec, needs, next }, { version }) {
   if (!spec) return null;
   const pause = pauseOf(name);
   const rows = {
+    release: spec.app !== "main" && h("a", { href: `#/versions/${encodeURIComponent(spec.app)}` }, version || spec.version || spec.app),
     command: shellLine(spec.command), folder: spec.directory, needs: Object.entries(needs).map(([name, condition]) => `${short(name)} ${condition}`).join("\n"),
     "next run": pause ? ["paused", about(pause)] : next.length ? time(next[0].at) : "", user: spec.user, labels: Object.entries(spec.labels).map((pair) => pair.join("=")).join(" "), "defined in": spec.origin,
   };
@@ -93,6 +94,6 @@ export async function page(view) {
     await instances(view, why.instance),
     h("div", { class: localStorage.getItem("log-large") === "yes" ? "two large" : "two" },
       h("div", { class: "stack" }, steady(reasons(view, why, shown.unit), view, log), log.node),
-      h("div", { class: "stack" }, runs(shown, events.events), settings(detail))),
+      h("div", { class: "stack" }, runs(shown, events.events), settings(detail, shown.unit))),
   ];
 }

@@ -37,7 +37,7 @@ const columns = (words, next) => [
   { name: "cpu", title: "CPU", width: "76px", number: true, wide: true, sort: true, cell: (unit) => (unit.pid && unit.rss_bytes ? `${(unit.cpu_percent ?? 0).toFixed(1)} %` : "") },
   { name: "memory", title: "Memory", width: "88px", number: true, wide: true, sort: true, cell: (unit) => (unit.rss_bytes ? bytes(unit.rss_bytes) : "") },
   { name: "info", title: "Information", wide: true, cell: (unit) => { const text = info(unit, next); return h("span", { title: text }, marked(text, words())); } },
-  { name: "act", title: "", width: "104px", wide: true, cell: (unit) => action(unit.wanted === "held" ? "unhold" : unit.kind === "task" ? "run" : unit.wanted === "down" ? "start" : "restart", [unit.id], { class: "small" }) },
+  { name: "act", title: "", width: "104px", cell: (unit) => action(unit.wanted === "held" ? "unhold" : unit.kind === "task" ? "run" : unit.wanted === "down" ? "start" : "restart", [unit.id], { class: "small" }) },
 ];
 
 const shownIn = ({ query }) => (SHOWN[query.show] ? query.show : "all");

@@ -1,0 +1,100 @@
+// Which release each app has, and the upgrades that are on their way; `#/versions/APP` has all releases of one.
+
+import { Fault, known } from "../connection.js";
+import { badge, command, count, h, head, many, nothing, panel, short, time } from "../parts.js";
+import { goTo, steer } from "../upgrades.js";
+
+const OWN = "headworks", FILES = "main"; // what `hw history` calls Headworks itself, and the units of platform.yaml
+const LOOKS = { current: "fine", upgrading: "held", "going back": "held", "rolled back": "trouble" };
+const UNITS_MAX = 12;
+const WAVES_MAX = 40;
+
+const linkToApp = (name) => h("a", { href: `#/versions/${encodeURIComponent(name)}` }, name);
+
+function stateOf({ upgrade, rolled_back: failed }) {
+  if (upgrade) return upgrade.paused ? badge("trouble", "paused") : badge("held", upgrade.goes_back ? "going back" : "upgrading");
+  return failed ? badge("trouble", "rolled back") : badge("fine", "current");
+}
+
+/** An upgrade on its way: how far it is, what it waits for, and the buttons that steer it. */
+function rollout(app) {
+  const { from, to, wave, waves, units, nodes, goes_back: isBack, reason, paused, waits, queued } = app.upgrade;
+  const step = app.several_nodes ? "node" : "wave";
+  const names = units.slice(0, UNITS_MAX).map((name, at) => [at > 0 && ", ", h("a", { href: `#/units?filter=${encodeURIComponent(short(name))}` }, short(name))]);
+  const rows = {
+    because: isBack && short(reason), paused: short(paused), "waits for": short(waits), nodes: nodes.join(", "),
+    units: units.length > 0 && [names, units.length > UNITS_MAX && ` and ${count(units.length - UNITS_MAX)} more`], next: queued && `the upgrade to ${queued}`,
+  };
+  const title = isBack ? `${app.name} returns from ${to} to ${from || "nothing"}` : from ? `${app.name}: from ${from} to ${to}` : `${app.name} gets ${to}`;
+  return h("section", { class: "panel", "data-key": `rollout ${app.name}`, "aria-label": `Upgrade of ${app.name}` },
+    h("header", {}, h("div", { class: "tools" }, h("h2", {}, title), stateOf(app)), !isBack && h("div", { class: "tools" }, steer(app))),
+    h("div", { class: "in rollout" },
+      waves <= WAVES_MAX && h("div", { class: "waves", "aria-hidden": "true" }, Array.from({ length: waves }, (_, at) => h("i", { class: at + 1 < wave ? "past" : at + 1 === wave && "now" }))),
+      h("dl", { class: "pairs" }, h("dt", {}, step), h("dd", {}, `${wave} of ${waves}`),
+        Object.entries(rows).filter(([, value]) => value).map(([name, value]) => [h("dt", {}, name), h("dd", {}, h("p", {}, value))]))));
+}
+
+function appRow(app) {
+  const notes = [app.rolled_back && `rolled back ${short(app.rolled_back)}`, app.stale, app.several_nodes && "on several nodes"].filter(Boolean).join("; ");
+  return h("tr", { "data-key": app.name }, h("td", { class: "names" }, linkToApp(app.name)),
+    app.source === "file" ? h("td", { class: "soft" }, "platform.yaml") : h("td", { class: "names" }, app.release ?? "none"), h("td", {}, stateOf(app)),
+    h("td", { class: "n off" }, count(app.units)), h("td", { class: "soft off" }, notes));
+}
+
+function candidate({ path, app, trouble }, apps) {
+  const file = path.split("/").pop();
+  return h("li", { "data-key": path }, h("span", {}, h("b", {}, file), trouble && h("span", { class: "bad" }, ` ${trouble}`)),
+    !trouble && command(`hw app start ${apps.some((one) => one.name === app) ? file : app}`));
+}
+
+function list({ apps, candidates }) {
+  const moving = apps.filter((one) => one.upgrade);
+  return [
+    head("Versions", moving.length ? `${many(moving.length, "upgrade is", "upgrades are")} on the way.` : "No upgrade is on the way.", command("hw versions")),
+    moving.map(rollout),
+    h("section", { class: "panel wide", "data-key": "apps" }, h("table", { "aria-label": "Apps" },
+      h("thead", {}, h("tr", {}, h("th", {}, "App"), h("th", {}, "Release"), h("th", {}, "State"), h("th", { class: "n off" }, "Units"), h("th", { class: "off" }, "Information"))),
+      h("tbody", {}, apps.map(appRow),
+        h("tr", { "data-key": "-own" }, h("td", {}, linkToApp(OWN)), h("td", {}, known.me?.version.split(" ")[0]), h("td", {}, badge("fine", "current")), h("td", { class: "off" }), h("td", { class: "soft off" }, "the platform itself"))))),
+    candidates.length > 0 && panel("Archives that can be started", command("hw app ls"), h("ul", { class: "in readers" }, candidates.map((one) => candidate(one, apps)))),
+    !apps.some((one) => one.source === "deployment") && h("section", { class: "panel" },
+      nothing("No app is deployed.", "A deployed app has releases: it is upgraded wave by wave, and rolled back when a release fails.", "hw deploy --help")),
+  ];
+}
+
+/** The button that leads to a release. A command names a release by its name, which means the newest one of that name. */
+function wayTo(release, releases, app) {
+  const current = releases.find((one) => one.state === "current");
+  const isNamed = releases.findLast((one) => one.name === release.name) === release;
+  if (!app || app.upgrade || !isNamed || !release.name || release === current) return null;
+  if (app.source === "file") return app.name === FILES && goTo(app.name, release, true);
+  return goTo(app.name, release, Boolean(current) && release.number < current.number);
+}
+
+async function history(view, name, { apps }) {
+  const app = apps.find((one) => one.name === name);
+  const { releases } = await view.get(`v1/apps/${encodeURIComponent(name)}/releases`).catch((fault) => {
+    if (name === OWN && fault instanceof Fault && fault.status === 404) return { releases: [] }; // it was never upgraded
+    throw fault;
+  });
+  const row = (one) => h("tr", { "data-key": one.number }, h("td", { class: "n off" }, one.number),
+    h("td", { class: "names" }, h("b", {}, one.name || "removed"), one.kept && h("span", { class: "soft" }, " kept"), h("span", { class: "under" }, time(one.at), one.reason && `: ${short(one.reason)}`)),
+    h("td", {}, badge(LOOKS[one.state] ?? "idle", one.state)), h("td", { class: "num off" }, time(one.at)), h("td", { class: "off" }, one.by),
+    h("td", { class: "soft off names" }, one.reason ? short(one.reason) : one.source && `source: ${one.source}`), h("td", { class: "n" }, wayTo(one, releases, app)));
+  return [
+    h("div", { class: "head" }, h("div", {}, h("p", { class: "small" }, h("a", { href: "#/versions" }, "Versions"), " / App"), h("h1", {}, name),
+      app && h("p", {}, h("a", { href: name === FILES ? "#/units" : `#/units?filter=${encodeURIComponent(`${name}/`)}` }, many(app.units, "unit")), app.source === "file" && " from platform.yaml")),
+    h("div", { class: "tools" }, command(`hw history ${name}`))),
+    app?.upgrade && rollout(app),
+    h("section", { class: "panel wide", "data-key": "releases" }, releases.length ? h("table", { "aria-label": "Releases" },
+      h("thead", {}, h("tr", {}, h("th", { class: "n off" }, "No."), h("th", {}, "Release"), h("th", {}, "State"), h("th", { class: "off" }, "Time"), h("th", { class: "off" }, "By"), h("th", { class: "off" }, "Information"), h("th", {}, h("span", { class: "hidden" }, "Action")))),
+      h("tbody", {}, [...releases].reverse().map(row))) : nothing("There is only the version that runs.", "", name === OWN && "hw upgrade --help"),
+    name === OWN && releases.length > 1 && h("footer", { class: "head" }, h("span", { class: "soft small" }, "The command line returns to an earlier version."), command(`hw rollback ${OWN}`))),
+  ];
+}
+
+export async function page(view) {
+  view.refresh({ events: true, every_s: 3 });
+  const apps = await view.get("v1/apps");
+  return view.args[0] ? history(view, view.args[0], apps) : list(apps);
+}

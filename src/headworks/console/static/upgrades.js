@@ -1,0 +1,76 @@
+// Buttons that give an app another release, or steer an upgrade that is on its way. The plan is shown first.
+
+import { button, confirm, notice, outcome, shellLine } from "./actions.js";
+import { Fault, post } from "./connection.js";
+import { command, h, short } from "./parts.js";
+
+// word of the command: [what it means, how it is told afterwards]
+const CONTROLS = {
+  pause: ["No further wave begins until you resume it.", "is paused"],
+  resume: ["It goes on. What has failed is tried again.", "goes on"],
+  cancel: ["The units that have the new release return to the one before.", "is cancelled"],
+};
+
+const call = (app, verb, body) => post(`v1/apps/${encodeURIComponent(app)}/${verb}`, body);
+
+/** Tells what `work` has done, or why it has failed. */
+async function told(title, work) {
+  const message = notice(`${title} …`);
+  try {
+    await work(message);
+  } catch (fault) {
+    if (!(fault instanceof Fault)) throw fault;
+    message.fail(`${title}: ${fault.message}`, fault.hint, fault);
+  }
+}
+
+/** The buttons of an upgrade that is on its way. */
+export function steer({ name, upgrade }) {
+  const line = (word) => shellLine(["hw", "upgrade", name, `--${word}`]);
+  const ask = (word, label) => () => confirm({ title: `${label} of ${name}`, label, text: CONTROLS[word][0], line: command(line(word)) },
+    () => told(`${label} of ${name}`, async (message) => {
+      await call(name, "upgrade", { control: word });
+      message.done(`The upgrade of ${name} ${CONTROLS[word][1]}`);
+    }));
+  return [
+    upgrade.paused ? button("Resume upgrade", line("resume"), ask("resume", "Resume upgrade")) : button("Pause upgrade", line("pause"), ask("pause", "Pause upgrade")),
+    button("Cancel upgrade", line("cancel"), ask("cancel", "Cancel upgrade")),
+  ];
+}
+
+/** The button that gives an app this release. `isBack`: as a rollback, in which no tasks run. */
+export function goTo(app, release, isBack) {
+  const line = shellLine(["hw", isBack ? "rollback" : "upgrade", app, release.name]);
+  const [press, to] = [() => askToGo(app, release, isBack, line), h("span", { class: "hidden" }, ` to ${release.name}`)];
+  if (isBack) return button(["Roll back", to], line, press, { class: "small" });
+  return button(["Upgrade", to], line, press, { class: "small" });
+}
+
+async function askToGo(app, release, isBack, line) {
+  const [verb, label] = isBack ? ["rollback", "Roll back"] : ["upgrade", "Upgrade"];
+  const title = `${label} ${app} to ${release.name}`;
+  const text = isBack ? "No tasks run, so this release must work with what a migration has done." : "If the release fails, the one before returns.";
+  const preview = h("div", { role: "status" }, "Planning …");
+  const setMissing = confirm({ title, label, text, body: preview, line: command(line) }, () => told(title, async (message) => {
+    const { request } = await call(app, verb, { release: release.number });
+    const { status, result } = await outcome(request, message);
+    if (status === "failed") message.fail(`${title}: failed`, short(result));
+    else message.done(`${app} has ${release.name}`);
+  }));
+  setMissing(true);
+  try {
+    preview.replaceChildren(plan(await call(app, verb, { release: release.number, plan: true })));
+    setMissing(false);
+  } catch (fault) {
+    if (!(fault instanceof Fault)) throw fault;
+    preview.replaceChildren(h("p", { class: "bad" }, fault.message, ". ", fault.hint));
+  }
+}
+
+function plan({ waves }) {
+  if (!waves.length) return h("p", {}, "No unit changes.");
+  return h("div", { class: "wide preview", tabindex: "0" }, h("table", { class: "small", "aria-label": "Plan" },
+    h("thead", {}, h("tr", {}, h("th", { class: "n" }, "Wave"), h("th", {}, "Unit"), h("th", {}, "Change"))),
+    h("tbody", {}, waves.map((wave, at) => wave.changes.map((one) =>
+      h("tr", {}, h("td", { class: "n" }, at + 1), h("td", { class: "names" }, short(one.unit)), h("td", { class: "names" }, one.step, h("p", { class: "soft" }, one.why.join(", ")))))))));
+}
