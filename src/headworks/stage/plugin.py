@@ -3,9 +3,9 @@
     def decode(record, scale="1"):                      # a `Message`, and the `options:` of the stage
         return {"value": {"level": record.value[0] * float(scale)}}
 
-An exception makes its record a dead letter, except for `OSError`: then the record is tried again. While the plugin is
-not installed, records wait. Python cannot exchange an imported package, so the stage ends when another version was
-installed, and its next run uses that.
+An exception makes its record a dead letter, unless it is one of the machine: then the record is tried again. While the
+plugin is not installed, records wait. Python cannot exchange an imported package, so the stage ends when another
+version was installed, and its next run uses that.
 
     python -m headworks.stage.plugin FOLDER             # for `hw plugin add`: fails unless all plugins there load
 
@@ -64,9 +64,9 @@ class PluginTransform:
                 with _calling:
                     answer = self._function(message_of(topic, partition, record), **self._options)
                     made += list(_records_of(answer, record))
-            except (OSError, ImportError, MemoryError) as error:  # it is not the fault of the record
-                raise Unavailable(f"the plugin `{name}` cannot work now: {_told(error)}") from error
             except (Exception, SystemExit) as error:
+                if _is_of_machine(error):
+                    raise Unavailable(f"the plugin `{name}` cannot work now: {_told(error)}") from error
                 failed[number] = f"the plugin `{name}` failed: {_told(error)}"
         return Result(made, failed)
 
@@ -81,6 +81,12 @@ class PluginTransform:
             os.kill(os.getpid(), signal.SIGTERM)
             raise Unavailable(f"the plugin `{now.name}` was replaced: the next run uses {now.package} {now.version}")
         self._identity = _identity(now.folder)
+
+
+def _is_of_machine(error: BaseException) -> bool:
+    """Whether it is not the fault of a record. Decoders such as gzip raise `OSError`, too, but without a number."""
+    has_number = isinstance(error, OSError) and error.errno is not None
+    return has_number or isinstance(error, ConnectionError | TimeoutError | ImportError | MemoryError)
 
 
 def _identity(folder: Path) -> tuple[int, int] | None:

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from support.cli import Done, Site, site
 from support.ports import free_port
+from support.waiting import wait_for
 
 APP = """
 version: 1
@@ -57,6 +61,22 @@ def test_U11_one_instance_never_has_two_runs(here: Site) -> None:
     deploy(here, "single", "2").good()
     here.hw("rollback", "single").good()
     assert (here.root / "single.txt").read_text().splitlines() == ["begin 1", "end 1", "begin 2", "end 2", "begin 1"]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("victim", ["system", "boot"])
+def test_U11_nor_while_a_child_ends_slowly_and_the_platform_is_killed(here: Site, victim: str) -> None:
+    """The main process ends at once. The release fails, so the way back is seen, too."""
+    app, script = f"slow-{victim}", f"({TILL.replace('sleep 0.5;', 'echo asked >> $2; sleep 2;')}) & wait"
+    deploy(here, app, "1", "{log: 'with 1'}", script).good()
+    journal = here.root / f"{app}.txt"
+    with ThreadPoolExecutor(1) as pool:
+        done = pool.submit(deploy, here, app, "2", "{log: 'with 1'}", script)
+        wait_for(lambda: "asked" in journal.read_text(), "the old run to be asked to end")
+        os.kill(here.pid(victim), signal.SIGKILL)
+        assert done.result().code == 6, done.result()
+    lines = [line for line in journal.read_text().splitlines() if line != "asked"]
+    assert lines == ["begin 1", "end 1", "begin 2", "end 2", "begin 1"]
 
 
 @pytest.mark.nightly

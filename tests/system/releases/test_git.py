@@ -90,6 +90,16 @@ def test_a_push_is_released_and_a_broken_one_refused(here: Site, clone: Clone) -
     assert branch(here) == good and output(here) == "one"
 
 
+def test_U20_a_push_is_refused_if_a_unit_fails_its_tests(here: Site, clone: Clone) -> None:
+    before = branch(here)
+    clone.commit("untested")
+    (clone.folder / "app.yaml").write_text(f"{APP}    test: [[sh, -c, 'echo testing $HEADWORKS_UNIT; exit 3']]\n")
+    clone.git("commit", "--quiet", "-am", "a test of the unit")
+    done = clone.git("push", "--force", "plant", "main")
+    assert done.returncode != 0 and "testing api" in done.stderr
+    assert "cannot test api of shop" in done.stderr and branch(here) == before
+
+
 def test_a_push_whose_release_goes_back_says_so_and_scripts_can_ask(here: Site, clone: Clone) -> None:
     clone.commit("good")
     clone.git("push", "--force", "plant", "main")

@@ -182,7 +182,7 @@ def test_a_version_that_does_not_start_is_never_used(platform: Upgraded) -> None
     assert list((platform.here.home / "modules/headworks/version").iterdir()) == []
 
 
-def test_a_version_that_dies_after_its_start_goes_back(platform: Upgraded) -> None:
+def test_R11_a_version_that_dies_after_its_start_goes_back(platform: Upgraded) -> None:
     """The earlier version can read all that the new one has written meanwhile."""
     end = 'lambda: (print("out of ideas", flush=True), os._exit(3))'
     dies = f"import threading; threading.Timer(2, {end}).start()"
@@ -270,7 +270,7 @@ def test_a_trial_is_ended_by_hand(platform: Upgraded) -> None:
     assert newest["state"] == "rolled back" and newest["reason"].startswith("taken back by ")
 
 
-def test_another_installation_does_not_change_the_version(platform: Upgraded) -> None:
+def test_R12_another_installation_does_not_change_the_version(platform: Upgraded) -> None:
     platform.use_new()
     here, system = platform.here, platform.boot()["system"]["pid"]
     told = here.hw("up", str(here.folder), "-d").good().err

@@ -1,0 +1,60 @@
+"""What a plugin may return and raise. With pip and a real stage: tests/system/releases/test_plugins.py."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from headworks.errors import Refused, Unavailable
+from headworks.home import Layout
+from headworks.stage.plugin import PluginTransform
+from headworks.streams.log.record_batch import Record
+
+CODE = """
+import gzip
+def answer(record, long_name=""):
+    return eval(record.value)
+"""
+
+
+@pytest.fixture
+def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    about = tmp_path / Layout.PLUGINS / "answers/answers-1.dist-info"
+    about.mkdir(parents=True)
+    (about / "METADATA").write_text("Name: answers\nVersion: 1\n")
+    (about / "entry_points.txt").write_text("[headworks.transforms]\nanswer = answers:answer\n")
+    (about.parent / "answers.py").write_text(CODE)
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    yield str(tmp_path)
+    sys.modules.pop("answers", None)
+
+
+def given(code: str) -> Record:
+    return Record(b"key", code.encode(), (("site", b"north"),), 5000)
+
+
+def test_what_a_record_leaves_out_stays(home: str) -> None:
+    answers = ["None", "{'value': b'\\xff'}", "[{'key': None, 'value': long_name, 'time': 1.5, 'headers': {}}]"]
+    result = PluginTransform(home, "answer", {"long-name": "text"}).apply("t", 0, [*map(given, answers)])
+    assert result.records == [given("")._replace(value=b"\xff"), Record(None, b"text", (), 1500)] and not result.failed
+
+
+@pytest.mark.parametrize(
+    "code", ["1 / 0", "gzip.decompress(b'no gzip')", "'text'", "5", "{'level': 1}", "[{'value': 1}, {'value': gzip}]"]
+)
+def test_a_bad_record_or_answer_is_a_dead_letter(home: str, code: str) -> None:
+    result = PluginTransform(home, "answer", {}).apply("t", 0, [given(code), given("{'value': 2}")])
+    assert [one.value for one in result.records] == [b"2"] and list(result.failed) == [0]
+
+
+def test_a_record_waits_for_the_machine(home: str) -> None:
+    with pytest.raises(Unavailable, match="cannot work now: FileNotFoundError"):
+        PluginTransform(home, "answer", {}).apply("t", 0, [given(f"open('{home}/none')")])
+
+
+def test_wrong_options_fail_before_the_first_record(home: str) -> None:
+    with pytest.raises(Refused, match="unexpected keyword argument 'scale'"):
+        PluginTransform(home, "answer", {"scale": "1"})
