@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from headworks.system.processes.dropped_archives import archives_in
 from support.archives import tree
 from support.cli import Site, site
 from support.tidy import ROOT
@@ -120,6 +121,9 @@ def test_a_file_starts_its_task_once_in_any_release_and_home(here: Site, how: st
     here.hw("deploy", str(archive(here, f"1.{how}"))).good()
     arrive("second")
     here.until("intake", "done")
+    dropped = here.home / "modules/depot/deploy" / f"{how}.zip"
+    dropped.write_text("no archive")
+    wait_for(Path(f"{dropped}.result").exists, "the result of an archive")
     old, new = here.home, here.root / how
     if how == "restored":
         here.hw("backup", str(here.root / "all.tar")).good()
@@ -128,6 +132,7 @@ def test_a_file_starts_its_task_once_in_any_release_and_home(here: Site, how: st
     here.home = new
     if how == "restored":
         here.hw("restore", str(here.root / "all.tar")).good()
+    assert all(is_done for _, is_done in archives_in(here.home / "modules")), "none is deployed again"
     here.hw("up", "-d").good()
     arrive("third")
     assert taken() == [f"{how} {name}" for name in ("first", "second", "third")]

@@ -26,6 +26,7 @@ from headworks.cli.backup.selection import TOPS
 from headworks.cli.backup.writing import CHECKSUMS, CHUNK_BYTES, DESCRIPTION, SCHEMA
 from headworks.errors import Corrupt, Refused, Unavailable
 from headworks.home import Layout
+from headworks.host.releases.folders import keep_results
 from headworks.model.escaping import escape
 from headworks.sizes import size
 
@@ -56,6 +57,7 @@ def restore(file: Path, home: Path) -> dict[str, Any]:
     try:
         with _opened(file) as archive:
             _write(archive, new)
+        keep_results(new / Layout.APPS)
         mode = description.get("mode")
         new.chmod(mode & 0o755 if isinstance(mode, int) else 0o700)  # units of other users reach their files through it
         match description.get("owner"):

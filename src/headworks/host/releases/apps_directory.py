@@ -15,6 +15,7 @@ from pathlib import Path
 from headworks import files
 from headworks.errors import Conflict, Refused
 from headworks.home import Layout, apps_folder
+from headworks.host.releases.folders import keep_results
 
 OWNER = ".headworks-home"
 
@@ -42,6 +43,8 @@ def use_apps_directory(home: Path, wanted: str, *, runs: bool) -> int:
     place.mkdir(mode=0o755, parents=True, exist_ok=True)
     for one in moved:
         shutil.move(one, place / one.name)
+    if moved and place.stat().st_dev != old.stat().st_dev:
+        keep_results(place)
     if wanted:
         files.replace(new / OWNER, os.fsencode(home), mode=0o644)
         if modules.is_dir() and not modules.is_symlink():

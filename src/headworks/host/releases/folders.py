@@ -25,6 +25,7 @@ import fcntl
 import os
 import shutil
 from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
@@ -32,7 +33,7 @@ from headworks.errors import Refused
 from headworks.home import apps_folder
 
 ARCHIVE_ENDINGS = (".tar.gz", ".tgz", ".tar", ".zip")
-CHECKSUM, SIGNATURE = ".sha256", ".sig"  # endings of the files beside an archive
+CHECKSUM, SIGNATURE, RESULT = ".sha256", ".sig", ".result"  # endings of the files beside an archive
 UNCHANGED = "what runs keeps running as it is"
 FAILED_LOGS_MAX = 10  # of releases without a folder
 _NEW, _REMOVED = ".new.", ".removed."  # no app and no release has a name that begins with a dot
@@ -198,6 +199,16 @@ def remove_old(app: AppFolder, needed: Callable[[], Collection[str]]) -> Iterato
 def remove_release(app: AppFolder, name: str, needed: Callable[[], Collection[str]]) -> bool:
     """Remove the folder of one release, unless a deployment uses it, or it is needed after all."""
     return (app.versions / name).is_dir() and _take_away(app.versions / name, needed)
+
+
+def keep_results(apps: Path) -> None:
+    """After the folder of the apps was copied: archives that have had their turn are not deployed again. A result
+    counts if it is as new as the last change of its archive, and a copy is a change.
+    """
+    for result in apps.glob(f"*/deploy/*{RESULT}"):
+        with suppress(OSError):
+            changed_ns = result.with_suffix("").stat().st_ctime_ns
+            os.utime(result, ns=(changed_ns, changed_ns), follow_symlinks=False)
 
 
 def lock_of(path: Path) -> int | None:

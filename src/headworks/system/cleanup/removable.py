@@ -16,10 +16,10 @@ from headworks.home import Layout
 from headworks.host.output.files import folder_of, instance_in, instances
 from headworks.host.output.kept_runs import kept_runs
 from headworks.host.output.output import Output
-from headworks.host.releases.folders import CHECKSUM, SIGNATURE, AppFolder, remove_release
+from headworks.host.releases.folders import CHECKSUM, RESULT, SIGNATURE, AppFolder, remove_release
 from headworks.model.releases import OF_FILES
 from headworks.model.state import State
-from headworks.system.processes.dropped_archives import RESULT, deployed_archives
+from headworks.system.processes.dropped_archives import deployed_archives
 
 FORGET_S = 30.0  # the output of others comes first
 KEPT_ARCHIVE = "keep"  # a file of this name in the folder of an archive of `hw archive` marks it

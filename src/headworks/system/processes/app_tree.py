@@ -26,13 +26,14 @@ import msgspec
 from headworks.core.upgrades import name_of
 from headworks.errors import Unavailable
 from headworks.home import Layout
+from headworks.host.releases.folders import RESULT
 from headworks.model.keys import deployment_key, key_fault, names_in
 from headworks.model.limits import NAME
 from headworks.model.releases import OF_FILES, Deployment, Release
 from headworks.model.state import State
 from headworks.store import Delete, Op, Put, Store
 from headworks.system.loop.controller import Controller
-from headworks.system.processes.dropped_archives import RESULT, archives_in
+from headworks.system.processes.dropped_archives import archives_in
 
 FOLDERS = ("deploy", "version", "upgrade")
 RESULT_CHARS_MAX = 1000

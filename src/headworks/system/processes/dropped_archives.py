@@ -12,19 +12,19 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from headworks.home import Layout
 from headworks.host.inotify import Inotify
-from headworks.host.releases.folders import ARCHIVE_ENDINGS
+from headworks.host.releases.folders import ARCHIVE_ENDINGS, RESULT
 from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.tasks import repeat
 from headworks.system.processes.release_jobs import ReleaseJobs
 
 LOOK_S = 2.0  # while an archive is being copied, or waits
 QUIET_S = 60.0  # else: the kernel tells of new files, but not of those that another machine writes to a shared disk
-RESULT = ".result"
 
 
 class DroppedFile(NamedTuple):
@@ -119,10 +119,18 @@ def deployed_archives(modules: Path) -> Iterator[DroppedFile]:
 def archives_in(modules: Path) -> Iterator[tuple[DroppedFile, bool]]:
     """All archives, each with whether it has had its turn."""
     for folder in modules.glob("*/deploy"):
-        with os.scandir(folder) as entries:
-            files = {one.name: one.stat() for one in entries if one.is_file()}
+        files = dict(_files_in(folder))
         for name, found in files.items():
             if name.endswith(ARCHIVE_ENDINGS) and not name.startswith("."):
                 result = files.get(f"{name}{RESULT}")
                 is_done = result is not None and result.st_mtime_ns >= found.st_ctime_ns
                 yield DroppedFile(folder / name, found.st_size, found.st_ctime_ns), is_done
+
+
+def _files_in(folder: Path) -> Iterator[tuple[str, os.stat_result]]:
+    """Files, and the folder itself, may be removed meanwhile."""
+    with suppress(FileNotFoundError, NotADirectoryError), os.scandir(folder) as entries:
+        for one in entries:
+            with suppress(FileNotFoundError):
+                if one.is_file():
+                    yield one.name, one.stat()
