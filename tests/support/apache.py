@@ -16,7 +16,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
@@ -104,15 +104,17 @@ def answers(address: str) -> bool:
 
 
 @contextmanager
-def apache() -> Iterator[str]:
-    """The address of a running Kafka. TEST_KAFKA=127.0.0.1:9092 names one that runs already: its start is slow."""
-    if os.environ.get("TEST_KAFKA"):
+def apache(more: str = "", env: Mapping[str, str] | None = None) -> Iterator[str]:
+    """The address of a running Kafka. TEST_KAFKA=127.0.0.1:9092 names one that runs already: its start is slow.
+    `more`: further lines for its settings; `env`: further variables.
+    """
+    if os.environ.get("TEST_KAFKA") and not (more or env):
         yield os.environ["TEST_KAFKA"]
         return
     folder = Path(tempfile.mkdtemp(prefix="hw-kafka-"))
     port = free_port()
     settings = folder / "server.properties"
-    settings.write_text(SETTINGS.format(port=port, controller=free_port(), folder=folder))
+    settings.write_text(SETTINGS.format(port=port, controller=free_port(), folder=folder) + more)
     made = java("kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", str(settings))
     assert made.returncode == 0, made.stdout + made.stderr
     with (folder / "out").open("w") as out:
@@ -121,7 +123,7 @@ def apache() -> Iterator[str]:
             stdout=out,
             stderr=out,
             cwd=folder,
-            env={**os.environ, "LOG_DIR": str(folder)},
+            env={**os.environ, "LOG_DIR": str(folder), **(env or {})},
         )
     address = f"127.0.0.1:{port}"
     try:

@@ -102,8 +102,8 @@ class KafkaCluster:
             directory = urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
             about.write_text("\n".join([*lines, f"node.id={node}", f"directory.id={directory}", ""]))
 
-    def start(self, *nodes: int) -> None:
-        """Start these nodes, and wait until they serve."""
+    def begin(self, *nodes: int) -> None:
+        """Start these nodes."""
         for node in nodes:
             folder = self.folder / str(node)
             with (folder / "out").open("ab") as out:
@@ -112,9 +112,17 @@ class KafkaCluster:
                     stdin=subprocess.DEVNULL, stdout=out, stderr=out, cwd=folder,
                     env={**os.environ, "LOG_DIR": str(folder), "KAFKA_OPTS": ""},
                 )  # fmt: skip
+
+    def start(self, *nodes: int) -> None:
+        """Start these nodes, and wait until they serve."""
+        self.begin(*nodes)
         for node in nodes:
             address = self.plain.split(",")[node - 1]
             wait_for(lambda address=address: answers(address), f"node {node}", timeout_s=3 * TIMEOUT_S)  # type: ignore[misc]
+
+    def pid(self, node: int) -> int:
+        """The process of a node."""
+        return self._processes[node].pid
 
     def kill(self, *nodes: int) -> None:
         """End these nodes at once."""

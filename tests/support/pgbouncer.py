@@ -25,20 +25,20 @@ listen_port = {port}
 unix_socket_dir =
 auth_type = any
 pool_mode = transaction
-default_pool_size = 1
+default_pool_size = {connections}
 max_client_conn = 500
 """
 
 
 @contextmanager
-def pgbouncer(server: Server) -> Iterator[int]:
-    """The port on which it listens. It has one connection to each database."""
+def pgbouncer(server: Server, connections: int = 1) -> Iterator[int]:
+    """The port on which it listens. It has so many connections to each database."""
     package = unpacked("pgbouncer", "libc-ares2")
     folder, port = Path(tempfile.mkdtemp(prefix="hw-pgbouncer-")), free_port()
     for file in (package / "usr/sbin/pgbouncer", *package.glob("usr/lib/*/libcares.so.2")):
         shutil.copy(file, folder)  # the user postgres may not see the repository
     settings = folder / "settings"
-    settings.write_text(SETTINGS.format(server=server.port, user=USER, port=port))
+    settings.write_text(SETTINGS.format(server=server.port, user=USER, port=port, connections=connections))
     folder.chmod(0o755)
     command = (*(AS_POSTGRES if os.getuid() == 0 else ()), str(folder / "pgbouncer"), str(settings))
     with (folder / "log").open("wb") as log:

@@ -7,16 +7,22 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+import threading
+import uuid
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import msgspec
+import pytest
 
 from headworks.model.stages import StageSpec
+from headworks.stage import delivery, places
+from headworks.stage.delivery import Delivery
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import END, START
+from headworks.streams.kafka.connection import SCHEME
 from headworks.streams.log.record_batch import Record
 from support.waiting import TIMEOUT_S
 
@@ -26,12 +32,12 @@ class StageProcess:
 
     def __init__(self, folder: Path, bootstrap: str, spec: StageSpec, name: str = "stage") -> None:
         self._folder, self._spec = folder, spec
-        self._env = {"HEADWORKS_BOOTSTRAP": bootstrap, "HEADWORKS_APP": "main", "HEADWORKS_UNIT": name}
+        self.env = {"HEADWORKS_BOOTSTRAP": bootstrap, "HEADWORKS_APP": "main", "HEADWORKS_UNIT": name}
         self.process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
         """Begin, or begin again."""
-        env = {**os.environ, **self._env, "HEADWORKS_STAGE": msgspec.json.encode(self._spec).decode()}
+        env = {**os.environ, **self.env, "HEADWORKS_STAGE": msgspec.json.encode(self._spec).decode()}
         with (self._folder / "stage.log").open("ab") as log:
             command = (sys.executable, "-m", "headworks.stage")
             self.process = subprocess.Popen(command, cwd=self._folder, env=env, stdout=log, stderr=log)
@@ -50,15 +56,48 @@ class StageProcess:
 
 
 @contextmanager
-def running_stage(folder: Path, bootstrap: str, spec: StageSpec, name: str = "stage") -> Iterator[StageProcess]:
+def running_stage(
+    folder: Path, bootstrap: str, spec: StageSpec, name: str = "stage", **env: str
+) -> Iterator[StageProcess]:
     """A stage that is ended with the block."""
     stage = StageProcess(folder, bootstrap, spec, name)
+    stage.env |= env
     stage.start()
     try:
         yield stage
     finally:
         if stage.process is not None:
             stage.end(signal.SIGKILL)
+
+
+@contextmanager
+def stages_by_hand(bootstrap: str, patch: pytest.MonkeyPatch) -> Iterator[Callable[..., Delivery]]:
+    """What makes the delivery of a new process of a stage. A test takes its steps, and none of them waits."""
+    made = list[Delivery]()
+
+    def process(spec: StageSpec, number: int = 1) -> Delivery:
+        made.extend(places.deliveries_of(spec, number, threading.Event()))
+        return made[-1]
+
+    for name, value in (("BOOTSTRAP", bootstrap), ("APP", "main"), ("UNIT", f"s{uuid.uuid4().hex[:8]}")):
+        patch.setenv(f"HEADWORKS_{name}", value)
+    patch.setattr(places, "PATIENCE_S", 0.0)
+    patch.setattr(delivery, "READ_S", 0.0)
+    patch.setattr(places, "connect", lambda place, patience_s: connect(place.removeprefix(SCHEME), patience_s))
+    try:
+        yield process
+    finally:
+        for one in made:
+            one._close()
+
+
+def catch_up(one: Delivery) -> Delivery:
+    """Open it, and write all that there is."""
+    one._open()
+    while any(one._source.behind(one._places).values()):
+        one._step()
+    one._target.flush()
+    return one
 
 
 def produce(bootstrap: str, topic: str, values: Sequence[Mapping[str, Any]], key: str = "key") -> None:

@@ -31,7 +31,7 @@ from headworks.config.building.declared import Declared, NamedCalendars
 from headworks.config.building.host_checks import Checks, check_host
 from headworks.config.building.policies import time_zone
 from headworks.config.building.shared_store import build_store
-from headworks.config.building.stages import check_stages, with_readers
+from headworks.config.building.stages import check_stages, with_wiring
 from headworks.config.building.topics import build_topics, check_partitions
 from headworks.config.building.values import build_values
 from headworks.config.planning import digest
@@ -206,7 +206,7 @@ class Loading:
     def _loaded(self, engines: dict[str, str]) -> Loaded:
         root = str(self.sources.root)
         units = {name: spec for name, (_, spec) in self.units.items()}
-        units |= with_readers(units)
+        units |= with_wiring(units)
         spec = PlatformSpec(
             name=self.platform, units=units, engines=engines, vars=self._variables(), root=root, topics=self.topics
         )

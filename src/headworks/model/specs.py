@@ -229,7 +229,7 @@ def run_digest(spec: UnitSpec) -> str:
     if spec.streams == "embedded":  # runs from before these fields existed keep their digests
         del fields["streams"]
     if spec.stage is not None:  # other stages are no reason for a restart
-        fields["stage"] = msgspec.structs.replace(spec.stage, readers={})
+        fields["stage"] = msgspec.structs.replace(spec.stage, wiring={})
     fields["leased"] = spec.leased and spec.exclusive  # a run that has none cannot get one
     for name in ("release", "env_file", "content", "stage", "leased", "tty"):
         if not fields[name]:

@@ -32,6 +32,7 @@ EXAMPLES = {
     "sqlite": "sqlite:readings.db?table=readings",
     "parquet": "parquet:archive/",
 }
+READS_HERE = "stage"  # the first word of the metadata of an offset that is the position of a stage
 _TO = ".to."  # between stage and target
 _SCHEME = re.compile(r"([a-z]+):(.*)", re.ASCII | re.DOTALL)
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}", re.ASCII)
@@ -49,8 +50,7 @@ class StageSpec(msgspec.Struct, frozen=True):
     window_s: float = 0.0  # the query sees all records of so much time; 0: one record
     late_s: float = 0.0  # so long a window waits for late records
     instances: int = 1  # which share the partitions
-    # By target topic: the groups of the stages that read it. For its source: those of others with the same target.
-    readers: dict[str, tuple[str, ...]] = {}
+    wiring: dict[str, str] = {}  # of all stages that topics connect with this one: by group, the topic that it reads
     formerly: str = ""  # the name under which its positions are kept, if that is not its own
     plugin: str = ""  # the name of its entry point
     options: dict[str, str] = {}  # for the plugin
@@ -113,6 +113,16 @@ def stage_of_group(group: str) -> str:
     """The `position_name` in a group; empty if that is no group of a stage."""
     name, to, _ = group.partition(_TO)
     return name if to else ""
+
+
+def is_position(group: str, metadata: str) -> bool:
+    """Whether an offset of this group, with this metadata, says where a stage reads."""
+    return _TO in group and metadata.startswith(f"{READS_HERE} ")
+
+
+def target_of_group(group: str) -> str:
+    """The label of the target in a group; empty if that is no group of a stage."""
+    return group.partition(_TO)[2]
 
 
 def units_of_group(group: str) -> tuple[str, ...]:

@@ -14,13 +14,13 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from headworks.durations import backoff_s
 from headworks.errors import Conflict, Error, Refused, Unavailable
-from headworks.stage.interface import Backlog, Batch, Position, Source, Target
+from headworks.stage.interface import Backlog, Batch, FormerSource, Position, Source, Target
 from headworks.stage.transform import Result, Transform
 from headworks.streams.log.record_batch import Record
 
@@ -54,6 +54,7 @@ class Delivery:
         (self._source, self._target), self._transform = ends, transform
         self._places: dict[int, Position] = {}
         self._looked_at = 0.0
+        self._is_resumed = False  # source and target agree on the position
         self._buried: set[tuple[int, int]] = set()  # of the present batch, parts of which may be repeated
         self.progress = Progress()
         self.delay_s = self._target.delay_s + USUAL_S  # records that wait longer are notable
@@ -77,27 +78,41 @@ class Delivery:
                 self._report(error, failures)
                 self._close()
                 over.wait(backoff_s(failures, BACKOFF_S, BACKOFF_S_MAX))
+        if self._is_resumed:
+            with suppress(Error):  # a stage that takes our place begins there
+                self._target.flush()
+                self._source.keep(self._target.written)
         self._close()
 
     def _open(self) -> None:
-        partitions = self._source.open()
-        self._target.open(self._source.name, partitions)
-        if (former := self._source.former()) is not None:
-            self._drain(former)
-            self._target.open(self._source.name, partitions)
-        self._resume(self._target.written)
+        self._is_resumed = False
+        while (former := self._source.former()) is not None:
+            self._leave(former)
+        self._resume(self._target.open(self._source.name, self._source.open()))
+        self._is_resumed = True
         self._look(at_once=True)
 
-    def _drain(self, former: Source) -> None:
-        """Read to its end what this stage has read until now."""
+    def _leave(self, former: FormerSource) -> None:
+        """Pass on the last records of what this stage has read until now."""
         own, self._source = self._source, former
         try:
             self._resume(self._target.open(former.name, former.open()))
-            while any(former.behind(self._target.written).values()):
+            former.announce({number: self._target.written[number] for number in self._places}, self._reached())
+            while any(former.behind(self._places).values()):
                 self._step()
+            self._flush()
+            self._reopen()  # readers of the target see the last transaction by then
+            former.leave(self._places)
         finally:
             self._source = own
-        own.rejoin()
+
+    def _reached(self) -> dict[int, int]:
+        """By partition, the offset after the newest record that was passed on."""
+        return {number: one.offset for number, one in self._places.items()}
+
+    def _flush(self) -> None:
+        """Write all that waits."""
+        self._target.flush()
 
     def _resume(self, known: Mapping[int, Position]) -> None:
         """Continue where the target says, or where the source says that we have to."""
@@ -105,12 +120,14 @@ class Delivery:
         moved = {number: one for number, one in self._places.items() if known.get(number) != one}
         if moved:  # before anything else, so that the target alone says from now on where we are
             self._target.write([], moved)
+            self._target.flush()
 
     def _step(self) -> None:
-        for batch in self._source.read(self._places, READ_S):
-            self._deliver(batch)
+        batches = self._source.read(self._places, READ_S)
+        if batches:
+            self._deliver_all(batches)
             self._buried.clear()
-            self._places[batch.partition] = batch.following
+            self._places |= {batch.partition: batch.following for batch in batches}
         self._write_due()
         if self.progress.problem:
             self._tell(problem="")
@@ -121,18 +138,37 @@ class Delivery:
         """Write what has waited long enough."""
         self._target.tick()
 
-    def _deliver(self, batch: Batch) -> None:
-        """Write a batch, or what can be written of it."""
-        try:
+    def _deliver_all(self, batches: Sequence[Batch]) -> None:
+        """In one transaction if the target can do that, and takes all records."""
+        if len(batches) > 1 and self._target.takes_several:
+            with suppress(Refused):
+                self._write(batches)
+                return
+        for batch in batches:
+            self._deliver(batch)
+
+    def _write(self, batches: Sequence[Batch]) -> None:
+        records, count = list[Record](), 0
+        for batch in batches:
             result = self._transformed(batch)
             for number, reason in result.failed.items():
                 self._bury(batch, number, reason)
-            self._target.write(result.records, {batch.partition: batch.following})
-            self._tell(delivered=self.progress.delivered + len(batch.records) - len(result.failed))
+            records += result.records
+            count += len(batch.records) - len(result.failed)
+        try:
+            self._target.write(records, {batch.partition: batch.following for batch in batches})
+        except Refused:
+            self._reopen()
+            raise
+        self._tell(delivered=self.progress.delivered + count)
+
+    def _deliver(self, batch: Batch) -> None:
+        """Write a batch, or what can be written of it."""
+        try:
+            self._write([batch])
         except Refused as error:
             if not batch.records:
                 raise
-            self._reopen()
             if len(batch.records) > 1:
                 for half in halves(batch):
                     self._deliver(half)
@@ -158,7 +194,7 @@ class Delivery:
         """After the target has refused something. Meanwhile another process may have continued."""
         if self._target.delay_s:  # it has no transaction to give up, and would forget the records that wait in it
             return
-        before = dict(self._target.written)
+        before = {number: one for number, one in self._target.written.items() if number in self._places}
         self._target.close()
         if self._target.open(self._source.name, list(self._places)) != before:
             raise Conflict("another process of this stage has written meanwhile")
@@ -182,6 +218,8 @@ class Delivery:
             self._looked_at = now
             self._source.keep(self._target.written)
             self._tell(waiting=self._source.backlog(self._target.written), lost=self._source.lost)
+            if not at_once and self._source.open() != list(self._places):
+                raise Unavailable(f"{self._source.name} has other partitions now")
 
     def _report(self, error: Error, failures: int) -> None:
         """Say what is wrong, once, and what waits meanwhile."""
@@ -191,8 +229,10 @@ class Delivery:
             log.log(level, "%s: %s; it is tried again", self.name, problem)
         waiting = self.progress.waiting
         with suppress(Error):  # the source may be away
+            if self._is_resumed:
+                self._source.keep(self._target.written)
             waiting = self._source.backlog(self._target.written or self._source.resume({}))
-        self._tell(problem=problem, waiting=waiting)
+        self._tell(problem=problem, waiting=waiting, lost=self._source.lost)
 
     def _tell(self, **changed: object) -> None:
         self.progress = replace(self.progress, **changed)  # type: ignore[arg-type]

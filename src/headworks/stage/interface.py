@@ -48,11 +48,8 @@ class Source(Protocol):
     def open(self) -> list[int]:
         """The partitions. Connects again if that is necessary."""
 
-    def former(self) -> Source | None:
-        """What this stage must read to its end first, because the stage that wrote it is gone; mostly None."""
-
-    def rejoin(self) -> None:
-        """That was done."""
+    def former(self) -> FormerSource | None:
+        """What this stage has read until its chain was changed, and has to leave first; mostly None."""
 
     def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
         """Where to go on in each partition. `known`: what the target says; partitions that are missing there are
@@ -81,13 +78,26 @@ class Source(Protocol):
         """Disconnect. `open` connects again."""
 
 
+class FormerSource(Source, Protocol):
+    """A source that a stage leaves."""
+
+    def announce(self, places: Mapping[int, Position], reached: Mapping[int, int]) -> None:
+        """Agree with the other stages on the last records: `read` and `behind` end there from now on. `places`: what
+        the target has; `reached`: by partition, the offset after the newest record that was passed on.
+        """
+
+    def leave(self, places: Mapping[int, Position]) -> None:
+        """The target has everything before these positions."""
+
+
 class Target(Protocol):
     """Where records go. Not for several threads at once. `written`: how far each partition is there for good;
-    `delay_s`: so long records wait in any case.
+    `delay_s`: so long records wait in any case; `takes_several`: one `write` may have records of several partitions.
     """
 
     written: dict[int, Position]
     delay_s: float
+    takes_several: bool
 
     def open(self, source: str, partitions: Sequence[int]) -> dict[int, Position]:
         """Connect, and return `written` for these partitions of a source. From now on no earlier process of this stage
@@ -101,6 +111,9 @@ class Target(Protocol):
 
     def tick(self) -> None:
         """Write what has waited long enough. Called about every second."""
+
+    def flush(self) -> None:
+        """Write what waits, now."""
 
     def close(self) -> None:
         """Disconnect. `open` connects again."""

@@ -52,9 +52,10 @@ class ParquetTarget:
         self._types: dict[str, pa.DataType] = {}  # of the newest file
         self._last = self._folder / f".{name}.last"
         self._pattern = re.compile(rf"{re.escape(name)}-(\d+)\.parquet")
-        self._lock, self._number = -1, 0
+        self._lock, self._number, self.takes_several = -1, 0, True
         self.written: dict[int, Position] = {}
         self._places: dict[int, Position] = {}
+        self._stored: dict[int, Position] = {}  # in a file
         self._rows: list[dict[str, Any]] = []
         self._bytes, self._since = 0, 0.0
 
@@ -71,7 +72,7 @@ class ParquetTarget:
                 self._continue(self._last, 0)
             if max(numbers, default=0) > self._number:
                 self._continue(self._path(max(numbers)), max(numbers))
-        self._places = dict(self.written)
+        self._places, self._stored = dict(self.written), dict(self.written)
         return {number: one for number, one in self.written.items() if number in partitions}
 
     def _path(self, number: int) -> Path:
@@ -106,18 +107,32 @@ class ParquetTarget:
         if self._rows and time.monotonic() - self._since >= self.delay_s:
             self._finish()
 
+    def flush(self) -> None:
+        """See `Target`. A position that has moved without any row goes to the hidden file."""
+        if self._rows:
+            self._finish()
+        elif self._places != self._stored:
+            told = {POSITIONS: json.dumps(self._places), NUMBER: str(self._number)}
+            self._store(pa.schema(self._types, metadata=told))
+
+    def _store(self, schema: pa.Schema) -> None:
+        """Write the hidden file."""
+        last = pa.BufferOutputStream()
+        pq.write_table(schema.empty_table(), last)
+        with self._told():
+            files.replace(self._last, last.getvalue().to_pybytes(), durable=True, mode=0o666)
+        self._stored = dict(self._places)
+
     def _finish(self) -> None:
         """Make the file. Its name appears when it is complete and on the disk."""
         names = dict.fromkeys([*self._types, *(name for row in self._rows for name in row)])
         made = {name: _column([row.get(name) for row in self._rows], self._types.get(name)) for name in names}
         told = {POSITIONS: json.dumps(self._places), NUMBER: str(self._number + 1)}
         table = pa.table({name: one for name, one in made.items() if one is not None}, metadata=told)
-        new, last = self._folder / f".{self._name}.new", pa.BufferOutputStream()
-        pq.write_table(table.slice(0, 0), last)
-        with self._told():
-            with files.creating(self._path(self._number + 1), mode=0o666, new=new) as file:
-                pq.write_table(table, file, compression="zstd")
-            files.replace(self._last, last.getvalue().to_pybytes(), durable=True, mode=0o666)
+        new = self._folder / f".{self._name}.new"
+        with self._told(), files.creating(self._path(self._number + 1), mode=0o666, new=new) as file:
+            pq.write_table(table, file, compression="zstd")
+        self._store(table.schema)
         self._number += 1
         self._types = dict(zip(table.schema.names, table.schema.types, strict=True))
         self._rows, self._bytes, self.written = [], 0, dict(self._places)

@@ -5,25 +5,30 @@ The drivers of databases and files are extras of the package, imported only when
 
 from __future__ import annotations
 
+import json
 import os
 import threading
+from functools import partial
 
 from headworks.durations import duration
 from headworks.errors import Refused
 from headworks.model.stages import Address, StageSpec, Start, group_of, parse_address, stage_of_group
 from headworks.names import split_app
-from headworks.stage.chain import Chain
+from headworks.stage.chain import Chain, Wiring
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Source, Target
+from headworks.stage.receipts import Receipts
 from headworks.stage.table_source import TableSource
 from headworks.stage.tables import Database, TableTarget
-from headworks.stage.topics import TopicSource, TopicTarget
+from headworks.stage.topic_target import TopicTarget, Way
+from headworks.stage.topics import TopicSource
 from headworks.stage.transform import Program, Sql, Transform, Unchanged
 from headworks.stage.window_delivery import WindowDelivery
 from headworks.streams.client.connect import Place, connect
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.kafka.connection import ClusterConnection
+from headworks.unit.calls import Endpoint, call
 from headworks.unit.topics import Topics
 
 PATIENCE_S = 5.0  # for an answer; then the delivery tells why it waits, and tries again
@@ -38,10 +43,11 @@ def deliveries_of(spec: StageSpec, number: int, over: threading.Event) -> list[D
     for target in map(parse_address, spec.targets):
         group = group_of(name, target)
         is_own = cluster_of(target) is not None and cluster_of(source) == cluster_of(target)
-        readers = spec.readers.get(target.name, ()) if is_own else ()
-        about = Chain(spec.start, (number, spec.instances), target.name, readers, spec.readers.get(source.name, ()))
+        about = Chain(spec.start, (number, spec.instances), partial(wiring_of, spec))
         reader = source_of(source, group, about, is_own=is_own)
-        writer = target_of(target, group, topics, over, is_own=is_own)
+        is_link = target.kind == "kafka" and cluster_of(source) is not None and not is_own
+        way = Way(is_own, spec.instances == 1, Receipts(client_of(source), group) if is_link else None)
+        writer = target_of(target, group, topics, over, way)
         if spec.window_s:
             made.append(WindowDelivery(target.label, (reader, writer), spec.sql, (spec.window_s, spec.late_s)))
         else:
@@ -61,6 +67,14 @@ def transform_of(stage: StageSpec, home: str) -> Transform:
     return Program(stage.program) if stage.program else Unchanged()
 
 
+def wiring_of(spec: StageSpec) -> Wiring:
+    """How the chain should be connected now: other stages may have been changed since this process began."""
+    place = Endpoint(patience_s=PATIENCE_S)
+    if not (place.path and place.token):
+        return spec.wiring
+    return dict(json.loads(call(place, "GET", "/v1/self/stage"))["wiring"])
+
+
 def source_of(address: Address, group: str, about: Chain, *, is_own: bool) -> Source:
     """`is_own`: the target is in the same cluster."""
     if address.kind in ("topic", "kafka"):
@@ -75,11 +89,11 @@ def table_source(address: Address, start: Start, dead: DeadLetters) -> TableSour
     return TableSource(database_of(address, only_reads=True), (address.name, address.options["by"]), start, dead)
 
 
-def target_of(address: Address, group: str, topics: Topics, over: threading.Event, *, is_own: bool) -> Target:
-    """`is_own`: the source is in the same cluster."""
+def target_of(address: Address, group: str, topics: Topics, over: threading.Event, way: Way) -> Target:
+    """`way`: for a topic."""
     if address.kind in ("topic", "kafka"):
         declared = topics.specs.get(address.name) if address.kind == "topic" else None
-        return TopicTarget(client_of(address), (address.name, group), is_own=is_own, spec=declared)
+        return TopicTarget(client_of(address), (address.name, group), way, declared)
     if address.kind == "parquet":
         try:
             from headworks.stage.parquet import EVERY_S, ParquetTarget

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from headworks.errors import Conflict
 from headworks.model.stages import Start
 from headworks.stage.dead_letters import DeadLetters
-from headworks.stage.interface import Backlog, Batch, Position, Source
+from headworks.stage.interface import Backlog, Batch, FormerSource, Position
 from headworks.stage.row_gaps import GAPS_MAX, OPEN_S, Gaps
 from headworks.stage.tables import Database, table_name
 from headworks.streams.log.record_batch import Record
@@ -82,12 +82,9 @@ class TableSource:
         rows = self._database.rows(self._table, self._by, where, ())
         return [_record(self._number(found), row, time.time()) for found, row in reversed(rows)]
 
-    def former(self) -> Source | None:
+    def former(self) -> FormerSource | None:
         """See `Source`."""
         return None
-
-    def rejoin(self) -> None:
-        """See `Source`."""
 
     def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
         """See `Source`."""

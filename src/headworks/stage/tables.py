@@ -105,7 +105,7 @@ class TableTarget:
         self.written: dict[int, Position] = {}
         self._columns: dict[str, str] = {}
         self._names: dict[tuple[str, ...], list[str]] = {}  # the columns of fields
-        self.delay_s = 0.0
+        self.delay_s, self.takes_several = 0.0, True
         self._is_ours = False  # the table was created for this stage, which may add columns
 
     def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
@@ -153,6 +153,9 @@ class TableTarget:
 
     def tick(self) -> None:
         """See `Target`. Nothing waits here."""
+
+    def flush(self) -> None:
+        """See `Target`."""
 
     def _fields(self, record: Record) -> dict[str, Any]:
         """The columns that a record fills."""

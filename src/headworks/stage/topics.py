@@ -1,54 +1,46 @@
-"""Topics as the source and the target of a stage, in the platform's own cluster or in another one.
+"""A topic as the source of a stage, in the platform's own cluster or in another one.
 
-The position of a stage is the offset of its consumer group. The transaction that writes the records commits it, at the
-cluster of the target:
+The target keeps the position: `topic_target.py`, `tables.py`, `parquet.py`. Its note is the id of the topic, since
+offsets begin again when a topic is created again.
 
-    source and target in one cluster    the group's offset in the source topic
-    in two clusters                     the group's offset in the target topic, which means an offset of the source
-
-So the second needs as many partitions in the target as in the source. The offset has a note with the id of the source
-topic, since offsets begin again when a topic is created again.
-
-Each partition has a transactional id of its own, so a stage can have several instances, and each takes its partitions
-away from those that had them before. With one id for each instance an old one could still write to partitions that
-another instance has now.
-
-In the source cluster the group always has a position too, for `hw topic lag`. If the stage did not write it itself, a
-person has moved the group, and the stage continues there. When stages are added or removed: `chain.py`.
+In the source cluster the stage's consumer group always has the position too, for `hw topic lag`. If the stage did not
+write it itself, a person has moved the group, and the stage continues there. When a chain is changed: `chain.py`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+import time
+from collections.abc import Mapping
 
-from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
-from headworks.model.specs import TopicSpec
-from headworks.stage import chain
-from headworks.stage.chain import Chain
+from headworks.errors import Conflict, NotFound, Refused, Unavailable
+from headworks.model.stages import Start
+from headworks.stage import notes
+from headworks.stage.chain import Chain, Handover
 from headworks.stage.dead_letters import DeadLetters
-from headworks.stage.interface import Backlog, Batch, Position, Source
-from headworks.streams.client import dead_letters
-from headworks.streams.client.interface import (
-    END,
-    START,
-    KafkaClient,
-    OffsetAndMetadata,
-    TopicPartition,
-    Transactions,
-)
+from headworks.stage.interface import Backlog, Batch, FormerSource, Position
+from headworks.stage.notes import Noted
+from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
-from headworks.streams.protocol.topics import Metadata
 from headworks.unit.topics import Topics
 
-BATCH_RECORDS_MAX = 1000  # in one transaction
-FAULTS = {  # with these codes a cluster refuses single records
-    f"kafka_{code}"
-    for code in (error_codes.MESSAGE_TOO_LARGE, error_codes.INVALID_RECORD, error_codes.INVALID_TIMESTAMP)
-}
+BATCH_RECORDS_MAX = 1000  # of a partition, in one transaction
 PARTITIONS_MAX = 1000  # of a topic that a stage reads
-SCHEMA_HEADERS = ("hw-version", "hw-schema")
+RENEW_S = 3600.0  # offsets are committed again so often: Kafka forgets them after a week, or a day
+BEGINNING = -1  # instead of an offset: the oldest record that is there
+
+
+def id_of(client: KafkaClient, name: str) -> tuple[str, int]:
+    """The id of a topic, which is empty in old clusters, and how many partitions it has."""
+
+    def look() -> tuple[str, int]:
+        try:
+            topic = client.topics([name])[name]
+        except NotFound as error:  # it may be about to be created
+            raise Unavailable(error.message, hint=error.hint) from error
+        return topic.id.hex[:16] if topic.id.int else "", len(topic.partitions)
+
+    return client.persist(look)
 
 
 class TopicSource:
@@ -61,92 +53,92 @@ class TopicSource:
     ) -> None:
         self._client, self._chain, self._is_own, self._declared = client, about, is_own, declared
         self._topic, self._group = place
+        self._handover = Handover(client, self._group, self._topic, about)
         self.name = self._topic
         self._has_begun = False
-        self._id, self._count = "", 0
+        self._id = ""
         self.lost, self.doubt = 0, ""
-        self._kept: dict[TopicPartition, int] = {}
+        self._lost_until: dict[int, int] = {}
+        self._kept: dict[int, Position] = {}
+        self._renewed_at = 0.0
         self._dead = DeadLetters(client, *place)
 
     def open(self) -> list[int]:
         """See `Source`."""
-        topic = self._client.persist(self._look)
-        self._id = topic.id.hex[:16] if topic.id.int else ""
-        count = self._count = len(topic.partitions)
+        self._id, count = id_of(self._client, self._topic)
         if count > PARTITIONS_MAX:
             raise Refused(f"cannot read {self._topic}: it has {count} partitions, and a stage reads {PARTITIONS_MAX}")
-        number, of = self._chain.share
-        return [one for one in range(count) if one % of == number - 1]
+        return [number for number in range(count) if self._chain.has(number)]
 
-    def _look(self) -> Metadata.Response.Topic:
-        try:
-            return self._client.topics([self._topic])[self._topic]
-        except NotFound as error:  # it may be about to be created
-            raise Unavailable(error.message, hint=error.hint) from error
-
-    def former(self) -> Source | None:
+    def former(self) -> FormerSource | None:
         """See `Source`."""
-        found = chain.predecessor(self._client.committed(self._group), self._topic)
-        if found is None:
+        topic = self._client.persist(self._handover.former)
+        if topic is None:
             return None
-        chain.close(self._client, found.group, self._topic)
-        place = (found.topic, self._group)
-        about = Chain("oldest", self._chain.share)
-        return TopicSource(self._client, place, about, is_own=self._is_own, declared=self._declared)
-
-    def rejoin(self) -> None:
-        """See `Source`."""
-        found = chain.predecessor(self._client.committed(self._group), self._topic)
-        if found is not None:
-            chain.rejoin(self._client, self._group, found, self._topic, self._id)
+        about = self._chain._replace(start="oldest")
+        found = FormerTopic(self._client, (topic, self._group), about, is_own=self._is_own, declared=self._declared)
+        found._handover = self._handover
+        return found
 
     def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
         """See `Source`."""
-        places = [(self._topic, number) for number in self.open()]
-        exact = {one.note: {number: one.offset for number, one in known.items()} for one in known.values()}
-        chain.leave_others(self._client, self._group, self._topic, exact)
-        committed = self._client.committed(self._group)
-        if not chain.is_closed(committed, places):
-            self._has_begun = True
-        elif self._has_begun:  # else it was an earlier stage of this name that has ended
+        numbers, noted = self.open(), self._noted()
+        if self._has_begun and any(one.kind in notes.ENDED for one in noted.values()):
             raise Conflict(f"another stage reads {self._topic} in its place now: this one has ended")
-        wanted = {place: self._wanted(known.get(place[1]), committed.get(place)) for place in places}
-        if None in wanted.values() and self._chain.readers:
-            taken = chain.take_over(self._client, self._group, self._topic, self._chain)
-            wanted = {place: taken.get(place[1]) if one is None else one for place, one in wanted.items()}
-        return self._in_range(wanted)
-
-    def _wanted(self, known: Position | None, committed: OffsetAndMetadata | None) -> int | None:
-        """Where the stage or a person wants to go on; None when the stage is new here, -1 when it was in an earlier
-        topic of the same name.
-        """
-        kind, id = ("", "") if committed is None else chain.note(committed.metadata)
-        if committed is not None and not kind:
-            return committed.offset
-        if known is not None and known.note in ("", self._id):
-            return known.offset
-        if committed is None or kind not in (chain.HERE, chain.LEFT):
-            return None
-        return committed.offset if id in ("", self._id) else -1
-
-    def _in_range(self, wanted: Mapping[TopicPartition, int | None]) -> dict[int, Position]:
-        """These offsets, as far as their records are there."""
-        places = list(wanted)
-        starts, ends = self._client.offsets(places, START), self._client.offsets(places, END)
-        found = {}
-        is_new = all(one is None for one in wanted.values())  # else partitions were added, whose records all count
-        begins = ends if is_new and self._chain.start == "newest" else starts
-        for place, one in wanted.items():
-            offset = begins[place] if one is None else one
-            if 0 <= offset < starts[place]:
-                self.lost += starts[place] - offset
-            is_there = starts[place] <= offset <= ends[place]  # not if the topic was created again
-            found[place[1]] = Position(offset if is_there else starts[place], self._id)
+        wanted = {number: self._wanted(known.get(number), noted.get(number)) for number in numbers}
+        start: Start = "oldest"  # in partitions that were added
+        if not any(one.kind in notes.READING for number, one in noted.items() if number in numbers):
+            begins, start = self._client.persist(lambda: self._handover.join(self._id))
+            for number, offset in begins.items():
+                if number in numbers and (number not in noted or noted[number].kind):
+                    wanted[number] = max(offset, wanted[number] or 0)
+        found = self._in_range(wanted, start)
+        new = {number: one for number, one in found.items() if number not in noted}
+        if new and not self._is_own:  # `start: newest` means now, even if the target cannot be reached for days
+            self._commit(new)
         return found
+
+    def _noted(self) -> dict[int, Noted]:
+        """The offsets of our group."""
+        found = self._client.committed(self._group).items()
+        return {number: notes.parse(one) for (topic, number), one in found if topic == self._topic}
+
+    def _wanted(self, known: Position | None, noted: Noted | None) -> int | None:
+        """Where the stage or a person wants to go on; None when the stage is new here."""
+        if noted is not None and not noted.kind:
+            return noted.offset
+        if known is not None and known.note == self._id:
+            return known.offset
+        if noted is None or noted.kind in notes.ENDED:
+            return None
+        return noted.offset if noted.id in ("", self._id) else BEGINNING
+
+    def _in_range(self, wanted: Mapping[int, int | None], start: Start) -> dict[int, Position]:
+        """These offsets, as far as their records are there."""
+        starts, ends = self._offsets(wanted, START), self._offsets(wanted, END)
+        found = {}
+        for number, one in wanted.items():
+            offset = (starts if start == "oldest" else ends)[number] if one is None else one
+            self._count_lost(number, offset, starts[number])
+            is_there = starts[number] <= offset <= ends[number]  # not if the topic was created again
+            found[number] = Position(offset if is_there else starts[number], self._id)
+        return found
+
+    def _count_lost(self, partition: int, offset: int, start: int) -> None:
+        """Records between a position and the start of its partition, each once."""
+        if 0 <= offset < start:
+            self.lost += max(0, start - max(offset, self._lost_until.get(partition, 0)))
+            self._lost_until[partition] = start
+
+    def _offsets(self, numbers: Mapping[int, object], at: int) -> dict[int, int]:
+        found = self._client.offsets([(self._topic, number) for number in numbers], at)
+        return {number: offset for (_, number), offset in found.items()}
 
     def read(self, places: Mapping[int, Position], wait_s: float) -> list[Batch]:
         """See `Source`."""
-        self._has_begun = True
+        if not places:  # there are more instances than partitions
+            time.sleep(wait_s)
+            return []
         wanted = {(self._topic, number): one.offset for number, one in places.items()}
         found: dict[int, tuple[list[Record], int]] = {}
         try:
@@ -169,35 +161,51 @@ class TopicSource:
         positions = [Position(record.offset + 1, self._id) for record in records]
         return Batch(partition, records, positions, Position(following, self._id))
 
-    def _waiting(self, places: Mapping[int, Position]) -> dict[int, int]:
-        """By partition, how many records follow."""
-        ends = self._client.offsets([(self._topic, number) for number in places], END)
-        return {number: ends[self._topic, number] - one.offset for number, one in places.items()}
-
     def behind(self, places: Mapping[int, Position]) -> dict[int, bool]:
         """See `Source`."""
-        return {number: count > 0 for number, count in self._waiting(places).items()}
+        return {number: end > places[number].offset for number, end in self._offsets(places, END).items()}
 
     def backlog(self, places: Mapping[int, Position]) -> Backlog:
         """See `Source`."""
-        waiting = self._waiting(places)
-        first = {(self._topic, number): places[number].offset for number, count in waiting.items() if count > 0}
+        own = self._own(places)
+        starts, ends = self._offsets(own, START), self._offsets(own, END)
+        for number, one in own.items():
+            self._count_lost(number, one.offset, starts[number])
+        offsets = {number: max(one.offset, starts[number]) for number, one in own.items()}
+        first = {(self._topic, number): offset for number, offset in offsets.items() if offset < ends[number]}
         if not first:
             return Backlog(0)
-        times = [batch.records[0].timestamp_ms for batch in self._client.fetch(first) if batch.records]
-        return Backlog(sum(waiting[number] for _, number in first), min(times, default=0) / 1000)
+        times = dict[int, int]()
+        for batch in self._client.fetch(first):
+            if batch.partition not in times and (records := batch.records):
+                times[batch.partition] = records[0].timestamp_ms
+        waiting = sum(ends[number] - offset for (_, number), offset in first.items())
+        return Backlog(waiting, min(times.values(), default=0) / 1000)
+
+    def _own(self, places: Mapping[int, Position]) -> dict[int, Position]:
+        """Without positions in a topic that the stage has read before."""
+        return {number: one for number, one in places.items() if notes.topic_id(one.note) == self._id}
 
     def keep(self, places: Mapping[int, Position]) -> None:
         """See `Source`."""
-        if len(self._look().partitions) > self._count:  # the delivery opens it again
-            raise Unavailable(f"{self._topic} has more partitions now")
-        if self._is_own:
+        own, is_due = self._own(places), abs(time.time() - self._renewed_at) > RENEW_S
+        self._has_begun = True
+        if self._is_own or (own == self._kept and not is_due):
             return
-        changed = {(self._topic, number): one.offset for number, one in places.items()}
-        changed = {place: offset for place, offset in changed.items() if self._kept.get(place) != offset}
-        if changed:
-            self._client.commit_offsets(self._group, changed, f"{chain.HERE} {self._id}")
-            self._kept |= changed
+        changed = dict(own)
+        for (topic, number), one in self._client.committed(self._group).items():
+            noted = notes.parse(one)
+            if topic == self._topic and noted.kind in notes.READING and own.get(number) == (one.offset, noted.note):
+                del changed[number]  # it may have a receipt, which must stay
+                if is_due:
+                    self._client.commit_offsets(self._group, {(topic, number): one.offset}, one.metadata)
+        self._commit(changed)
+        self._kept, self._renewed_at = own, time.time() if is_due else self._renewed_at
+
+    def _commit(self, places: Mapping[int, Position]) -> None:
+        for note in {one.note for one in places.values()}:
+            offsets = {(self._topic, number): one.offset for number, one in places.items() if one.note == note}
+            self._client.commit_offsets(self._group, offsets, f"{notes.HERE} {note}")
 
     def bury(self, partition: int, record: Record, reason: str) -> None:
         """See `Source`."""
@@ -208,83 +216,32 @@ class TopicSource:
         self._dead.close()
 
 
-class TopicTarget:
-    """`Target` for a topic. `place`: the topic and the group. `is_own`: the source is in the same cluster. `spec`: how
-    the topic is declared, if it is one of the platform's.
-    """
+class FormerTopic(TopicSource):
+    """`FormerSource` for a topic."""
 
-    def __init__(
-        self, client: KafkaClient, place: tuple[str, str], *, is_own: bool, spec: TopicSpec | None = None
-    ) -> None:
-        self._client, self._is_own, self._spec = client, is_own, spec
-        self._topic, self._group = place
-        self._positions_in = self._topic
-        self.delay_s = 0.0
-        self._writers: dict[int, Transactions] = {}
-        self.written: dict[int, Position] = {}
+    _last: Mapping[int, int] = {}
 
-    def open(self, source: str, partitions: Sequence[int]) -> dict[int, Position]:
-        """See `Target`."""
-        self._positions_in = source if self._is_own else self._topic
-        self._check_topic(max(partitions, default=0) + 1)
-        self._writers = {
-            number: self._client.transactions(chain.transaction_of(self._group, number)) for number in partitions
-        }
-        found = self._client.committed(self._group)
-        places = {number: found.get((self._positions_in, number)) for number in partitions}
-        self.written = {number: _position(one) for number, one in places.items() if one is not None and _is_ours(one)}
-        return self.written
+    def announce(self, places: Mapping[int, Position], reached: Mapping[int, int]) -> None:
+        """See `FormerSource`."""
+        for number, one in places.items():
+            text = f"{notes.LEAVING} {one.note} {reached[number]}"
+            self._client.commit_offsets(self._group, {(self._topic, number): one.offset}, text)
+        last, ends = self._client.persist(lambda: self._handover.last_offsets(self._topic)), self._offsets(places, END)
+        self._last = {number: min(last[number], end) for number, end in ends.items()}
 
-    def _check_topic(self, count: int) -> None:
-        if self._topic not in self._client.topics():
-            with suppress(Conflict):
-                self._client.create_topic(self._topic, count, {})
-            return
-        there = len(self._client.topics([self._topic])[self._topic].partitions)
-        if not self._is_own and there < count:
-            told = f"cannot write to {self._topic}: it has {there} partitions, and the topic that is read has {count}"
-            raise Conflict(told, hint=f"give {self._topic} {count} partitions: each has a position there")
+    def read(self, places: Mapping[int, Position], wait_s: float) -> list[Batch]:
+        """See `Source`. Nothing behind the last offsets."""
+        found = super().read({number: one for number, one in places.items() if one.offset < self._last[number]}, wait_s)
+        return [
+            self._batch(number, [one for one in records if one.offset < last], min(following.offset, last))
+            for number, records, _, following in found
+            for last in (self._last[number],)
+        ]
 
-    def write(self, records: Sequence[Record], places: Mapping[int, Position]) -> None:
-        """See `Target`."""
-        writer = self._writers[min(places)]
-        try:
-            if records:
-                writer.append(self._topic, [self._signed(record) for record in records])
-            moved = {(self._positions_in, number): one for number, one in places.items()}
-            notes = {place: f"{chain.HERE} {one.note}" for place, one in moved.items()}
-            writer.commit(self._group, {place: one.offset for place, one in moved.items()}, metadata=notes)
-            self.written |= places
-        except Error as error:
-            with suppress(Error):
-                writer.abort()
-            if (
-                isinstance(error, Refused)
-                and error.code.startswith(("kafka_", "librdkafka"))
-                and error.code not in FAULTS
-            ):
-                raise Unavailable(error.message, hint=error.hint) from error  # it is not the fault of a record
-            raise
+    def behind(self, places: Mapping[int, Position]) -> dict[int, bool]:
+        """See `Source`."""
+        return {number: one.offset < self._last[number] for number, one in places.items()}
 
-    def tick(self) -> None:
-        """See `Target`. Nothing waits here."""
-
-    def _signed(self, record: Record) -> Record:
-        """With the version of the target's schema instead of that of the source."""
-        if self._spec is None or self._spec.schema is None:
-            return record
-        rest = tuple(one for one in record.headers if one[0] not in SCHEMA_HEADERS)
-        return dead_letters.signed(record._replace(headers=rest), self._group, self._spec)
-
-    def close(self) -> None:
-        """See `Target`."""
-        self._writers = {}
-        self._client.close()
-
-
-def _is_ours(committed: OffsetAndMetadata) -> bool:
-    return chain.note(committed.metadata)[0] == chain.HERE
-
-
-def _position(committed: OffsetAndMetadata) -> Position:
-    return Position(committed.offset, chain.note(committed.metadata)[1])
+    def leave(self, places: Mapping[int, Position]) -> None:
+        """See `FormerSource`."""
+        self._handover.leave(self._topic, {number: one.offset for number, one in places.items()}, self._id)

@@ -6,18 +6,18 @@ Read next: `windows.py`, which decides when a window is complete and what is nee
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from headworks.errors import Conflict, Refused
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Batch, Position, Source, Target
+from headworks.stage.notes import WINDOW
 from headworks.stage.transform import Unchanged
 from headworks.stage.windows import Mark, Windows
 from headworks.streams.window_sql import WindowQuery
 
 RECORDS_MAX = 5_000_000  # in open windows: about 1 GB
 FUTURE_MS_MAX = 24 * 3600 * 1000  # a record that is further ahead would keep the position where it is
-_NOTE = "/"  # between the note of the source and ours
 
 
 class WindowDelivery(Delivery):
@@ -38,11 +38,25 @@ class WindowDelivery(Delivery):
 
     def _resume(self, known: Mapping[int, Position]) -> None:
         """The records of open windows are read again."""
-        parts = {number: one.note.partition(_NOTE) for number, one in known.items()}
+        parts = {number: one.note.partition(WINDOW) for number, one in known.items()}
         before = {number: Position(known[number].offset, note) for number, (note, _, _) in parts.items()}
         super()._resume(before)
         is_same = all(self._places.get(number) == one for number, one in before.items())
         self._begin({number: Mark.parse(mark) for number, (_, _, mark) in parts.items()} if is_same else {})
+
+    def _reached(self) -> dict[int, int]:
+        """Closed windows may have records that follow the first of an open one."""
+        return {number: max(one.offset, self._windows.seen(number)) for number, one in self._places.items()}
+
+    def _flush(self) -> None:
+        """Close all windows."""
+        for window in self._windows.complete({}, self._length_ms + self._late_ms):
+            self._close_window(window)
+        super()._flush()
+
+    def _deliver_all(self, batches: Sequence[Batch]) -> None:
+        for batch in batches:
+            self._deliver(batch)
 
     def _deliver(self, batch: Batch) -> None:
         """Add a batch to its windows."""
@@ -80,7 +94,7 @@ class WindowDelivery(Delivery):
             self._windows.close(window)
             following = {number: one.offset for number, one in self._places.items()}
             places = {
-                number: Position(offset, f"{self._places[number].note}{_NOTE}{mark}")
+                number: Position(offset, f"{self._places[number].note}{WINDOW}{mark}")
                 for number, (offset, mark) in self._windows.places(following).items()
             }
             self._target.write(records, places)

@@ -60,11 +60,15 @@ class Windows:
             self._times[partition] = max(time_ms, self._times.get(partition, 0))
         window = time_ms - time_ms % self._length_ms
         if window + self._length_ms <= self._closed_in(partition):
-            self.late += offset >= self._marks.get(partition, Mark()).seen
+            self.late += offset >= self.seen(partition)
             return None
         first = self._open.setdefault(window, {})
         first[partition] = min(offset, first.get(partition, offset))
         return window
+
+    def seen(self, partition: int) -> int:
+        """An earlier process has read the records before this offset."""
+        return self._marks.get(partition, Mark()).seen
 
     def _closed_in(self, partition: int) -> int:
         """Another instance may have had this partition before, and have been further."""

@@ -2,25 +2,48 @@
 
 from __future__ import annotations
 
+import json
 import threading
 import time
-from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
 
+from headworks.streams.client.connect import connect
+from headworks.streams.client.interface import END
+from headworks.streams.log.record_batch import Record
+from support.arrivals import KEYS, in_parquet, in_sqlite, in_topic, watching
 from support.cli import Site, site
+from support.sizes import size
 from support.stages import produce, values
 from support.waiting import wait_for
 
 HEAD = "topics: {raw: {partitions: 2}}\nstages:\n"
 PLAIN = HEAD + "  archive: {from: raw, to: archive}\n"
-CLEAN = "  clean: {from: raw, to: clean, sql: \"select *, 'clean' as via from records\"}\n"
-INSERTED = HEAD + CLEAN + "  archive: {from: clean, to: archive}\n"
-RENAMED = INSERTED.replace("  clean: {", "  scrub: {formerly: clean, ")
-BYPASSED = INSERTED.replace("to: clean,", "to: clean, bypass: true,")
-KEYS = 10
+ENDS = '[archive, "sqlite:plant.db?table=archive", "parquet:files/?every=1s"]'
+RATE, PORTION = 1000, 20  # records a second, and at once
+
+
+def chain(*names: str, bypassed: str = "", formerly: str = "") -> str:
+    """Each stage writes the topic of its first letter, and adds this letter to the field `via`."""
+    lines, source = [], "raw"
+    for name in names:
+        more = ", bypass: true" * (name == bypassed) + f", formerly: {name[0]}" * (name == formerly)
+        query = f"select n, via || '{name[0]}' as via from records"
+        lines.append(f'  {name}: {{from: {source}, to: {name[0]}, sql: "{query}"{more}}}\n')
+        source = name[0]
+    return f"{HEAD}{''.join(lines)}  archive: {{from: {source}, to: {ENDS}}}\n"
+
+
+CHANGES = (  # each with the way that new records take then
+    ("ba", chain("b", "a")),
+    ("b", chain("b", "a", bypassed="a")),
+    ("a", chain("a2", formerly="a2")),
+    ("acb", chain("a2", "c", "b", formerly="a2")),
+    ("", chain()),
+    ("ab", chain("a", "b")),
+)
 
 
 @pytest.fixture
@@ -31,15 +54,16 @@ def here() -> Iterator[Site]:
 
 @contextmanager
 def records(bootstrap: str) -> Iterator[list[int]]:
-    """About 1,000 records a second until the block ends; their numbers."""
+    """1,000 records a second until the block ends; their numbers."""
     written, over = list[int](), threading.Event()
 
     def write() -> None:
-        while not over.is_set():
-            some = range(len(written), len(written) + 50)
-            produce(bootstrap, "raw", [{"n": n, "key": n % KEYS} for n in some])
-            written.extend(some)
-            time.sleep(0.05)  # the rate
+        with connect(bootstrap) as client:
+            writer, began_at = client.producer(), time.monotonic()
+            while not over.wait(began_at + len(written) / RATE - time.monotonic()):
+                some = range(len(written), len(written) + PORTION)
+                writer.append("raw", [Record(b"%d" % (n % KEYS), b'{"n": %d, "via": ""}' % n) for n in some])
+                written.extend(some)
 
     thread = threading.Thread(target=write)
     thread.start()
@@ -55,26 +79,38 @@ def newest(bootstrap: str) -> int:
     return max((one["n"] for one in values(bootstrap, "archive")), default=0)
 
 
-def test_stages_are_inserted_renamed_bypassed_and_removed(here: Site) -> None:
-    here.up(PLAIN)
+def way_of_newest(bootstrap: str) -> str:
+    """The stages that the last record in the archive has passed."""
+    with connect(bootstrap) as client:
+        end = client.offsets([("archive", 0)], END)["archive", 0]
+        found = [one for batch in client.fetch({("archive", 0): max(0, end - 10)}) for one in batch.records]
+    return str(json.loads(found[-1].value or b"")["via"])
+
+
+def test_stages_are_inserted_reordered_renamed_bypassed_and_removed(here: Site) -> None:
+    here.up(chain("a", "b"))
     bootstrap = here.hw("status", "--json").json["bootstrap"]
-    with records(bootstrap) as written:
-        for config in (INSERTED, RENAMED, BYPASSED, PLAIN, INSERTED, PLAIN):
-            here.write(config)
-            here.hw("apply").good()
-            before = len(written)  # what follows has to pass the new chain
-            try:
-                wait_for(lambda before=before: newest(bootstrap) > before + 100, "new records in the archive")
-            except AssertionError as error:
-                told = [here.hw(*words).out for words in (["ps"], ["topic", "lag"], ["logs"])]
-                raise AssertionError("\n".join([f"{error}", config, *told])) from None
-    wait_for(lambda: len(values(bootstrap, "archive")) >= len(written), here.hw("ps").out + here.hw("logs").out)
-    found = values(bootstrap, "archive")
-    assert Counter(one["n"] for one in found) == Counter(written), here.hw("logs").out
-    assert {one.get("via") for one in found} == {None, "clean"}
-    for key in range(KEYS):
-        own = [one["n"] for one in found if one["key"] == key]
-        assert own == sorted(own)
+    readers = {
+        "topic": in_topic(bootstrap, "archive"),
+        "SQLite": in_sqlite(here.folder / "plant.db", "archive"),
+        "Parquet": in_parquet(here.folder / "files"),
+    }
+    try:
+        with watching(readers) as seen:
+            with records(bootstrap) as written:
+                wait_for(lambda: all(one.count for one in seen.values()), "the first records")
+                for way, config in CHANGES * size("STAGE_REWIRINGS", 1):
+                    here.write(config)
+                    here.hw("apply").good()
+                    before = len(written)
+                    wait_for(lambda way=way: way_of_newest(bootstrap) == way, f"records that have passed {way!r}")
+                    wait_for(lambda before=before: all(one.count > before for one in seen.values()), "new records")
+            wait_for(lambda: all(one.count >= len(written) for one in seen.values()), "all records")
+    except AssertionError as error:
+        told = [here.hw(*words).out for words in (["ps"], ["topic", "lag"], ["logs"])]
+        raise AssertionError("\n".join([f"{error}", *told])) from None
+    assert {name: one.faults(written) for name, one in seen.items()} == {name: {} for name in seen}, here.hw("logs").out
+    assert all(len(one["via"]) == len(set(one["via"])) for one in values(bootstrap, "archive"))
 
 
 def test_a_renamed_stage_writes_nothing_again(here: Site) -> None:

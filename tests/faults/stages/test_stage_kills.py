@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+import re
 import signal
 import sqlite3
 import time
@@ -17,8 +18,10 @@ import psycopg
 import pyarrow.parquet as pq
 import pytest
 
+from headworks.errors import Conflict
 from headworks.model.stages import StageSpec
 from headworks.streams.client.connect import connect
+from support.arrivals import KEYS, Arrivals
 from support.broker_server import Running, running
 from support.ports import own_folder
 from support.postgresql import Server, postgresql
@@ -26,7 +29,6 @@ from support.sizes import size
 from support.stages import consume, produce, running_stage
 from support.waiting import wait_for
 
-KEYS = 20
 KILLS = size("STAGE_KILLS", 3)
 RECORDS = 8000 * KILLS
 Read = Callable[[], list[Any]]
@@ -97,7 +99,7 @@ QUERY = "select * from records where quality = 'good'"
 
 def feed(broker: Running, topic: str, numbers: range) -> list[int]:
     """Write records to a topic; the numbers of those that the query lets pass."""
-    with connect(broker.address) as client:
+    with connect(broker.address) as client, suppress(Conflict):
         client.create_topic(topic, 3, {})
     produce(broker.address, topic, [{"n": n, "key": n % KEYS, "quality": "good" if n % 3 else "bad"} for n in numbers])
     return [n for n in numbers if n % 3]
@@ -130,19 +132,21 @@ def test_a_process_that_was_paused_writes_nothing_when_it_continues(kind: str, a
     target, read = arena.target(kind, f"after-{kind}", tmp_path)
     spec = StageSpec(source, (target,), sql=QUERY)
     with running_stage(tmp_path, arena.broker.address, spec) as old:
-        wanted = feed(arena.broker, source, range(RECORDS // 2))
-        wait_for(lambda: count(read), f"progress; {old.log()}")
+        wanted = feed(arena.broker, source, range(300))
+        wait_for(lambda: count(read) >= len(wanted), f"the first records; {old.log()}")
         assert old.process is not None
         old.process.send_signal(signal.SIGSTOP)
+        wanted += feed(arena.broker, source, range(300, 600))  # both processes will try to write these
         with running_stage(tmp_path, arena.broker.address, spec) as new:
-            if kind == "parquet":  # the paused process still has the lock of the folder
-                wait_for(lambda: "another process of this stage does" in new.log(), "a message")
-            else:
+            if kind != "parquet":  # there the paused process still has the lock of the folder
                 wait_for(lambda: count(read) >= len(wanted), f"the records; {new.log()}")
+                old.process.send_signal(signal.SIGCONT)
+            wait_for(lambda: re.search("another pro|a newer process", new.log()), "a process that is locked out")
             old.process.send_signal(signal.SIGCONT)
+            wanted += feed(arena.broker, source, range(600, 900))
             wait_for(lambda: count(read) >= len(wanted), f"the records; {new.log()}")
             old.end()
-    assert Counter(read()) == Counter(wanted), old.log()
+    assert not Arrivals(read()).faults(wanted), old.log()
 
 
 @pytest.mark.parametrize("kind", ["postgresql", "sqlite"])

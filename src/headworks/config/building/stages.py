@@ -191,31 +191,23 @@ def _check_former_names(stages: Sequence[tuple[Declared, UnitSpec, StageSpec]]) 
             declared.refuse(("formerly",), told, "only one of them can continue there")
 
 
-def with_readers(units: Mapping[str, UnitSpec]) -> dict[str, UnitSpec]:
-    """The stages, each with the groups of those that read what it writes, and of those that go the same way."""
-    readers = dict[str, list[str]]()
-    for spec in units.values():
-        if spec.stage is not None and is_topic(spec.stage.source):
-            targets = [known(target) for target in spec.stage.targets]
-            readers.setdefault(spec.stage.source, []).extend(
-                group_of(spec.stage.position_name(spec.app, spec.name), one) for one in targets
-            )
-    found = {}
-    for name, spec in units.items():
-        if spec.stage is not None:
-            own = {target: tuple(sorted(readers[target])) for target in spec.stage.targets if target in readers}
-            if own and (beside := _beside(spec, spec.stage, readers.get(spec.stage.source, ()))):
-                own[spec.stage.source] = beside
-            found[name] = msgspec.structs.replace(spec, stage=msgspec.structs.replace(spec.stage, readers=own))
-    return found
-
-
-def _beside(unit: UnitSpec, stage: StageSpec, groups: Iterable[str]) -> tuple[str, ...]:
-    """Those of the groups that belong to other stages and have one of the targets of this one."""
-    targets = [known(target) for target in stage.targets]
-    ends = tuple(group_of("", one) for one in targets)
-    own = {group_of(stage.position_name(unit.app, unit.name), one) for one in targets}
-    return tuple(sorted(group for group in groups if group.endswith(ends) and group not in own))
+def with_wiring(units: Mapping[str, UnitSpec]) -> dict[str, UnitSpec]:
+    """The stages that read a topic, each with the wiring of its chain."""
+    stages = {name: (unit, unit.stage) for name, unit in units.items() if unit.stage and is_topic(unit.stage.source)}
+    chains = list[tuple[set[str], dict[str, str]]]()  # each with its topics and other targets
+    for unit, stage in stages.values():
+        targets = [known(target) for target in stage.targets]
+        places = {stage.source, *(target.label for target in targets)}
+        wiring = {group_of(stage.position_name(unit.app, unit.name), target): stage.source for target in targets}
+        for other in [chain for chain in chains if chain[0] & places]:
+            chains.remove(other)
+            places, wiring = places | other[0], wiring | other[1]
+        chains.append((places, dict(sorted(wiring.items()))))
+    by_source = {source: wiring for _, wiring in chains for source in wiring.values()}
+    return {
+        name: msgspec.structs.replace(unit, stage=msgspec.structs.replace(stage, wiring=by_source[stage.source]))
+        for name, (unit, stage) in stages.items()
+    }
 
 
 def _check_columns(declared: Declared, sql: str, schema: str) -> None:

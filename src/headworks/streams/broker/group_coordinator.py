@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from headworks.errors import Error
+from headworks.model.stages import is_position
 from headworks.streams.broker.coordinator import stored_records
 from headworks.streams.broker.coordinator.group import ConsumerGroup, JoiningClient
 from headworks.streams.broker.coordinator.group_state import GroupState
@@ -450,14 +451,17 @@ class GroupCoordinator:
         return response
 
     def expire(self) -> None:
-        """Forget groups that were not used for long."""
+        """Forget groups that were not used for long; not those of stages, which would write everything again."""
         if not self._loaded:
             return
         now_ms, wall_ms = self._loop.now_ms(), self._loop.wall_ms()
         for name in self._names():
             group = self._groups.get(name)
             used = group is not None and (group.members or now_ms - group.empty_since_ms < RETENTION_MS)
-            recent = any(wall_ms - one.committed_ms < RETENTION_MS for one in self._positions.get(name, {}).values())
+            recent = any(
+                wall_ms - one.committed_ms < RETENTION_MS or is_position(name, one.metadata)
+                for one in self._positions.get(name, {}).values()
+            )
             if not used and not recent and all(key[0] != name for key in self._damaged):
                 self._delete(name)
 

@@ -172,6 +172,8 @@ class TransactionCoordinator:
     def add_offsets(self, pending: PendingRequest) -> AddOffsetsToTxn.Response | None:
         request: AddOffsetsToTxn.Request = pending.request
         transaction, error = self._find(request.transaction, request.producer_id, request.producer_epoch)
+        if not error and transaction.stage is TransactionState.ONGOING:  # groups are stored with their offsets
+            return AddOffsetsToTxn.Response()
         error = error or self._go_on(transaction, lambda: pending.answer(AddOffsetsToTxn.Response()))
         return AddOffsetsToTxn.Response(error=_fenced(error, pending.version, 2)) if error else None
 

@@ -109,9 +109,11 @@ class EmbeddedClient(Cluster):
         """See `KafkaClient`."""
         return groups.offsets_and_lost(self, group, places)
 
-    def committed(self, group: str) -> dict[TopicPartition, OffsetAndMetadata]:
+    def committed(
+        self, group: str, places: Sequence[TopicPartition] | None = None
+    ) -> dict[TopicPartition, OffsetAndMetadata]:
         """See `KafkaClient`."""
-        return undamaged_offsets(group, *groups.committed_and_lost(self, group))
+        return undamaged_offsets(group, *groups.committed_and_lost(self, group, places))
 
     def commit_offsets(self, group: str, places: Mapping[TopicPartition, int], metadata: str = "") -> None:
         """See `KafkaClient`."""

@@ -256,8 +256,12 @@ class KafkaClient(Protocol):
         and once no open transaction can change it any more.
         """
 
-    def committed(self, group: str) -> dict[TopicPartition, OffsetAndMetadata]:
-        """Where a group goes on, with its notes. Corrupt when the broker has lost a part of that."""
+    def committed(
+        self, group: str, places: Sequence[TopicPartition] | None = None
+    ) -> dict[TopicPartition, OffsetAndMetadata]:
+        """Where a group goes on, with its notes. Corrupt when the broker has lost a part of that. `places`: only
+        there, and once no open transaction can change it any more.
+        """
 
     def commit_offsets(self, group: str, places: Mapping[TopicPartition, int], metadata: str = "") -> None:
         """The group goes on at these offsets, each with this note; Conflict while it has members."""

@@ -192,6 +192,9 @@ class Producer:
             chosen = partition_of(record.key, count) if record.key is not None else self._turn % count
             timed = record if record.timestamp_ms else record._replace(timestamp_ms=now_ms)
             shares.setdefault(chosen if partition is None else partition, []).append(timed)
+        return self._append_shares(topic, shares)
+
+    def _append_shares(self, topic: str, shares: Mapping[int, Sequence[Record]]) -> dict[int, int]:
         return {number: self._append((topic, number), share) for number, share in shares.items()}
 
     def _count(self, topic: str) -> int:
@@ -204,7 +207,7 @@ class Producer:
 
     def _append(self, place: TopicPartition, records: Sequence[Record]) -> int:
         first = -1
-        for some in _cut(records):
+        for some in cut(records):
             packed = pack(some)
             offset = self._cluster.persist(partial(self._send, place, packed))
             self._next[place] = (self._next.get(place, 0) + packed.records) % SEQUENCES
@@ -226,19 +229,21 @@ class Producer:
 def append_batch(cluster: Cluster, place: TopicPartition, data: bytes, transaction: str | None = None) -> int:
     """Write one batch as it is; the offset of its first record."""
     topic, number = place
-    batches = [
-        ClientProduce.Request.Topic(
-            name=topic, partitions=[ClientProduce.Request.Topic.Partition(number=number, records=data)]
-        )
-    ]
-    request = ClientProduce.Request(transaction=transaction, topics=batches)
-    answer = cluster.ask(ClientProduce, request).topics[0].partitions[0]
+    answer = append_batches(cluster, topic, {number: data}, transaction)[number]
     check(answer.error, f"write to {topic}", answer.message)
     offset: int = answer.offset
     return offset
 
 
-def _cut(records: Sequence[Record]) -> Iterator[Sequence[Record]]:
+def append_batches(cluster: Cluster, topic: str, data: Mapping[int, bytes], transaction: str | None) -> dict[int, Any]:
+    """Write a batch to each of some partitions, with one request; by partition the answer, which may be an error."""
+    kind = ClientProduce.Request.Topic
+    asked = kind(name=topic, partitions=[kind.Partition(number=number, records=one) for number, one in data.items()])
+    answer = cluster.ask(ClientProduce, ClientProduce.Request(transaction=transaction, topics=[asked]))
+    return {part.number: part for part in answer.topics[0].partitions}
+
+
+def cut(records: Sequence[Record]) -> Iterator[Sequence[Record]]:
     """Batches that brokers take: each of at most `BATCH_BYTES_MAX`, unless one record is larger."""
     start, size = 0, HEADER_SIZE
     for index, record in enumerate(records):

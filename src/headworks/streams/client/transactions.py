@@ -10,7 +10,10 @@ A transaction that is not ended is aborted: by the next one with the same id, or
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections import deque
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from itertools import islice
 from typing import Any
 
 from headworks.errors import Conflict
@@ -18,9 +21,9 @@ from headworks.streams.client.embedded_cluster import Cluster
 from headworks.streams.client.errors import check
 from headworks.streams.client.groups import NO_MEMBER, MemberIdentity
 from headworks.streams.client.interface import TopicPartition
-from headworks.streams.client.records import Producer, append_batch
+from headworks.streams.client.records import SEQUENCES, Producer, append_batches, cut
 from headworks.streams.log.producer_state import TRANSACTIONAL
-from headworks.streams.log.record_batch import PackedRecords, seal
+from headworks.streams.log.record_batch import PackedRecords, Record, pack, seal
 from headworks.streams.protocol import error_codes
 from headworks.streams.protocol.api import TopicPartitions
 from headworks.streams.protocol.transactions import (
@@ -32,6 +35,7 @@ from headworks.streams.protocol.transactions import (
 )
 
 TIMEOUT_MS = 60_000
+BATCHES_MAX = 16  # in one request
 
 
 class TransactionalProducer(Producer):
@@ -59,15 +63,41 @@ class TransactionalProducer(Producer):
     def _own(self) -> dict[str, Any]:
         return {"transaction": self._id, "producer_id": self._producer[0], "producer_epoch": self._producer[1]}
 
-    def _send(self, place: TopicPartition, packed: PackedRecords) -> int:
-        if place not in self._open:
+    def _append_shares(self, topic: str, shares: Mapping[int, Sequence[Record]]) -> dict[int, int]:
+        """One request carries a batch of each partition: the broker syncs them at the same time."""
+        self._cluster.persist(lambda: self._add(topic, shares))
+        firsts = dict[int, int]()
+        queues = {number: deque(map(pack, cut(share))) for number, share in shares.items()}
+        while waiting := {number: queue.popleft() for number, queue in islice(queues.items(), BATCHES_MAX)}:
+            self._cluster.persist(partial(self._send_all, topic, waiting, firsts))
+            queues = {number: queue for number, queue in queues.items() if queue}
+        return firsts
+
+    def _add(self, topic: str, numbers: Iterable[int]) -> None:
+        """Make partitions a part of the transaction."""
+        if new := [number for number in numbers if (topic, number) not in self._open]:
             self._is_begun = True
-            asked = TopicPartitions(name=place[0], partitions=[place[1]])
+            asked = TopicPartitions(name=topic, partitions=new)
             answer = self._ask(AddPartitionsToTxn, AddPartitionsToTxn.Request(**self._own(), topics=[asked]))
-            check(answer.topics[0].partitions[0].error, f"write to {place[0]} in a transaction")
-            self._open.add(place)
-        data = seal(packed, 0, (*self._producer, self._next.get(place, 0)), TRANSACTIONAL)
-        return append_batch(self._cluster, place, data, self._id)
+            errors = [part.error for part in answer.topics[0].partitions]
+            for error in sorted(errors, key=lambda one: one == error_codes.NOT_ATTEMPTED):
+                check(error, f"write to {topic} in a transaction")
+            self._open.update((topic, number) for number in new)
+
+    def _send_all(self, topic: str, waiting: dict[int, PackedRecords], firsts: dict[int, int]) -> None:
+        """Batches that were written are taken out of `waiting`, also when others fail."""
+        data = {
+            number: seal(packed, 0, (*self._producer, self._next.get((topic, number), 0)), TRANSACTIONAL)
+            for number, packed in waiting.items()
+        }
+        answers = append_batches(self._cluster, topic, data, self._id)
+        for number, answer in answers.items():
+            if not answer.error:
+                place = (topic, number)
+                self._next[place] = (self._next.get(place, 0) + waiting.pop(number).records) % SEQUENCES
+                firsts.setdefault(number, answer.offset)
+        for answer in answers.values():
+            check(answer.error, f"write to {topic}", answer.message)
 
     def commit(
         self,

@@ -372,15 +372,12 @@ class ClusterClient:
         self, group: str, places: Sequence[TopicPartition] | None = None
     ) -> tuple[dict[TopicPartition, int], set[TopicPartition]]:
         """See `KafkaClient`."""
-        return {place: one.offset for place, one in self._committed(group, places).items()}, set()
+        return {place: one.offset for place, one in self.committed(group, places).items()}, set()
 
-    def committed(self, group: str) -> dict[TopicPartition, OffsetAndMetadata]:
-        """See `KafkaClient`."""
-        return self._committed(group, None)
-
-    def _committed(
-        self, group: str, places: Sequence[TopicPartition] | None
+    def committed(
+        self, group: str, places: Sequence[TopicPartition] | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata]:
+        """See `KafkaClient`."""
         if places is not None and not places:
             return {}
         named = None if places is None else [Place(*place) for place in places]
@@ -392,6 +389,9 @@ class ClusterClient:
             )
             answer = answers[group]
             found = self._result(answer, f"find out how far {group} is").topic_partitions
+            for problem in (ours(one.error, f"find out how far {group} is") for one in found if one.error is not None):
+                if isinstance(problem, Unavailable):  # a transaction is open: that is not the same as no offset
+                    raise problem
             there = (one for one in found if one.offset >= 0)
             return {(one.topic, one.partition): OffsetAndMetadata(one.offset, one.metadata or "") for one in there}
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ctypes
 import os
+import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar
 from weakref import WeakSet
@@ -62,6 +63,28 @@ def close(consumer: Consumer) -> None:
     """Leave the group and hang up; nothing in a forked process, where that is not ours to do."""
     if consumer in _alive:
         consumer.close()
+
+
+def returns(call: Callable[[], object], limit_s: float) -> bool:
+    """Whether a call that cannot be interrupted ends in time; it raises what the call does. One that does not end is
+    left to its thread.
+    """
+    raised = list[Exception]()
+
+    def run() -> None:
+        try:
+            call()
+        except Exception as error:
+            raised.append(error)
+
+    thread = threading.Thread(target=run, name="librdkafka", daemon=True)
+    thread.start()
+    thread.join(limit_s)
+    if thread.is_alive():
+        return False
+    if raised:
+        raise raised.pop()
+    return True
 
 
 def _leave_alone() -> None:

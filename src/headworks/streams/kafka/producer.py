@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException, Message, Producer
@@ -17,7 +18,7 @@ from headworks.errors import Conflict, Error, Unavailable
 from headworks.streams.client.interface import TopicPartition
 from headworks.streams.client.retry import SILENT_S
 from headworks.streams.kafka.errors import Reports, ours
-from headworks.streams.kafka.handles import ClusterAccess, OurConsumer, OurProducer, close, make
+from headworks.streams.kafka.handles import ClusterAccess, OurConsumer, OurProducer, close, make, returns
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
 
@@ -31,6 +32,7 @@ TICK_S = 0.1
 QUEUE_S = 0.01  # until a full queue has room
 TRANSACTION_MS = 60_000
 OFFSETS_S = 15.0  # for two requests one after the other, each to another node
+OVERDUE_S = 5.0
 _FENCED = {KafkaError._FENCED, error_codes.PRODUCER_FENCED, error_codes.INVALID_PRODUCER_EPOCH}
 PATIENCE_S_MIN = 5.0  # a first connection takes a moment
 
@@ -123,9 +125,9 @@ class ClusterTransactions(ClusterProducer):
     def __init__(self, client: ClusterAccess, id: str) -> None:
         super().__init__(client, **{"transactional.id": id, "transaction.timeout.ms": TRANSACTION_MS})
         self._settings["message.timeout.ms"] = min(self._patience_ms(), TRANSACTION_MS)
-        self._is_open = False
+        self._is_open = self._is_stuck = False
         self._outside = dict[str, Any]()  # by group
-        self._do("begin to write transactions", lambda: self._producer.init_transactions(self._client.patience_s))
+        self._do("begin to write transactions", self._producer.init_transactions, client.patience_s)
 
     def append(self, topic: str, records: Sequence[Record], partition: int | None = None) -> dict[int, int]:
         """See `Transactions`."""
@@ -134,7 +136,7 @@ class ClusterTransactions(ClusterProducer):
 
     def _begin(self) -> None:
         if not self._is_open:
-            self._do("begin a transaction", self._producer.begin_transaction)
+            self._do("begin a transaction", lambda _: self._producer.begin_transaction(), 0.0)
             self._is_open = True
 
     def _no_member(self, group: str) -> Any:
@@ -160,23 +162,26 @@ class ClusterTransactions(ClusterProducer):
         member = self._no_member(group) if member is None else member
         self._begin()
         self._do(
-            f"move the group {group}", lambda: self._producer.send_offsets_to_transaction(moved, member, OFFSETS_S)
+            f"move the group {group}", partial(self._producer.send_offsets_to_transaction, moved, member), OFFSETS_S
         )
-        self._do("end a transaction", lambda: self._producer.commit_transaction(self._client.patience_s))
+        self._do("end a transaction", self._producer.commit_transaction, self._client.patience_s)
         self._is_open = False
 
     def abort(self) -> None:
         """See `Transactions`."""
         if self._is_open:
-            self._do("end a transaction", lambda: self._producer.abort_transaction(self._client.patience_s))
+            self._do("end a transaction", self._producer.abort_transaction, self._client.patience_s)
             self._is_open = False
 
-    def _do(self, what: str, work: Callable[[], object]) -> None:
-        """One step, again while librdkafka says that it may work later."""
+    def _do(self, what: str, work: Callable[[float], object], timeout_s: float) -> None:
+        """One step, again while librdkafka says that it may work later. `work` gets its timeout.
+
+        After a node has died, librdkafka sometimes waits for ever in spite of that. Then this producer is given up.
+        """
 
         def step() -> None:
             try:
-                work()
+                self._is_stuck = self._is_stuck or not returns(partial(work, timeout_s), timeout_s + OVERDUE_S)
             except KafkaException as error:
                 known: KafkaError = error.args[0]
                 if known.retriable():
@@ -184,6 +189,8 @@ class ClusterTransactions(ClusterProducer):
                 raise self._ours(known, what) from error
 
         self._client.persist(step)
+        if self._is_stuck:
+            raise Unavailable(f"cannot {what}: no answer in time", code="broker_away")
 
     def _ours(self, error: KafkaError, what: str, topic: str = "") -> Error:
         """Another producer with this id has taken over: this one stays out."""

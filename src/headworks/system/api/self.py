@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import msgspec
 
-from headworks.errors import Unavailable
+from headworks.errors import NotFound, Unavailable
 from headworks.model.state import State
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
@@ -30,6 +30,13 @@ class Self(msgspec.Struct, frozen=True):
     ready: bool
     status: str
     schema: str = "hw.self/1"
+
+
+class OwnStage(msgspec.Struct, frozen=True):
+    """Answer of GET /v1/self/stage. `wiring`: by consumer group, the topic that each stage of the chain should read."""
+
+    wiring: dict[str, str]
+    schema: str = "hw.self.stage/1"
 
 
 class Done(msgspec.Struct, frozen=True):
@@ -61,6 +68,17 @@ async def about(context: ApiContext, http: Http) -> Self:
         ready=run.ready_at is not None,
         status=run.status,
     )
+
+
+@endpoint("GET", "/v1/self/stage")
+async def stage(context: ApiContext, http: Http) -> OwnStage:
+    """For a stage: how its chain is configured now."""
+    state = context.controller.state
+    mine = state.instances.get(unit_of(context, http).instance)
+    spec = state.spec_of(mine) if mine is not None else None
+    if spec is None or spec.stage is None:
+        raise NotFound("cannot tell how this unit is connected: it is no stage (any more)")
+    return OwnStage(spec.stage.wiring)
 
 
 @endpoint("POST", "/v1/self/ready")

@@ -1,0 +1,140 @@
+"""How soon a record reaches the program that handles it, at 1,000 records a second: directly, and through a stage.
+
+    python benchmarks/latency.py                    # a minute as it runs, and a minute with an upgrade in the middle
+    python benchmarks/latency.py --only steady --seconds 10
+
+    producer ─► raw ─┬─► handler
+                     └─► stage with SQL ─► good ─► handler
+
+Both paths run at the same time, with topics that sync each write to the disk. Each record is due at its own
+millisecond and is timed from then, so a producer that has to wait makes the figures worse, not better. The upgrade is a
+new release, which replaces both handlers and the stage at once.
+"""
+
+from __future__ import annotations
+
+import argparse
+import struct
+import sys
+import threading
+import time
+from pathlib import Path
+
+import machine
+import msgspec
+from tables import Found, Row, table
+
+sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
+
+from headworks.config.building.stages import PROGRAM
+from headworks.model.releases import Release, Upgrade
+from headworks.model.specs import PlatformSpec, Ready, TopicSpec, UnitSpec
+from headworks.model.stages import StageSpec
+from headworks.model.triggers import OnStart
+from headworks.streams.client.connect import connect
+from headworks.streams.log.record_batch import Record
+from support.cli import Site, site
+from support.consumer_upgrades import Shop
+from support.waiting import wait_for
+
+RATE, KEYS, WARM_UP = 1000, 100, 2000
+TIMING = struct.Struct("qq")  # the number of a record, and the nanoseconds that it took
+HANDLER = f"""
+import os, struct, sys, time
+from headworks.unit import topics
+timings = os.open(sys.argv[2], os.O_WRONLY | os.O_APPEND | os.O_CREAT)
+for record in topics.read(sys.argv[1]):
+    value = record.json()
+    os.write(timings, struct.pack("{TIMING.format}", value["n"], time.monotonic_ns() - value["due"]))
+"""
+PATHS = {"raw": "producer → handler", "good": "producer → stage → handler"}
+PHASES = {"steady": ("", 10), "upgrade": (" with an upgrade", 100)}  # with the target for p99, in ms
+
+
+def deploy(shop: Shop, number: int, partitions: int) -> None:
+    """A release in which all units differ from those before."""
+    name = f"r{number}"
+    (shop.here.home / "modules/shop/version" / name).mkdir(parents=True)
+    usual = {"triggers": (OnStart(),), "ready": Ready("spawned"), "upgrade": Upgrade(0, healthy_for_s=0.5)}
+    commands = {topic: (sys.executable, "-c", HANDLER, topic, str(shop.here.root / topic), name) for topic in PATHS}
+    units = [UnitSpec("shop", f"on-{topic}", "service", command, "/", **usual) for topic, command in commands.items()]
+    stage = StageSpec("raw", ("good",), f"select n, due, celsius * 1.8 + 32 as fahrenheit, '{name}' as v from records")
+    units.append(UnitSpec("shop", "good", "service", PROGRAM, "/", stage=stage, **usual))
+    topics = {topic: TopicSpec(topic, partitions=partitions) for topic in PATHS}
+    spec = PlatformSpec("test", {unit.full_name: unit for unit in units}, topics=topics)
+    release = msgspec.to_builtins(Release("shop", name, f"digest of {name}", spec, source="folder"))
+    assert shop.over(shop.client.call("POST", "/v1/apps/shop/releases", release)["request"]) == "done"
+
+
+def write(address: str, numbers: range) -> None:
+    """Each record when it is due, together with those that became due while the last ones were written."""
+    with connect(address) as client:
+        writer, done, began_ns = client.producer(), 0, time.monotonic_ns()
+        while done < len(numbers):
+            time.sleep(max(0, began_ns + done * 10**9 // RATE - time.monotonic_ns()) / 1e9)
+            due = min(len(numbers), (time.monotonic_ns() - began_ns) * RATE // 10**9 + 1)
+            times = [(numbers[one], began_ns + one * 10**9 // RATE) for one in range(done, due)]
+            values = [(n, b'{"n": %d, "due": %d, "celsius": 21.5}' % (n, at)) for n, at in times]
+            writer.append("raw", [Record(b"%d" % (n % KEYS), value) for n, value in values])
+            done = due
+
+
+def timings(here: Site, topic: str, numbers: range) -> list[float]:
+    """The milliseconds until each of these records was first handled, sorted; it waits until all were."""
+
+    def complete() -> list[float]:
+        found = dict(reversed(list(TIMING.iter_unpack((here.root / topic).read_bytes()))))
+        return sorted(found[number] / 1e6 for number in numbers)
+
+    return wait_for(complete, f"all records of {topic}")
+
+
+def measure(phases: list[str], seconds: int, partitions: int) -> list[Found]:
+    """The figures of each path."""
+    found = {topic: Found(title) for topic, title in PATHS.items()}
+    with site() as here:
+        here.up()
+        shop, numbers = Shop(here), range(WARM_UP)
+        deploy(shop, 0, partitions)
+        address = here.hw("status", "--json").good().json["bootstrap"]
+        write(address, numbers)
+        timings(here, "good", numbers)
+        for phase in phases:
+            numbers = range(numbers.stop, numbers.stop + seconds * RATE)
+            before, upgrade = shop.client.units()["units"], threading.Timer(seconds / 2, deploy, (shop, 1, partitions))
+            if phase == "upgrade":
+                upgrade.start()
+            write(address, numbers)
+            if phase == "upgrade":
+                upgrade.join()
+                kept = {one["pid"] for one in before} & {one["pid"] for one in shop.client.units()["units"]}
+                assert len(kept) == len(before) - len(PATHS) - 1, "the upgrade has not replaced all"
+            for topic, path in found.items():
+                ms = timings(here, topic, numbers)
+                figures = {"p50": ms[len(ms) // 2], "p99": ms[len(ms) * 99 // 100], "max": ms[-1]}
+                path.add({f"{phase} {name}": value for name, value in figures.items()})
+    return list(found.values())
+
+
+def main() -> None:
+    """Run, then print the table."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--seconds", type=int, default=60)
+    parser.add_argument("--partitions", type=int, default=3)
+    parser.add_argument("--only", choices=PHASES)
+    options = parser.parse_args()
+    print(f"{machine.describe()}, {options.partitions} partitions\n", flush=True)
+    phases = [options.only] if options.only else list(PHASES)
+    paths, rows, ours = measure(phases, options.seconds, options.partitions), list[Row](), Found("Headworks")
+    for phase in phases:
+        words, target = PHASES[phase]
+        for path in paths:
+            title = f"{path.title}, {options.seconds} s{words}: median"
+            for name, told in (("p50", title), ("p99", "… p99"), ("max", "… the slowest record")):
+                rows.append(Row(f"{title} {name}", told, "{:.1f} ms", target if name == "p99" else None))
+                ours.add({rows[-1].key: path.values[f"{phase} {name}"][0]})
+    print(table(rows, [ours]))
+
+
+if __name__ == "__main__":
+    main()

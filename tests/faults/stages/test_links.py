@@ -1,0 +1,164 @@
+"""Links to a central Kafka: for days without a connection, and with few bytes on the wire."""
+
+from __future__ import annotations
+
+import json
+import signal
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+
+from headworks.model.stages import StageSpec
+from headworks.streams.client.connect import connect
+from headworks.streams.log.record_batch import Record
+from support.apache import FIRST_S, apache, why_not
+from support.arrivals import KEYS, in_topic, watching
+from support.broker_server import Running, running
+from support.channel_kills import kill_channels
+from support.fake_time import FakeClock
+from support.kafka_line import kafka_line
+from support.ports import own_folder
+from support.sizes import size
+from support.stages import catch_up, produce, running_stage, stages_by_hand, values
+from support.waiting import TIMEOUT_S, wait_for
+
+HOUR_S, DAY_S = 3600, 86400
+OFTEN = """
+offsets.retention.check.interval.ms=1000
+transaction.remove.expired.transaction.cleanup.interval.ms=1000
+transaction.abort.timed.out.transaction.cleanup.interval.ms=1000
+producer.id.expiration.check.interval.ms=1000
+log.retention.check.interval.ms=1000
+"""
+FORGETFUL = "offsets.retention.minutes=1440\ntransactional.id.expiration.ms=86400000\n"  # instead of a week
+LOSSES = ("request", "answer")
+
+
+@contextmanager
+def broker_with(clock: FakeClock) -> Iterator[Running]:
+    broker = Running(own_folder(), env=clock.environment)
+    broker.start()
+    try:
+        yield broker
+    finally:
+        broker.end(signal.SIGKILL)
+
+
+def write_hour(address: str, clock: FakeClock, hour: int) -> None:
+    """A record for each second of the hour that has just ended."""
+    first_ms = int(clock.now() - HOUR_S) * 1000
+    numbers = range(hour * HOUR_S, (hour + 1) * HOUR_S)
+    records = [Record(b"%d" % (n % KEYS), b'{"n": %d}' % n, (), first_ms + n % HOUR_S * 1000) for n in numbers]
+    with connect(address) as client:
+        wait_for(lambda: client.producer().append("raw", records), "a broker whose clock has followed")
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(FIRST_S)
+@pytest.mark.parametrize("forgets", [False, True])
+def test_a_link_is_cut_for_72_hours(forgets: bool, tmp_path: Path) -> None:
+    """Two links are cut in the middle of a commit: one before Kafka has heard of it, one after. All clocks move.
+
+    `forgets`: Kafka keeps offsets and transactional ids for a day only, and the edge loses power on the second day.
+    """
+    if why_not():
+        pytest.skip(why_not())
+    clock = FakeClock(tmp_path / "clock")
+    with ExitStack() as stack:
+        central = stack.enter_context(apache(OFTEN + FORGETFUL * forgets, clock.environment))
+        edge, kafka = stack.enter_context(broker_with(clock)), stack.enter_context(connect(central))
+        with connect(edge.address) as client:
+            client.create_topic("raw", 3, {})
+        lines = {loss: stack.enter_context(kafka_line(central)) for loss in LOSSES}
+        specs = {loss: StageSpec("raw", (f"kafka://{lines[loss].address}/{loss}",)) for loss in LOSSES}
+        stages = [
+            stack.enter_context(running_stage(tmp_path, edge.address, specs[loss], loss, **clock.environment))
+            for loss in LOSSES
+        ]
+        stack.callback(lambda: print(stages[0].log(), {loss: one.count for loss, one in seen.items()}))
+        with watching({loss: in_topic(central, loss) for loss in LOSSES}) as seen:
+            write_hour(edge.address, clock, 0)
+            wait_for(lambda: all(one.count >= HOUR_S for one in seen.values()), "an hour", timeout_s=3 * TIMEOUT_S)
+            wait_for(lambda: all(kafka.committed(group) for group in kafka.list_groups()), "the positions")
+            for loss, line in lines.items():
+                line.cut_at_commit(loss)
+            write_hour(edge.address, clock, 1)
+            wait_for(lambda: all(line.is_cut for line in lines.values()), "the cuts")
+            wait_for(lambda: seen["answer"].count > HOUR_S, "the commit whose answer is lost")
+            for hour in range(2, 74):
+                clock.advance(HOUR_S)
+                write_hour(edge.address, clock, hour)
+                if forgets and hour == 38:
+                    for stage in stages:
+                        stage.end(signal.SIGKILL)
+                        stage.start()
+                    edge.kill()
+            wait_for(lambda: all(f"{loss}: cannot" in stages[0].log() for loss in LOSSES), "messages about the links")
+            wait_for(lambda: len([one for one in kafka.list_groups() if kafka.committed(one)]) == 2 * (not forgets))
+            assert seen["request"].count == HOUR_S
+            for line in lines.values():
+                line.mend()
+            wait_for(lambda: all(one.count >= 74 * HOUR_S for one in seen.values()), "all", timeout_s=5 * TIMEOUT_S)
+            assert [stage.end() for stage in stages] == [0, 0]
+    assert [one.faults(range(74 * HOUR_S)) for one in seen.values()] == [{}, {}], stages[0].log()
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(3 * HOUR_S)
+def test_stages_broker_system_and_nodes_are_killed_in_turn() -> None:
+    if why_not():
+        pytest.skip(why_not())
+    found = kill_channels(size("CHAIN_KILLS", 24), say=print)
+    assert found.faults == {place: {} for place in found.faults}
+    assert found.hit.total() > 0.9 * found.kills.total() and found.aborted.total()
+
+
+def test_the_embedded_broker_keeps_the_position_of_a_stage_that_was_away_for_weeks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = FakeClock(tmp_path / "clock")
+    with broker_with(clock) as broker, stages_by_hand(broker.address, monkeypatch) as process:
+        with connect(broker.address) as client:
+            for topic in ("raw", "copy"):
+                client.create_topic(topic, 1, {"retention.ms": "-1"})
+            client.commit_offsets("ordinary", {("raw", 0): 0})
+            produce(broker.address, "raw", [{"n": 1}])
+            catch_up(process(StageSpec("raw", ("copy",))))
+            clock.advance(20 * DAY_S)
+            broker.kill()
+            wait_for(lambda: not client.committed("ordinary"), "the end of a group that is not used")
+        catch_up(process(StageSpec("raw", ("copy",))))
+        assert values(broker.address, "copy") == [{"n": 1}]
+
+
+def test_a_window_cuts_the_bytes_on_the_wire_and_survives_a_kill(broker: Running, tmp_path: Path) -> None:
+    """Ten sensors, each with a reading a second; the window sends their means of each minute."""
+    query = "select key, avg(celsius) as celsius, max(celsius) as highest, count(*) as n from records group by key"
+
+    def write(seconds: range) -> None:
+        readings = [(sensor, at) for at in seconds for sensor in range(10)]
+        texts = [json.dumps({"celsius": sensor + at % 60 / 10}).encode() for sensor, at in readings]
+        records = [
+            Record(b"oven-%d" % one, text, (), at * 1000) for (one, at), text in zip(readings, texts, strict=True)
+        ]
+        with connect(broker.address) as client:
+            client.producer().append("ovens", records)
+
+    with running(own_folder()) as central, kafka_line(central.address) as all_, kafka_line(central.address) as means:
+        first = 1_700_000_040  # a full minute
+        write(range(first, first + 1830))  # it ends in the middle of a window
+        plain = StageSpec("ovens", (f"kafka://{all_.address}/readings",))
+        windowed = StageSpec("ovens", (f"kafka://{means.address}/means",), query, window_s=60.0)
+        with running_stage(tmp_path, broker.address, plain), running_stage(tmp_path, broker.address, windowed) as stage:
+            wait_for(lambda: len(values(central.address, "means")) >= 300, "half an hour")
+            stage.end(signal.SIGKILL)
+            write(range(first + 1830, first + 3601))
+            stage.start()
+            wait_for(lambda: len(values(central.address, "means")) >= 600, "an hour")
+            wait_for(lambda: len(values(central.address, "readings")) == 36_010, "all readings")
+        found = [(round(one["celsius"], 2), one["n"]) for one in values(central.address, "means")]
+    assert found == [(round(sensor + 2.95, 2), 60) for _ in range(60) for sensor in range(10)]
+    print(f"bytes on the wire: {all_.bytes:,} for all readings, {means.bytes:,} with the window")
+    assert all_.bytes >= 10 * means.bytes

@@ -1,0 +1,41 @@
+"""A wall clock for some processes that a test moves forward, with libfaketime. Their other clocks stay as they are."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+from support.debian_programs import unpacked
+
+LIBRARY = "libfaketimeMT.so.1"
+# libfaketime 0.9.10 refuses the call with which Python sleeps, unless the monotonic clock is moved too.
+SLEEP = "import select, time\ntime.sleep = lambda seconds: select.select([], [], [], seconds) and None\n"
+
+
+class FakeClock:
+    """Processes with this `environment` follow it within a second."""
+
+    def __init__(self, folder: Path) -> None:
+        folder.mkdir()
+        (folder / "sitecustomize.py").write_text(SLEEP)
+        self._file, self._ahead_s = folder / "time", 0
+        self.advance(0)
+        self.environment = {
+            "LD_PRELOAD": str(next(unpacked("libfaketime").rglob(LIBRARY))),
+            "FAKETIME_TIMESTAMP_FILE": str(self._file),
+            "FAKETIME_CACHE_DURATION": "1",
+            "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+            "FAKETIME_FORCE_MONOTONIC_FIX": "0",
+            "NO_FAKE_STAT": "1",
+            "PYTHONPATH": str(folder),
+        }
+
+    def advance(self, seconds: int) -> None:
+        """Jump forward."""
+        self._ahead_s += seconds
+        self._file.with_suffix(".new").write_text(f"+{self._ahead_s}\n")
+        self._file.with_suffix(".new").replace(self._file)
+
+    def now(self) -> float:
+        """What it shows."""
+        return time.time() + self._ahead_s
