@@ -9,7 +9,7 @@ from typing import Any
 
 from headworks.errors import Error
 from headworks.stage.delivery import Delivery
-from headworks.stage.interface import Backlog, Batch, Position, Source, Target
+from headworks.stage.interface import Backlog, Batch, Position, Target
 from headworks.stage.transform import Transform, Unchanged
 from headworks.streams.log.record_batch import Record
 
@@ -29,11 +29,8 @@ class ListedSource:
     def open(self) -> list[int]:
         return [0]
 
-    def former(self) -> Source | None:
+    def former(self) -> None:
         return None
-
-    def rejoin(self) -> None:
-        pass
 
     def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
         return {0: Position(0), **known}

@@ -220,7 +220,7 @@ def test_a_change_is_taken_back_before_it_is_complete(steps: tuple[str, ...], li
     line.arrived()
 
 
-@pytest.mark.parametrize("orders", [("ba", "a", "b"), ("a", "b", "ba", "b")])
+@pytest.mark.parametrize("orders", [("ba", "a", "b"), ("a", "b", "cba", "cb")])
 def test_a_stage_comes_again_in_another_place(orders: tuple[str, ...], line: Line) -> None:
     for order in orders:
         line.apply(order)

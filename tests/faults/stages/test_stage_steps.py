@@ -248,6 +248,19 @@ def test_a_stage_is_killed_before_its_first_file(raw: Raw, process: Process, tmp
     assert not raw.faults(in_parquet(tmp_path), first=KEYS)
 
 
+def test_a_stage_is_killed_between_a_reset_and_its_next_file(raw: Raw, process: Process, tmp_path: Path) -> None:
+    spec, read = StageSpec(raw.name, (f"parquet:{tmp_path}/",)), in_parquet(tmp_path)
+    raw.write()
+    (old := catch_up(process(spec)))._close()
+    assert not raw.faults(read)
+    with connect(raw.address) as client:
+        client.commit_offsets(old._source._group, {(raw.name, 0): 0, (raw.name, 1): 0})
+    old._open()
+    old._close()
+    catch_up(process(spec))
+    assert not raw.faults(read)
+
+
 def test_a_stage_is_killed_while_a_file_has_two_names(raw: Raw, process: Process, tmp_path: Path) -> None:
     spec = StageSpec(raw.name, (f"parquet:{tmp_path}/",))
     raw.write()
