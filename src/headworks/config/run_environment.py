@@ -72,6 +72,7 @@ class RunFacts:
     interpreter_dir: str = ""  # the folder of the platform's python: first in PATH
     path: str = SYSTEM_PATH  # the rest of PATH
     modules_dir: str = ""  # the folder with the package `headworks` for any Python
+    stage_dir: str = ""  # the folder of the python for stages, if the other one may have an older Headworks
     account: Account = Account("root", "/root")
     arguments: tuple[str, ...] = ()  # that a person gave to this run
     nominal_at: float | None = None  # the time that a schedule or a person named for this run, however late it starts
@@ -117,7 +118,7 @@ def expand_unit(spec: UnitSpec, facts: RunFacts, find: Finder | None = None) -> 
     directory = os.path.normpath(os.path.join(expander.app_dir or "/", expander.text(spec.directory)))
     argv = with_arguments(tuple(expander.text(part) for part in spec.command), facts.arguments)
     if spec.stage is not None:  # with the packages of Headworks, whatever else is called `python`
-        argv = (f"{facts.interpreter_dir}/{argv[0]}", *argv[1:])
+        argv = (f"{facts.stage_dir or facts.interpreter_dir}/{argv[0]}", *argv[1:])
     stop_command = tuple(expander.text(part) for part in spec.stop.command)
     if expander.secrets:
         raise Refused(

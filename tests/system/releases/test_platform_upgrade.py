@@ -56,7 +56,8 @@ STREAM_APP = """
 app: stream
 topics: {numbers: {}, copies: {}}
 classes: {part: {command: [python, stream.py, "${unit}", "${data_dir}"], ready: spawned, upgrade: {healthy_for: 0s}}}
-services: {write: {class: part}, copy: {class: part}, read: {class: part}}
+services: {write: {class: part}, read: {class: part}}
+stages: {copy: {from: numbers, to: copies, upgrade: {healthy_for: 0s}}}
 """
 STREAM = """
 import itertools, sys, time
@@ -67,9 +68,6 @@ if part == "write":
     for number in itertools.count():
         topics.write("numbers", number)
         time.sleep(0.02)
-if part == "copy":
-    for batch in topics.transactions("numbers"):
-        batch.write_all("copies", [(None, one.json()) for one in batch])
 with open(f"{data}/copied", "a", buffering=1) as file:
     for one in topics.read("copies"):
         file.write(f"{one.json()}\\n")
@@ -206,7 +204,7 @@ def test_a_good_version_proves_itself(platform: Upgraded) -> None:
     assert "Headworks 0.2.0 runs" in done.out and time.monotonic() - began > 2
     answer = platform.here.hw("versions", "--json").good().json
     assert (answer["headworks"], answer["others"], answer["note"]) == ("0.2.0", ["0.0.9"], "")
-    assert wait_for(lambda: platform.store_format() == FORMAT, "the new format")
+    assert platform.store_format() == FORMAT
     events = wait_for(lambda: _events(platform, "UpgradeDone"), "the event")
     assert events[0]["about"] == "headworks" and events[0]["data"]["release"] == "0.2.0"
     assert 'headworks_version{version="0.2.0"} 1' in platform.here.hw("metrics").good().out
@@ -215,7 +213,7 @@ def test_a_good_version_proves_itself(platform: Upgraded) -> None:
 
 @pytest.mark.nightly
 def test_U16_an_app_streams_through_a_topic_meanwhile(platform: Upgraded) -> None:
-    """The new version replaces the broker, too."""
+    """The new version replaces the broker, too. The programs have the library of the first version, the stage not."""
     platform.use_new()
     here, folder = platform.here, platform.here.root / "stream"
     folder.mkdir()

@@ -48,6 +48,7 @@ from headworks.model.releases import OF_PLATFORM
 from headworks.store.sqlite.backup import format_of
 
 LOOK_S = 0.2
+FORMAT_S = 30.0  # after its proof, so long the format of a new version is waited for
 LATE_S = 5.0  # a version that cannot prove itself, because it is too old for that, is proved by this command
 BACKUP = "`hw backup FILE` before the upgrade keeps the state that the old version can read"
 
@@ -216,7 +217,7 @@ def _follow(cli: CliContext, answer: Answer, new: Version, how: How) -> None:
     elif how.detach:
         told = f"Headworks {new.name} starts; `hw versions` shows what becomes of it"
     else:
-        told, code = _Follower(cli, new, how).wait()
+        told, code = _Follower(cli, new, how, answer["format"][1]).wait()
     status = {Exit.OK: "done", Exit.TIMEOUT: "open"}.get(code, "failed")
     result = {**answer, "release": new.number, "status": status, "result": told}
     cli.show(result, lambda shown, _: [shown["result"]], lambda shown: [shown["to"]])
@@ -225,10 +226,12 @@ def _follow(cli: CliContext, answer: Answer, new: Version, how: How) -> None:
 
 
 class _Follower:
-    """Watches a version until it has proved itself."""
+    """Watches a version until it has proved itself, and the home has its `format`: that takes another system process,
+    and a command that comes meanwhile would be refused.
+    """
 
-    def __init__(self, cli: CliContext, new: Version, how: How) -> None:
-        self._cli, self._new, self._how = cli, new, how
+    def __init__(self, cli: CliContext, new: Version, how: How, format: int) -> None:
+        self._cli, self._new, self._how, self._format = cli, new, how, format
         self._pid: int | None = None
         self._since = 0.0
         self._told: set[str] = set()
@@ -242,14 +245,21 @@ class _Follower:
             if found is None or version is None or version.state == "rejected":
                 self._cli.message(version.reason if version is not None else "its record is gone", "dim")
                 return f"Headworks {self._new.name} has failed, and the version before runs again", Exit.ROLLED_BACK
+            has_format = version.state == "good" and self._has_format(version)
             serves_s = self._serves_s()
-            if version.state == "good" and serves_s:
+            if has_format and serves_s:
                 return f"Headworks {version.name} runs", Exit.OK
             if version.state == "trial" and serves_s > version.healthy_for_s + LATE_S:
                 prove(self._cli.home, version.number)
             if deadline is not None and time.monotonic() > deadline:
                 return f"Headworks {version.name} has not proved itself yet; `hw versions` shows it", Exit.TIMEOUT
             time.sleep(LOOK_S)
+
+    def _has_format(self, version: Version) -> bool:
+        with suppress(Unavailable):  # the store is being changed
+            if _format(self._cli.home) >= self._format:
+                return True
+        return time.time() > version.proved_at + FORMAT_S
 
     def _serves_s(self) -> float:
         """For how long the same process of the new version has been ready."""

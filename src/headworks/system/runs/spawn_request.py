@@ -126,6 +126,7 @@ def expand(
         interpreter_dir=installation.interpreter_dir_for(spec.user),
         path=installation.path,
         modules_dir=installation.modules_dir,
+        stage_dir="" if installation.modules_dir else os.path.dirname(sys.executable),
         account=_account(spec, run),
     )
     return expand_unit(spec, facts)
