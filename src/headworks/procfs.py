@@ -4,6 +4,7 @@ for a disk or a server. Processes: `host/processes.py`.
 
 from __future__ import annotations
 
+import os
 import re
 from contextlib import suppress
 from pathlib import Path
@@ -28,16 +29,23 @@ class Mount(NamedTuple):
     root: str  # the folder of the file system that is mounted
     options: frozenset[str]
     super_options: frozenset[str]
+    id: str = ""
+    parent: str = ""  # the id of the one that it is mounted on
 
 
 def mounts() -> list[Mount]:
     """All that this process sees, in the order in which they were mounted."""
-    return [_mount(line) for line in Path("/proc/self/mountinfo").read_text(errors="surrogateescape").splitlines()]
+    return mounts_in(Path("/proc/self/mountinfo").read_bytes())
+
+
+def mounts_in(table: bytes) -> list[Mount]:
+    """Those of a `mountinfo`. Paths are any bytes; the kernel escapes only space, tab, line feed and backslash."""
+    return [_mount(os.fsdecode(line)) for line in table.split(b"\n") if line]
 
 
 def _mount(line: str) -> Mount:
     before, _, after = line.partition(" - ")
-    _, _, device, root, path, options, *_ = before.split(" ")
+    id, parent, device, root, path, options, *_ = before.split(" ")
     kind, source, super_options = after.split(" ", 2)
     return Mount(
         _plain(path),
@@ -47,6 +55,8 @@ def _mount(line: str) -> Mount:
         _plain(root),
         frozenset(options.split(",")),
         frozenset(super_options.split(",")),
+        id,
+        parent,
     )
 
 
@@ -55,8 +65,16 @@ def _plain(text: str) -> str:
 
 
 def mount_of(path: str, known: list[Mount]) -> Mount | None:
-    """The mounted file system that an absolute path is on: the last one with the longest path."""
+    """The mounted file system that an absolute path is on: of those that no other covers, the last with the longest
+    path.
+    """
     fitting = [one for one in known if f"{path.rstrip('/')}/".startswith(f"{one.path.rstrip('/')}/")]
+    covered: set[str] = set()
+    for one in sorted(fitting, key=lambda one: len(one.path)):
+        beside = (other.path for other in fitting if other.parent == one.parent and other.path != "/")
+        if one.parent and (one.parent in covered or any(len(other) < len(one.path) for other in beside)):
+            covered.add(one.id)
+    fitting = [one for one in fitting if one.id not in covered]
     return max(enumerate(fitting), key=lambda one: (len(one[1].path), one[0]))[1] if fitting else None
 
 

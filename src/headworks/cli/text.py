@@ -85,6 +85,20 @@ def without_controls(text: str) -> str:
     return _DIRECTION.sub("", _CONTROL.sub(lambda found: found[1] or "", text))
 
 
+def last_state(line: str) -> str:
+    """Of a line that a progress bar or spinner has written again and again, the last state that has text."""
+    if "\r" not in line and "\b" not in line:
+        return line
+    state = next((one for one in reversed(line.split("\r")) if plain(without_controls(one)).strip()), "")
+    kept: list[str] = []
+    for sign in state:
+        if sign == "\b":
+            del kept[-1:]
+        else:
+            kept.append(sign)
+    return "".join(kept)
+
+
 def terminal_line(line: str) -> str:
     """A line for a terminal. Its colours end with it, so that no program can hide or colour what follows."""
     line = without_controls(line)

@@ -180,7 +180,7 @@ class Loading:
             if isinstance(settings, Platform):
                 engines = {"streams": self.streams, "store": self.store, "values": self.values}
                 self.shared_topics = tuple(settings.shared_topics)
-                folders = tuple(os.path.join(app.folder, folder) for folder in settings.health.folders)
+                folders = tuple(os.path.join(app.folder, os.path.expanduser(one)) for one in settings.health.folders)
                 self.health = settings.health.to_spec(HealthSettings, folders=folders)
                 self.alerts = settings.alerts.to_spec(AlertSettings)
                 self.disk_limit = settings.disk_limit

@@ -19,6 +19,7 @@ import asyncio
 import socket
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -26,7 +27,7 @@ from starlette.applications import Starlette
 from starlette.requests import HTTPConnection, Request
 from starlette.responses import Response
 from starlette.routing import Route, WebSocketRoute
-from starlette.websockets import WebSocket
+from starlette.websockets import WebSocket, WebSocketDisconnect
 
 import headworks
 from headworks.client import Client
@@ -109,8 +110,8 @@ class Application:
         response = json_response(self._hello(Visitor(access["name"], access["role"]), http))
         is_https = http.headers.get("origin", "").startswith("https:")
         response.set_cookie(  # for the path of this address, as the browser sees it
-            self._visitors.cookie, answer["secret"], max_age=SESSION_S, path=None, secure=is_https, httponly=True,
-            samesite="strict",
+            self._visitors.cookie(http), answer["secret"], max_age=SESSION_S, path=None, secure=is_https,
+            httponly=True, samesite="strict",
         )  # fmt: skip
         return response
 
@@ -121,7 +122,7 @@ class Application:
             await asyncio.to_thread(self._client.call, "DELETE", f"/v1/console/sessions/{digest_of(secret)}")
             self._visitors.forget(secret)
         response = json_response({})
-        response.delete_cookie(self._visitors.cookie, path=None, httponly=True, samesite="strict")  # type: ignore[arg-type]
+        response.delete_cookie(self._visitors.cookie(http), path=None, httponly=True, samesite="strict")  # type: ignore[arg-type]
         return response
 
     async def read(self, http: Request) -> Response:
@@ -164,10 +165,18 @@ class Application:
             await line.close(1013)
             return
         self._tabs += 1
+        ending = asyncio.create_task(self._close_with_session(line))
         try:
             await Tab(line, self._changes, self._hello(visitor, line)).run()
         finally:
+            ending.cancel()
             self._tabs -= 1
+
+    async def _close_with_session(self, line: WebSocket) -> None:
+        """A user who has logged out, or whose token was removed, is told nothing more."""
+        await self._visitors.until_ended(line)
+        with suppress(WebSocketDisconnect, RuntimeError, OSError):
+            await line.close(1008)
 
     def _zone_of(self, http: HTTPConnection) -> str:
         """In which this browser shows times."""

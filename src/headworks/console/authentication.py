@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from http.cookies import CookieError, SimpleCookie
+from contextlib import suppress
+from ipaddress import ip_address
 from typing import NamedTuple
 from zlib import crc32
 
@@ -42,7 +43,7 @@ class Visitors:
 
     def __init__(self, client: Client, settings: Settings) -> None:
         self._client, self._proxy = client, settings.proxy
-        self.cookie = f"headworks-{crc32(bytes(client.home)):08x}"  # cookies of one host do not tell ports apart
+        self._place = crc32(bytes(client.home) + settings.public_host.encode())
         self._known: dict[str, tuple[float, Visitor]] = {}  # by digest: when it was asked for
 
     async def who(self, http: HTTPConnection) -> Visitor:
@@ -50,18 +51,32 @@ class Visitors:
         if (named := _named_by(self._proxy, http)) is not None:
             return named
         scheme, _, token = http.headers.get("authorization", "").partition(" ")
-        secret = token.strip() if scheme.lower() == "bearer" else self.secret_in(http)
-        if not secret:
+        if scheme.lower() == "bearer" and token.strip():
+            with suppress(Denied):  # a proxy that logs in users may add a token of its own
+                return await self._find(digest_of(token.strip()))
+        if not (secret := self.secret_in(http)):
             raise _stranger()
         return await self._find(digest_of(secret))
 
+    async def until_ended(self, http: HTTPConnection) -> None:
+        """Wait until the session or token of an open connection counts no more."""
+        with suppress(Denied):
+            while True:
+                await asyncio.sleep(FRESH_S)
+                try:
+                    await self.who(http)
+                except Unavailable:
+                    continue
+
+    def cookie(self, http: HTTPConnection) -> str:
+        """The name of the session's cookie. Browsers share cookies between the ports of a host, and behind forwarded
+        ports may be machines whose platforms have the same home.
+        """
+        return f"headworks-{crc32(http.headers.get('host', '').lower().encode(), self._place):08x}"
+
     def secret_in(self, http: HTTPConnection) -> str:
         """The session that the browser's cookie names; empty without one."""
-        try:
-            found = SimpleCookie(http.headers.get("cookie", "")).get(self.cookie)
-        except CookieError:
-            return ""
-        return found.value if found is not None else ""
+        return http.cookies.get(self.cookie(http), "")  # `SimpleCookie` gives up at odd cookies of other programs
 
     def forget(self, secret: str) -> None:
         """Ask for this session again."""
@@ -93,11 +108,26 @@ def _stranger() -> Denied:
 
 def _named_by(proxy: Proxy | None, http: HTTPConnection) -> Visitor | None:
     """The user that the reverse proxy has logged in."""
-    if proxy is None or http.client is None or http.client.host not in proxy.addresses:
+    if proxy is None or http.client is None or _address(http.client.host) not in map(_address, proxy.addresses):
         return None
-    name = http.headers.get(proxy.user_header, "").strip()
+    name = _header(http, proxy.user_header).strip()
     if not name:
         return None
-    groups = {group.strip() for group in http.headers.get(proxy.groups_header, "").replace(";", ",").split(",")}
+    groups = {group.strip() for group in _header(http, proxy.groups_header).replace(";", ",").split(",")}
     is_operator = not {name, *groups}.isdisjoint(proxy.operators)
     return Visitor(name[:100], "operator" if is_operator else "viewer")
+
+
+def _address(text: str) -> str:
+    """An IP address in one spelling. A socket on `[::]` shows clients of IPv4 as `::ffff:127.0.0.1`."""
+    address = ip_address(text)
+    return str(getattr(address, "ipv4_mapped", None) or address)
+
+
+def _header(http: HTTPConnection, name: str) -> str:
+    """Proxies send names in UTF-8; older ones in Latin-1, as which every header is read."""
+    text = http.headers.get(name, "")
+    try:
+        return text.encode("latin-1").decode()
+    except UnicodeError:
+        return text

@@ -13,13 +13,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from ipaddress import ip_address
 from typing import Any
-from urllib.parse import urlsplit
 
 from starlette.datastructures import Headers, MutableHeaders
 from starlette.responses import RedirectResponse, Response
 
 from headworks.console.answers import fault
-from headworks.console.settings import Settings
+from headworks.console.settings import Settings, host_of
 from headworks.errors import Denied, Refused
 
 LOOPBACK = ("127.0.0.1", "localhost", "[::1]")
@@ -43,10 +42,14 @@ class OwnHosts:
         names = LOOPBACK if host in (*LOOPBACK, *EVERYWHERE) else (host,)
         self._port, self._is_everywhere = port, host in EVERYWHERE
         self._hosts = {f"{name}:{port}" for name in names} | ({*names} if port == 80 else set())
-        self.public = settings.public_host
+        self._forwarded = LOOPBACK if names is LOOPBACK else ()  # `ssh -L` may give it any other port
+        self._scheme, self.public = settings.url.partition(":")[0], settings.public_host
 
     def __contains__(self, host: str) -> bool:
-        return host in self._hosts or (bool(host) and host == self.public) or self._is_number(host)
+        name, _, port = host.rpartition(":")
+        is_public = bool(self.public) and "@" not in host and host_of(f"{self._scheme}://{host}") == self.public
+        is_forwarded = name in self._forwarded and port.isdecimal()
+        return host in self._hosts or is_public or is_forwarded or self._is_number(host)
 
     def _is_number(self, host: str) -> bool:
         """A console on all interfaces has IP addresses that no setting names. No foreign name can be one."""
@@ -76,11 +79,11 @@ class Guard:
     def _refuse(self, scope: Any) -> Response | None:
         headers = Headers(scope=scope)
         host, origin = headers.get("host", "").lower(), headers.get("origin", "").lower()
+        hint = "name the address that browsers use: `console: {url: https://…}` in platform.yaml"
         if host not in self._hosts:
-            hint = "name the address that browsers use: `console: {url: https://…}` in platform.yaml"
             return fault(Refused(f"cannot answer for the host {host[:200]!r}", hint=hint, code="bad_host"))
-        if origin and urlsplit(origin).netloc not in (host, self._hosts.public):
-            return fault(Denied("cannot take requests from another page", code="bad_origin"))
+        if origin and host_of(origin) not in {host, self._hosts.public} - {""}:  # a page in a sandbox says `null`
+            return fault(Denied("cannot take requests from another page", hint=hint, code="bad_origin"))
         if scope["type"] == "http" and self._path and scope["path"] == self._path:
             return RedirectResponse(f"{self._path.rpartition('/')[2]}/", 307)  # without the slash, relative names fail
         return None

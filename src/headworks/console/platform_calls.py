@@ -23,11 +23,11 @@ from headworks.http_client import with_query
 
 READ = re.compile(
     r"v1/(platform|apps|units|units/.+|why/.+|problems|events|requests|requests/[^/]+(/targets)?|next|pauses|health|schedule"
-    r"|alerts|graph|logs|logs/.+|search|topics|records|records/.+|groups|groups/[^/]+/offsets|console|apps/[^/]+/releases)"
+    r"|alerts|graph|logs|logs/.+|search|topics|records|records/.+|groups|groups/.+/offsets|console|apps/[^/]+/releases)"
 )
 FILE = re.compile(r"v1/records/[^/]+/\d+/\d+")  # bytes, as they are but for secrets
 SEARCHED = re.compile(r"v1/(units|logs|records/.+)")  # here the platform takes secrets out, before it searches
-CHANGE = re.compile(r"v1/(requests|groups/[^/]+/offsets|alerts/.+|apps/[^/]+/(upgrade|rollback))")
+CHANGE = re.compile(r"v1/(requests|groups/.+/offsets|alerts/.+|apps/[^/]+/(upgrade|rollback))")
 BODY_BYTES_MAX = 1 << 20
 WAIT_S_MAX = 60.0
 ANSWER_S = 30.0

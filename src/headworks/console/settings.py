@@ -10,7 +10,7 @@ import os
 from datetime import datetime
 from functools import cache
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 from zoneinfo import ZoneInfo, available_timezones
 
 import msgspec
@@ -18,6 +18,7 @@ import msgspec
 from headworks.schedules import zones
 
 BEFORE_S, AFTER_S = 3 * 366 * 86400, 366 * 86400
+USUAL_PORTS = {"http": 80, "https": 443}
 
 
 class Proxy(msgspec.Struct, frozen=True):
@@ -40,13 +41,24 @@ class Settings(msgspec.Struct, frozen=True):
 
     @property
     def public_host(self) -> str:
-        """`HOST[:PORT]` of `url`; empty without one."""
-        return urlsplit(self.url).netloc.lower()
+        """`HOST[:PORT]` of `url`, as browsers send it; empty without one."""
+        return host_of(self.url)
 
     @property
     def path(self) -> str:
         """The path of `url`, without a slash at its end: `/ops/hw`."""
-        return urlsplit(self.url).path.rstrip("/")
+        return unquote(urlsplit(self.url).path).rstrip("/")
+
+
+def host_of(url: str) -> str:
+    """`HOST[:PORT]` as browsers write it: in ASCII, and without the usual port of the scheme. Empty for no address."""
+    try:
+        parts = urlsplit(url)
+        name, port = (parts.hostname or "").encode("idna").decode(), parts.port
+    except ValueError:
+        return ""
+    name = f"[{name}]" if ":" in name else name
+    return name if port in (None, USUAL_PORTS.get(parts.scheme)) else f"{name}:{port}"
 
 
 def zone_of_machine() -> str:

@@ -16,6 +16,7 @@ class Processors(msgspec.Struct, frozen=True):
     count: float
     load: float = 0.0  # programs that run or wait, on average over the last minute
     limited: bool = False  # by a control group
+    of_machine: int = 0  # all processors: `load` is that of the whole machine, also in a container
 
 
 class Memory(msgspec.Struct, frozen=True):

@@ -79,6 +79,8 @@ def test_requests_that_other_pages_cause_are_refused(console: Console) -> None:
     cookie, ask = console.log_in(), {"verb": "restart", "targets": ["web"]}
     foreign = console.call("POST", "/api/v1/requests", ask, cookie=cookie, origin="http://evil.example")
     assert (foreign.status, foreign.json["code"]) == (403, "bad_origin")
+    for origin in ("null", "http://[", "http://127.0.0.1:1"):
+        assert console.call("POST", "/api/v1/requests", ask, cookie=cookie, origin=origin).status == 403
     silent = console.call("POST", "/api/v1/requests", ask, cookie=cookie)
     assert (silent.status, silent.json["code"]) == (403, "bad_origin")
     rebound = console.call("GET", "/api/v1/units", cookie=cookie, host="evil.example")
@@ -91,6 +93,22 @@ def test_requests_that_other_pages_cause_are_refused(console: Console) -> None:
     assert stranger.status == 403
     assert console.call("GET", "/live", cookie=cookie, sec_websocket_key=key, **upgrade).status == 403  # no Origin
     assert console.platform.instance("main/web")["run"] == "main/web#1"
+
+
+def test_cookies_and_tokens_of_other_programs_log_no_user_out(console: Console) -> None:
+    cookie = console.log_in()
+    for other in ('settings={"a": 1, "b": 2}', "name=two words", "flag", 'open="'):
+        assert console.call("GET", "/session", cookie=f"{other}; {cookie}; {other}").status == 200
+    assert console.call("GET", "/session", cookie=cookie, authorization="Bearer of-the-proxy").status == 200
+    assert console.call("GET", "/session", authorization="Bearer of-the-proxy").status == 401
+
+
+def test_each_forwarded_port_has_a_cookie_of_its_own(console: Console) -> None:
+    names = set()
+    for host in ("localhost:9001", "localhost:9002"):
+        answer = console.call("POST", "/session", {"secret": console.secret()}, host=host, origin=f"http://{host}")
+        names.add(answer.headers["set-cookie"].partition("=")[0])
+    assert len(names) == 2
 
 
 def test_nothing_changes_by_looking(console: Console) -> None:

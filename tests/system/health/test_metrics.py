@@ -101,6 +101,7 @@ def test_prometheus_can_ask_over_http(here: Site) -> None:
             url = f"http://127.0.0.1:{port}"
             text = wait_for(lambda: urllib.request.urlopen(f"{url}/metrics").read().decode(), "the server")
             assert values(text)["headworks_boot_up"] == 1
+            assert urllib.request.urlopen(urllib.request.Request(f"{url}/metrics", method="HEAD")).status == 200
             with pytest.raises(urllib.error.HTTPError, match="404"):
                 urllib.request.urlopen(f"{url}/v1/units")  # nothing else of the API is there
             taken = here.hw("metrics", "--listen", f"127.0.0.1:{port}")

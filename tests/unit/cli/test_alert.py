@@ -248,3 +248,13 @@ def test_records_of_a_topic_files_and_missing_data_have_a_message_too() -> None:
     assert alert_of([{"file": "/in/a.csv", "time": 1.0}], "mine", "db1").items[0].output == ["/in/a.csv"]
     assert [one.title for one in without_records("main/silence", [])] == ["no data came for silence"]
     assert [one.title for one in without_records("main/alert", ["main/load#5"])] == ["load#5 has ended"]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_files_with_a_url_and_headers_as_editors_save_them(tmp_path: Path, encoding: str) -> None:
+    url, headers = tmp_path / "url", tmp_path / "headers"
+    with http_server() as server:
+        url.write_text(f"{server.url} \r\n \r\n", encoding)
+        headers.write_text("X-Team: ops\r\n", encoding)
+        assert main(["alert", "webhook", "--test", "--url-file", str(url), "--header-file", str(headers)]) == 0
+        assert len(server.posts) == 1

@@ -116,6 +116,7 @@ def test_between_two_runs_stands_how_the_first_one_ended() -> None:
 
 
 def test_output_does_nothing_to_the_terminal() -> None:
+    assert [for_terminal(line) for line in ("10%\r100%\r\x1b[K", "|\b/\bdone")] == ["100%", "done"]
     assert for_terminal("a\tb\x1b[2J\x1b[31mred\x1b]0;title\x07\r\nx") == "a       b\x1b[31mred\\nx"
 
 

@@ -20,6 +20,11 @@ from headworks.console.settings import Proxy, Settings
         ("127.0.0.1", "localhost:8470", True),
         ("127.0.0.1", "ops.example.com", True),
         ("127.0.0.1", "192.0.2.7:8470", False),
+        ("127.0.0.1", "localhost:9000", True),  # forwarded by ssh
+        ("127.0.0.1", "localhost.example.com:9000", False),
+        ("127.0.0.1", "ops.example.com:443", True),
+        ("127.0.0.1", "ops.example.com:8443", False),
+        ("127.0.0.1", "", False),
         ("0.0.0.0", "192.0.2.7:8470", True),
         ("0.0.0.0", "192.0.2.7:8471", False),
         ("0.0.0.0", "other.example.com:8470", False),
@@ -31,10 +36,34 @@ def test_own_hosts(listens: str, host: str, is_own: bool) -> None:
 
 @pytest.mark.parametrize(
     ("user", "groups", "role"),
-    [("alice", "", "operator"), ("bob", "staff; ops", "operator"), ("bob", "staff,devops", "viewer")],
+    [
+        ("alice", "", "operator"),
+        ("bob", "staff; ops", "operator"),
+        ("bob", "staff,devops", "viewer"),
+        ("jürgen", "ops", "operator"),
+    ],
 )
 def test_users_of_a_proxy_only_look_unless_they_are_named(tmp_path: Path, user: str, groups: str, role: str) -> None:
     visitors = Visitors(Client(tmp_path), Settings(proxy=Proxy(("127.0.0.1",), operators=("alice", "ops"))))
     headers = [(b"x-forwarded-user", user.encode()), (b"x-forwarded-groups", groups.encode())]
     http = Request({"type": "http", "headers": headers, "client": ("127.0.0.1", 40000)})
     assert asyncio.run(visitors.who(http)) == Visitor(user, role)
+
+
+@pytest.mark.parametrize(("named", "seen"), [("127.0.0.1", "::ffff:127.0.0.1"), ("0:0:0:0:0:0:0:1", "::1")])
+def test_the_proxy_is_known_however_its_address_is_written(tmp_path: Path, named: str, seen: str) -> None:
+    visitors = Visitors(Client(tmp_path), Settings(proxy=Proxy((named,))))
+    http = Request({"type": "http", "headers": [(b"x-forwarded-user", b"j\xfcrgen")], "client": (seen, 40000)})
+    assert asyncio.run(visitors.who(http)).name == "jürgen"
+
+
+@pytest.mark.parametrize(
+    ("url", "host", "path"),
+    [
+        ("https://Ops.example.com:443/a/", "ops.example.com", "/a"),
+        ("http://[::1]:443", "[::1]:443", ""),
+        ("https://bücher.example/werk%20s%C3%BCd/", "xn--bcher-kva.example", "/werk süd"),
+    ],
+)
+def test_the_public_address_is_compared_as_browsers_send_it(url: str, host: str, path: str) -> None:
+    assert (Settings(url=url).public_host, Settings(url=url).path) == (host, path)

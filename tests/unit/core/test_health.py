@@ -58,6 +58,12 @@ def test_processors_that_are_busy_for_long_are_one_problem() -> None:
     assert wrong == {"compute", "compute:cpu"}
 
 
+def test_the_load_of_a_large_machine_is_no_fault_of_a_small_container() -> None:
+    small = Processors(0, 0.5, 20, limited=True, of_machine=64)
+    load = judged(*(Machine(at, processors=small) for at in range(0, 100, 10)))["compute:load"]
+    assert (load.state, load.reason) == (HealthState.OK, "20 programs run or wait for 64 processors")
+
+
 def test_many_programs_that_wait_for_something_else() -> None:
     found = judged(*(busy(at, 0, load=20) for at in range(0, 100, 10)))
     assert found["compute:load"].state is HealthState.DEGRADED

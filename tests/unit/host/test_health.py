@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from headworks.host.machine import control_groups
+from headworks.host.machine import compute, control_groups, storage
 from headworks.host.machine.machine_reader import MachineReader
 from headworks.host.machine.storage import FileSystems, Question
-from headworks.procfs import Mount, mount_of, mounts
+from headworks.procfs import Mount, mount_of, mounts, mounts_in
 from support.waiting import wait_for
 
 
@@ -115,3 +115,46 @@ def test_this_machine_can_be_read(tmp_path: Path) -> None:
     assert found.memory is not None and 0 < found.memory.available_bytes <= found.memory.size_bytes
     assert any(one.needed for one in found.file_systems)
     assert {one.owner for one in found.files} <= {"the machine", "the test"}
+
+
+def test_mounts_with_any_bytes_in_their_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    names = [b"caf\xe9", b"a\rb", "a\u2028b".encode(), b"a\\040-\\040b"]
+    lines = [b"9%d 1 0:5 / %s/%s rw - tmpfs  rw\n" % (at, bytes(tmp_path), name) for at, name in enumerate(names)]
+    known = mounts_in(b"".join(lines))
+    for one in known:
+        os.mkdir(one.path)
+    monkeypatch.setattr(storage, "mounts", lambda: known)
+    found = {Path(one.path).name: one.error for one in FileSystems().read([one.path for one in known], [])}
+    assert found == {"caf\\xe9": "", "a\rb": "", "a\u2028b": "", "a - b": ""}
+
+
+def test_a_mount_that_another_covers_does_not_count() -> None:
+    places = ["3 2 0:3 / /data/in", "4 3 0:4 / /data/in/most", "1 1 0:1 / /", "2 1 0:2 / /data", "5 2 0:5 / /data"]
+    known = mounts_in("".join(f"{place} rw shared:1 - tmpfs x rw\n" for place in places).encode())
+    assert mount_of("/data/in/most/a", known) == known[4]
+    assert mount_of("/data/in/most/a", known[:4]) == known[1]
+
+
+def test_disk_statistics_of_all_kernels() -> None:
+    numbers = "5 0 0 1000 7 0 0 500 0 0 0"
+    table = f"8 0 sda {numbers}\n8 1 sda1 1 2 3 4\n\n\0\0\0\n8 2 sda2 {numbers} 0 0 0 0\n8 3 sda3 {numbers} 0 0 0 0 0 0"
+    assert storage.operations_in(table) == dict.fromkeys(("8:0", "8:2", "8:3"), (12, 1.5))
+
+
+def test_processors_that_a_container_numbers_itself() -> None:
+    stat = f"cpu  9 9 9 9\ncpu0 100 0 0 5 5 0 0\ncpu1 0 0 200 5 5 0 0 0 7 7\nintr {'0 ' * 100_000}\n"
+    tick_s = 1 / os.sysconf("SC_CLK_TCK")
+    assert compute.busy_in(stat, {1}) == (pytest.approx(200 * tick_s), 2)
+    assert compute.busy_in(stat, {4, 5}) == (pytest.approx(300 * tick_s), 2)
+
+
+def test_caches_count_as_available_memory(tmp_path: Path) -> None:
+    meminfo = "MemTotal: 1000 kB\nMemFree: 10 kB\nMemAvailable: 20 kB\nHugePages_Total: 0\n\nOdd:\n"
+    arcstats = "name type data\nc_min  4  102400\nsize  4  614400\nl2_size  4  99999999\n"
+    assert compute.memory_in(meminfo).available_bytes == 20 * 1024
+    assert compute.memory_in(meminfo, arcstats).available_bytes == 520 * 1024
+    assert compute.memory_in(meminfo.replace("20 kB", "2000 kB")).available_bytes == 1000 * 1024
+    full = group(tmp_path / "a", memory__max="1000", memory__current="999", memory__stat="active_file 800")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(control_groups, "folders", lambda controller: () if controller else (full,))
+        assert [one.available_bytes for one in control_groups.memory_limits()] == [801]

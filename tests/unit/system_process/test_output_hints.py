@@ -28,6 +28,9 @@ WEB = UnitSpec(
         ("open /etc/shadow: permission denied", "it runs as www"),
         ("ModuleNotFoundError: No module named 'requests'", "the Python package `requests`"),
         ("FileNotFoundError: [Errno 2] No such file or directory: 'a.csv'", "is missing; it runs in `/`"),
+        ("sh: 1: pg_dumpp: not found", "the shell does not find a program"),
+        ("/bin/bash: line 1: pg_dumpp: command not found", "the shell does not find a program"),
+        ("GET /a: 404: not found", ""),
         ("KeyError: 'site_id'", ""),
         ("TemplateNotFound: index.html", ""),  # codes such as ENOTFOUND, EACCES and EMFILE are words of their own
         ("at FileAccessor.read (SystemFile.java:12)", ""),

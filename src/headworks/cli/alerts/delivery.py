@@ -9,12 +9,12 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from headworks.config.reading.text_files import read_text
 from headworks.durations import backoff_s
 from headworks.errors import Error, Refused
 
 FIRST_WAIT_S, LONGEST_WAIT_S = 1.0, 15.0
 ATTEMPT_S = 20.0  # without an answer
-SECRET_BYTES_MAX = 64 * 1024
 
 
 class Undelivered(Error):
@@ -43,9 +43,7 @@ def deliver(attempt: Callable[[float], None], limit_s: float) -> None:
 
 def secret_in(path: str) -> str:
     """The content of a file with a password, an address or headers, without the end of its last line."""
-    try:
-        with Path(path).open("rb") as file:
-            return file.read(SECRET_BYTES_MAX).decode().rstrip("\r\n")
-    except (OSError, UnicodeDecodeError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8"
-        raise Refused(f"cannot read {path}: {reason}") from None
+    text = read_text(Path(path), f"file {path}")
+    if text is None:
+        raise Refused(f"cannot read {path}: there is no such file")
+    return text.rstrip("\r\n")

@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from headworks.cli.text import one_line, plain, without_controls
+from headworks.cli.text import last_state, one_line, plain, without_controls
 from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.names import instance_of, short, short_names
 
@@ -119,7 +119,7 @@ def _of_events(records: Sequence[Record], home: str) -> Item:
         code=data.get("code"),
         signal=data.get("signal"),
         count=len(runs) or len(records),
-        output=[] if kind in ALERTS - OPEN_ALERTS else [_tame(str(line)) for line in output[-LINES_MAX:]],
+        output=[] if kind in ALERTS - OPEN_ALERTS else [_tame(last_state(str(line))) for line in output[-LINES_MAX:]],
         commands=commands,
     )
 

@@ -12,7 +12,7 @@ OUTPUT_LINES = 3
 def view(answer: Answer, display: Display) -> list[str]:
     """`hw.alerts/1`, the oldest first."""
     if not answer["alerts"]:
-        return ["no alerts: nothing is wrong for long"]
+        return ["no alerts; `hw status` also shows problems that have only just begun"]
     return [line for one in answer["alerts"] for line in lines_of(one, display)]
 
 

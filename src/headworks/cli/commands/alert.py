@@ -170,7 +170,9 @@ def webhook(cli: CliContext, /, url: str | None, url_file: str | None, **more: A
     """
     from headworks.cli.alerts.webhook import Webhook, checked, format_for
 
-    place = url or (secret_in(url_file) if url_file else os.environ.get("WEBHOOK_URL", ""))
+    place = (url or (secret_in(url_file) if url_file else os.environ.get("WEBHOOK_URL", ""))).strip()
+    if url_file and not place:
+        raise Refused(f"cannot post without a URL: {url_file} is empty")
     if not place:
         raise Refused("cannot post without a URL", hint="give it as an argument, in WEBHOOK_URL, or with --url-file")
     place = checked(place)

@@ -34,7 +34,9 @@ def console(context: click.Context, viewer: bool) -> None:
     answer = client.call("POST", "/v1/console/access", {"role": "viewer" if viewer else "operator"})
     cli.show(answer, lambda shown, _: [shown["url"]], lambda shown: [shown["url"]])
     if cli.is_person:
-        cli.message("the link works once, for 10 minutes; on another machine, forward the port with ssh -L", "dim")
+        is_local = answer["url"].startswith(("http://127.", "http://localhost", "http://[::1]"))
+        more = "; on another machine, forward the port with ssh -L" if is_local else ""
+        cli.message(f"the link works once, for 10 minutes{more}", "dim")
 
 
 @console.command()

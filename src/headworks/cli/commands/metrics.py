@@ -92,13 +92,17 @@ class Handler(BaseHTTPRequestHandler):
         except Error as error:
             self._answer(HTTPStatus.SERVICE_UNAVAILABLE, f"{error}\n")
 
+    def do_HEAD(self) -> None:
+        """The same without the body, as checks of load balancers ask."""
+        self.do_GET()
+
     def _answer(self, status: HTTPStatus, text: str) -> None:
         data = text.encode()
         self.send_response(status)
         self.send_header("Content-Type", TEXT)
         self.send_header("Content-Length", str(len(data)))
         self.end_headers()
-        self.wfile.write(data)
+        self.wfile.write(b"" if self.command == "HEAD" else data)
 
     def log_message(self, format: str, *args: object) -> None:
         """Nothing: Prometheus asks every few seconds."""

@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
 from headworks.cli.node_logs import follower_of
-from headworks.cli.text import one_line, without_controls
+from headworks.cli.text import last_state, one_line, without_controls
 from headworks.cli.top.changes import NEW, OLDER, OLDEST, News, OutputRead, start_thread
 from headworks.cli.top.inbox import Inbox, Waker
 from headworks.cli.top.model import OutputLine
@@ -165,4 +165,4 @@ def shown(lines: Iterable[Line], *, is_of_one: bool) -> list[OutputLine]:
 
 def for_terminal(text: str) -> str:
     """Output of a program in one line that does nothing to the terminal; colours stay."""
-    return one_line(without_controls(text[:TEXT_MAX]).expandtabs())
+    return one_line(without_controls("\n".join(map(last_state, text.split("\n")))[:TEXT_MAX]).expandtabs())

@@ -14,6 +14,7 @@ from headworks.model.specs import ConsoleSpec, ProxySpec
 from headworks.sockets import is_loopback
 
 ORIGIN = re.compile(r"https?://(\*\.)?[\w.-]+(:\d{1,5})?|https?://\[[0-9a-fA-F:.]+\](:\d{1,5})?", re.ASCII)
+HEADER = re.compile(r"[\w.-]+", re.ASCII)
 
 
 def build_console(declared: Declared, settings: Console | None) -> ConsoleSpec | None:
@@ -53,6 +54,7 @@ def _check_url(declared: Declared, url: str) -> None:
     try:
         parts = urlsplit(url)
         is_right = parts.scheme in ("http", "https") and bool(parts.hostname) and not parts.query and not parts.fragment
+        is_right = is_right and parts.port != 0 and "@" not in parts.netloc and bool(parts.netloc.encode("idna"))
     except ValueError:
         is_right = False
     if not is_right:
@@ -67,6 +69,14 @@ def _proxy(declared: Declared, settings: Proxy | None) -> ProxySpec | None:
         if _ip(address) is None:
             hint = "write the address from which its requests come, such as 127.0.0.1"
             declared.refuse(("console", "proxy", "addresses", number), f"`{address}` is not an IP address", hint)
+    for key, header in (("user_header", settings.user_header), ("groups_header", settings.groups_header)):
+        if header and not HEADER.fullmatch(header):
+            hint = "write only its name, such as X-Forwarded-User"
+            declared.refuse(("console", "proxy", key), f"`{header}` is not the name of a header", hint)
+    for number, name in enumerate(settings.operators):
+        if "," in name and "=" not in name:  # `cn=alice,ou=ops` is one
+            hint = f"write a list: [{name}]"
+            declared.warn(("console", "proxy", "operators", number), f"`{name}` counts as one name", hint)
     return ProxySpec(tuple(settings.addresses), settings.user_header, settings.groups_header, tuple(settings.operators))
 
 

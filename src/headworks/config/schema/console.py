@@ -58,9 +58,11 @@ class Console(Section):
 
 
 def _as_console(value: Any) -> Any:
-    if not isinstance(value, TypedText) or value.value is False:
-        return None if isinstance(value, TypedText) else value
-    return {} if value.value is True else {"listen": value}
+    if not isinstance(value, TypedText):
+        return value
+    if value.value is False or str(value) == "off":  # as `health: off`
+        return None
+    return {} if value.value is True or str(value) == "on" else {"listen": value}
 
 
 AnyConsole = Annotated[

@@ -1,6 +1,6 @@
 // Who takes care of a problem. People were told of it (`hw alert ls`), and are reminded until a person takes it over.
 
-import { button, confirm, notice, quoted } from "./actions.js";
+import { button, confirm, notice, quoted, shellLine } from "./actions.js";
 import { Fault, post } from "./connection.js";
 import { badge, command, h, short, state, time } from "./parts.js";
 
@@ -21,7 +21,7 @@ export function stateAndCauses({ found, because }) {
 
 /** An alert in a sentence, with the button that takes it over or gives it back. `done` is called after a change. */
 export function care(alert, done) {
-  const line = `hw alert ack ${short(alert.about)}`;
+  const line = `hw alert ack ${shellLine([short(alert.about)])}`;
   if (alert.taken_by) {
     return [h("span", {}, h("b", {}, alert.taken_by), " takes care of it since ", time(alert.taken_at), alert.note && `: ${alert.note}`),
       button("Give back", `${line} --release`, () => send(alert, { release: true }, done), { class: "small" })];

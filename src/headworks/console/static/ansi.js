@@ -5,9 +5,11 @@ import { h, marked } from "./parts.js";
 // Colours, then what else a terminal understands: other sequences, titles, and single control characters.
 const CODES = /\x1b\[([\d;:]*)m|\x1b\[[\x20-\x3f]*[\x40-\x7e]|\x1b[\]PX^_][^\x07\x1b]*(?:\x07|\x1b\\)?|\x1b[\x20-\x2f]*[\x30-\x7e]?|[\x00-\x08\x0b-\x1f\x7f-\x9f]/g;
 
+const TEXT_MAX = 64 * 1024; // there the console cuts a line
+
 /** The nearest of the eight basic colours, for those with 256 and 16 million. */
 function basic([kind, ...rest]) {
-  if (kind === 2) return rest.slice(0, 3).reduce((sum, part, at) => sum + (part > 110 ? 1 << at : 0), 0);
+  if (kind === 2) return rest.slice(rest.length > 3 ? 1 : 0).slice(0, 3).reduce((sum, part, at) => sum + (part > 110 ? 1 << at : 0), 0);
   const [number] = rest;
   if (number < 16) return number % 8;
   if (number > 231) return number > 243 ? 7 : 0;
@@ -18,27 +20,41 @@ function basic([kind, ...rest]) {
 function changed(style, codes) {
   const next = { ...style };
   for (let at = 0; at < codes.length; at++) {
-    const code = codes[at];
+    const [code, ...details] = codes[at]; // `4:3` and `38:2::255:0:0` are one code each
     if (code === 0) { next.colour = null; next.bold = next.dim = next.underline = false; }
     else if (code === 1) next.bold = true;
     else if (code === 2) next.dim = true;
-    else if (code === 4) next.underline = true;
+    else if (code === 4) next.underline = details[0] !== 0;
     else if (code === 22) next.bold = next.dim = false;
     else if (code === 24) next.underline = false;
     else if (code === 39) next.colour = null;
     else if (code >= 30 && code <= 37) next.colour = code - 30;
     else if (code >= 90 && code <= 97) next.colour = code - 90;
-    else if (code === 38 || code === 48) {
-      if (code === 38) next.colour = basic(codes.slice(at + 1));
-      at += codes[at + 1] === 2 ? 4 : 2;
+    else if (code === 38 || code === 48 || code === 58) { // of the text, its background and its underline
+      const colour = details.length ? details : codes.slice(at + 1, at + (codes[at + 1]?.[0] === 2 ? 5 : 3)).flat();
+      if (code === 38) next.colour = basic(colour);
+      if (!details.length) at += colour.length;
     }
   }
   return next;
 }
 
+/** Of a progress bar or spinner the last state that has text. `cli/text.py` does the same. */
+function lastState(line) {
+  const state = line.split("\r").findLast((one) => one.replace(CODES, "").trim()) ?? "";
+  if (!state.includes("\b")) return state;
+  const kept = [];
+  for (const sign of state) if (sign === "\b") kept.pop(); else kept.push(sign);
+  return kept.join("");
+}
+
 /** A line of output as elements, with the `words` marked that were searched for. */
 export function coloured(line, words) {
-  const text = line.replace(/\r+$/, "").replace(/^.*\r(?=[^\r])/s, ""); // a progress bar: its last state
+  const shown = styled(/[\r\b]/.test(line) ? lastState(line) : line, words);
+  return line.length < TEXT_MAX ? shown : [shown, h("span", { class: "soft" }, " … the download has the whole line")];
+}
+
+function styled(text, words) {
   if (!/[\x00-\x08\x0b-\x1f\x7f-\x9f]/.test(text)) return marked(text, words);
   const parts = [];
   let style = {};
@@ -51,7 +67,7 @@ export function coloured(line, words) {
   for (const found of text.matchAll(CODES)) {
     put(text.slice(from, found.index));
     from = found.index + found[0].length;
-    if (found[1] !== undefined) style = changed(style, found[1].split(/[;:]/).map(Number));
+    if (found[1] !== undefined) style = changed(style, found[1].split(";").map((code) => code.split(":").map(Number)));
   }
   put(text.slice(from));
   return parts;

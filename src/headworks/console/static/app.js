@@ -1,8 +1,9 @@
 // The frame around all pages: menu, clock, login, and what is said when the connection is lost. Start reading here; how
 // to add a page is in `console/__init__.py`.
 
-import { connect, isLost, known, loadMe, loadZones, logIn, logOut, now, on, setLive } from "./connection.js";
+import { connect, isLost, isRefused, known, loadMe, loadZones, logIn, logOut, now, on, setLive } from "./connection.js";
 import { notice, updateButtons } from "./actions.js";
+import { remembered } from "./choices.js";
 import { showKeys } from "./keys.js";
 import { PAGES } from "./pages.js";
 import { clock, command, h, span, time, zone } from "./parts.js";
@@ -14,6 +15,7 @@ const YEAR_S = 365 * 86400;
 const main = document.getElementById("main");
 const byId = (id) => document.getElementById(id);
 const SLOW_MS = 500; // then a page says that it is coming
+const NOT_LIVE = "A reverse proxy must pass on WebSockets, and `console: {url: …}` must name this address. ";
 let view = null;
 let platform = "Headworks";
 
@@ -51,9 +53,18 @@ function drawPlatform() {
 
 // --- pages
 
+/** A part of the address; as it is when a link was cut within an escape. */
+function decoded(text) {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    return text;
+  }
+}
+
 async function route(event) {
   const [path, words] = location.hash.replace(/^#\/?/, "").split("?");
-  const [name, ...args] = path.split("/").map(decodeURIComponent);
+  const [name, ...args] = path.split("/").map(decoded);
   if (name === "main") return; // the link that skips the menu
   if (name === "login") { await enter(args[0]); return; }
   const page = PAGES.find((one) => one.name === name) ?? PAGES[0];
@@ -111,7 +122,7 @@ function drawState() {
   if (known.me) dialog?.remove();
   else if (!dialog && !lost) askToLogIn();
   const text = lost
-    ? ["The connection to the console is lost. ", `What you see is ${span((performance.now() - known.lost) / 1000)} old. The page connects again by itself.`]
+    ? [isRefused() ? "The console answers, but not with live updates. " : "The connection to the console is lost. ", `${isRefused() ? NOT_LIVE : ""}What you see is ${span((performance.now() - known.lost) / 1000)} old. The page connects again by itself.`]
     : known.away ? ["The platform does not answer. ", `Your programs run on. What you see may be old. (${known.away})`] : null;
   banner.hidden = !text;
   if (text) banner.replaceChildren(h("strong", {}, text[0]), text[1]);
@@ -222,9 +233,10 @@ async function open() {
   await shown;
 }
 
+byId("unloaded").remove();
 addEventListener("hashchange", route);
 await open();
-setTimeout(() => localStorage.length); // the first use takes long: not when the user opens a unit
+setTimeout(() => remembered("log-wrap")); // the first use takes long: not when the user opens a unit
 if (known.me && !wasIn) drawPlatform();
 wasIn = Boolean(known.me);
 drawState();

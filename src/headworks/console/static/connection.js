@@ -2,6 +2,7 @@
 // Everything that pages know of the platform comes from here.
 
 const SILENT_MS = 4500; // the console says something every two seconds
+const DEAD_MS = 15_000; // a connection that was cut on the way, as while a laptop slept, is never closed
 const RETRY_MS = [300, 700, 1500, 3000];
 const ANSWER_MS = 100_000; // behind a cut cable nothing would ever answer
 
@@ -47,7 +48,7 @@ async function call(path, options) {
   }
   if (answer.ok) return body;
   const fault = new Fault({ message: `The console answered with status ${answer.status}.`, ...body, status: answer.status });
-  if (fault.status === 401) { known.me = null; tell("state"); }
+  if (fault.status === 401) { known.me = null; known.lost = 0; tell("state"); }
   throw fault;
 }
 
@@ -80,6 +81,8 @@ let socket = null;
 let version = "";
 let failures = 0;
 let retry = 0;
+let opened = 0;
+let answered = 0; // how often in a row the console has answered, and then no live connection came about
 
 /** Take no live updates, to save bandwidth, or take them again. */
 export function setLive(live) {
@@ -101,6 +104,7 @@ export function connect() {
   socket?.close();
   const mine = new WebSocket(new URL("live", document.baseURI).href.replace(/^http/, "ws"));
   socket = mine;
+  opened = performance.now();
   mine.onopen = () => {
     if (mine !== socket) return;
     if (followed) follow(followed);
@@ -171,8 +175,10 @@ async function again() {
   retry = setTimeout(async () => {
     try {
       await loadMe();
+      answered++;
       connect();
     } catch (fault) {
+      answered = 0;
       if (fault.status !== 401) again();
     }
   }, RETRY_MS[Math.min(failures++, RETRY_MS.length - 1)]);
@@ -183,7 +189,7 @@ function take(message) {
   if (message.type === "hello") {
     if (version && version !== message.version) return location.reload(); // a new version of the console
     version = message.version;
-    failures = 0;
+    failures = answered = 0;
     known.me = message;
     known.zone = message.zone;
     tell("state");
@@ -214,9 +220,17 @@ function take(message) {
 /** Whether values on the page may be old. */
 export const isLost = () => known.lost > 0 && performance.now() - known.lost > 1000;
 
+/** Whether only the live connection fails. */
+export const isRefused = () => answered > 2;
+
 let wasLost = false;
 setInterval(() => {
   if (socket && known.heard && performance.now() - known.heard > SILENT_MS) known.lost ||= known.heard;
+  if (socket && performance.now() - Math.max(known.heard, opened) > DEAD_MS) {
+    socket.close();
+    socket = null;
+    again();
+  }
   if (isLost() !== wasLost) {
     wasLost = isLost();
     tell("state");

@@ -4,6 +4,7 @@
 // below, or counted, but never moved. At most ROWS_MAX rows are in the page, whatever the size of the log.
 
 import { coloured } from "./ansi.js";
+import { remember, remembered } from "./choices.js";
 import { follow, get, known, on } from "./connection.js";
 import { clock, command, count, h, nothing, short, time, when } from "./parts.js";
 import { timeField } from "./times.js";
@@ -15,9 +16,6 @@ const COSTS = 5; // new lines are asked for again after so many times as long as
 const WAIT_MS_MAX = 2000;
 const NEAR_PX = 400;
 const KINDS = { "": "All output", stderr: "Standard error", warning: "Warnings and errors", error: "Errors" };
-
-const remembered = (name) => localStorage.getItem(`log-${name}`) === "yes";
-const remember = (name, value) => localStorage.setItem(`log-${name}`, value ? "yes" : "no");
 
 export class Log {
   /** `name`: an instance. The filter and the chosen line are kept in the address of the `view`. */
@@ -33,7 +31,7 @@ export class Log {
     const seen = () => this.grown(this.last);
     document.addEventListener("visibilitychange", seen);
     view.leave(() => { document.removeEventListener("visibilitychange", seen); clearTimeout(this.typing); clearTimeout(this.timer); this.turn++; follow(""); });
-    this.setWrap(localStorage.getItem("log-wrap") !== "no");
+    this.setWrap(remembered("log-wrap", true));
     follow(name); // first, so that nothing is missed
     this.open();
   }
@@ -56,8 +54,8 @@ export class Log {
     this.download = h("a", { class: "button", download: "" }, "Download");
     this.timed = h("a", { class: "button", download: "", title: `Download, with the time of each line in ${known.zone}` }, "With times");
     return h("header", {}, h("h2", {}, "Output"), h("div", { class: "tools" }, this.search, this.kind, this.followButton,
-      toggle("Wrap", localStorage.getItem("log-wrap") !== "no", (value) => { remember("wrap", value); this.setWrap(value); }),
-      toggle("Large", remembered("large"), (value) => { remember("large", value); this.view.draw(); })));
+      toggle("Wrap", remembered("log-wrap", true), (value) => { remember("log-wrap", value); this.setWrap(value); }),
+      toggle("Large", remembered("log-large"), (value) => { remember("log-large", value); this.view.draw(); })));
   }
 
   get filters() {

@@ -1,6 +1,6 @@
 // Has a consumer group read a topic from another place on. The new offsets are shown first, and exactly these are sent.
 
-import { button, confirm, notice } from "./actions.js";
+import { button, confirm, notice, shellLine } from "./actions.js";
 import { Fault, get, now, post } from "./connection.js";
 import { command, count, h, many, short } from "./parts.js";
 import { instant, timeField, timeWord, typed } from "./times.js";
@@ -9,7 +9,7 @@ const PLACES = { start: "From the oldest record on", end: "From now on: leave ou
 
 /** A button for a group; it is off while programs read with it, for they would not notice. */
 export function moveGroup({ group, unit, movable, members }, topic, done) {
-  const line = `hw topic reset ${group} ${topic}`;
+  const line = shellLine(["hw", "topic", "reset", group, topic]);
   if (group.startsWith("trigger.")) return h("span", { class: "soft small" }, "It only shows how far a data trigger is");
   if (!movable) {
     return h("span", { class: "soft small" }, "To move it, stop it first", unit && [": ", h("code", {}, `hw stop ${short(unit)}`)], " ",
@@ -48,7 +48,7 @@ function ask(group, topic, done) {
     if (asked.place === "time" && asked.at === null) { preview.replaceChildren("Choose a time."); return; }
     if (asked.place === "offset" && !/^\d{1,15}$/.test(asked.offset)) { preview.replaceChildren("Enter an offset, such as 1200."); return; }
     const to = asked.place === "time" ? timeWord(asked.at) : { start: "earliest", end: "latest", offset: asked.offset }[asked.place];
-    line.replaceChildren(command(`hw topic reset ${group} ${topic} --to ${to} --yes`));
+    line.replaceChildren(command(`hw topic reset ${shellLine([group, topic])} --to ${to} --yes`));
     const query = new URLSearchParams({ topic, ...({ time: { since: asked.at }, offset: { offset: asked.offset } }[asked.place] ?? { from: asked.place }) });
     try {
       const answer = await get(`v1/groups/${encodeURIComponent(group)}/offsets?${query}`);

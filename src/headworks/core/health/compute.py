@@ -57,10 +57,11 @@ def _processors(course: Course) -> Iterator[HealthPart]:
         cpu = structs.replace(cpu, state=HealthState.DEGRADED, reason=reason, transient=True)
     yield cpu
     # Of busy processors `cpu` tells. Else these programs wait for something that does not answer, such as a disk.
+    shared = max(found.count, found.of_machine)
     many_wait = state is HealthState.OK and course.lasts(
-        lambda one: one.processors is not None and one.processors.load > LOAD_MAX * found.count
+        lambda one: one.processors is not None and one.processors.load > LOAD_MAX * shared
     )
-    reason = f"{found.load:g} programs run or wait for {many}"
+    reason = f"{found.load:g} programs run or wait for {many if shared == found.count else f'{shared} processors'}"
     reason += f", for {span(patience_s)} or longer, and these have time" if many_wait else ""
     yield part(COMPUTE, "load", HealthState.DEGRADED if many_wait else HealthState.OK, reason, load=found.load)
 

@@ -7,8 +7,10 @@ Who calls this: `machine_reader.py`.
 from __future__ import annotations
 
 import os
+import re
 import resource
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
 from headworks.errors import Unavailable
@@ -17,6 +19,10 @@ from headworks.model.readings import Memory, Pressure, Processors, Stock
 
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 _BUSY = (0, 1, 2, 5, 6, 7)  # user, nice, system, interrupts, soft interrupts, stolen by the hypervisor
+_PROCESSOR = re.compile(r"^cpu(\d+) (.*)", re.MULTILINE)
+_AMOUNT = re.compile(r"^(\w+): *(\d+) kB", re.MULTILINE)
+_CACHE = re.compile(r"^(size|c_min) +\d+ +(\d+)", re.MULTILINE)
+_ARCSTATS = Path("/proc/spl/kstat/zfs/arcstats")
 RESOURCES = ("cpu", "memory", "io")
 _ENDLESS = 1 << 62  # some machines have no limit for open files, and say so with a number
 
@@ -24,29 +30,44 @@ _ENDLESS = 1 << 62  # some machines have no limit for open files, and say so wit
 def processors() -> Processors:
     """Those that this process may use."""
     allowed = os.sched_getaffinity(0)
-    ticks = 0
-    with open("/proc/stat") as file:
-        for line in file:
-            name, *fields = line.split()
-            if not name.startswith("cpu"):
-                break
-            if name[3:].isdigit() and int(name[3:]) in allowed:
-                ticks += sum(int(fields[at]) for at in _BUSY if at < len(fields))
+    busy_s, listed = busy_in(Path("/proc/stat").read_text(), allowed)
     load = float(Path("/proc/loadavg").read_text().split()[0])
     quota = control_groups.quota()
     if quota is not None and quota.processors < len(allowed):
-        return Processors(quota.used_s, quota.processors, load, limited=True)
-    return Processors(ticks / _TICKS_PER_S, len(allowed), load)
+        return Processors(quota.used_s, quota.processors, load, limited=True, of_machine=listed)
+    return Processors(busy_s, len(allowed), load, of_machine=listed)
+
+
+def busy_in(stat: str, allowed: set[int]) -> tuple[float, int]:
+    """For how long these processors have worked, and how many /proc/stat lists. LXC lists only those of the
+    container, and numbers them from 0.
+    """
+    ticks = {}
+    for number, line in _PROCESSOR.findall(stat):
+        fields = line.split()
+        ticks[int(number)] = sum(int(fields[at]) for at in _BUSY if at < len(fields))
+    own = allowed if allowed <= ticks.keys() else ticks.keys()
+    return sum(ticks[number] for number in own) / _TICKS_PER_S, len(ticks)
+
+
+def memory_in(meminfo: str, arcstats: str = "") -> Memory:
+    """What /proc/meminfo says. It counts the cache of ZFS as used, which shrinks to `c_min` when programs need it."""
+    fields = {name: int(number) * 1024 for name, number in _AMOUNT.findall(meminfo)}
+    if not fields.get("MemTotal"):
+        raise Unavailable("/proc/meminfo does not tell its size")
+    free = fields.get("MemAvailable", fields["MemFree"] + fields.get("Cached", 0))  # before Linux 3.14
+    cache = {name: int(number) for name, number in _CACHE.findall(arcstats)}
+    free += max(0, cache.get("size", 0) - cache.get("c_min", 0))
+    return Memory(fields["MemTotal"], min(free, fields["MemTotal"]))
 
 
 def memory() -> Memory:
     """That of the machine, or the limit that leaves the smallest part."""
-    fields = {}
-    for line in Path("/proc/meminfo").read_text().splitlines():
-        name, _, rest = line.partition(":")
-        fields[name] = int(rest.split()[0]) * 1024
-    free = fields.get("MemAvailable", fields["MemFree"] + fields.get("Cached", 0))  # before Linux 3.14
-    whole = Memory(fields["MemTotal"], free)
+    arcstats = ""
+    with suppress(OSError):
+        if os.stat("/proc/meminfo").st_dev == os.stat(_ARCSTATS).st_dev:  # else LXC shows a part of the memory
+            arcstats = _ARCSTATS.read_text()
+    whole = memory_in(Path("/proc/meminfo").read_text(), arcstats)
     limits = [one for one in control_groups.memory_limits() if 0 < one.size_bytes < whole.size_bytes]
     return min([whole, *limits], key=lambda one: one.available_bytes / one.size_bytes)
 

@@ -51,19 +51,20 @@ def old_quotas(groups: Iterable[Path], accounts: Sequence[Path]) -> Iterator[Quo
 
 def memory_limits() -> list[Memory]:
     """All limits of memory."""
-    names = ("memory.max", "memory.current", "inactive_file")
-    old_names = ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_file")
+    names = ("memory.max", "memory.current", "inactive_file", "active_file")
+    old_names = ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_file", "total_active_file")
     return [*memories(folders(""), names), *memories(folders("memory"), old_names)]
 
 
-def memories(groups: Iterable[Path], names: tuple[str, str, str]) -> Iterator[Memory]:
-    """The limits in these groups. Pages of files that can be given up at once count as available. `names`: those of the
-    limit, of what is used, and of these pages.
+def memories(groups: Iterable[Path], names: Sequence[str]) -> Iterator[Memory]:
+    """The limits in these groups. Cached pages of files count as available, as in `MemAvailable`: programs that read
+    files again and again fill any limit with them. `names`: those of the limit, of what is used, and of these pages.
     """
     for folder in groups:
         limit, used = _number(folder / names[0]), _number(folder / names[1])
         if limit is not None and used is not None and limit < UNLIMITED:
-            free = limit - used + _fields(folder / "memory.stat").get(names[2], 0)
+            fields = _fields(folder / "memory.stat")
+            free = limit - used + sum(fields.get(name, 0) for name in names[2:])
             yield Memory(limit, max(0, min(limit, free)), limited=True)
 
 
@@ -73,7 +74,7 @@ def process_limits() -> list[Stock]:
     for folder in [*folders(""), *folders("pids")]:
         limit, used = _number(folder / "pids.max"), _number(folder / "pids.current")
         if limit is not None and used is not None:
-            found.append(Stock(used, limit, "the control group"))
+            found.append(Stock(used, max(1, limit), "the control group"))
     return found
 
 

@@ -87,15 +87,16 @@ class FileSystems:
         self, mount: Mount, until_s: float, counters: Mapping[str, tuple[int, float]], *, needed: bool
     ) -> FileSystem:
         question = self._open[mount.path]
+        path = os.fsencode(mount.path).decode(errors="backslashreplace")  # answers and metrics are UTF-8
         if not question.is_over(until_s):
-            return FileSystem(mount.path, needed=needed, silent_s=time.monotonic() - question.began_s)
+            return FileSystem(path, needed=needed, silent_s=time.monotonic() - question.began_s)
         del self._open[mount.path]
         found = question.answer
         if found is None:
-            return FileSystem(mount.path, needed=needed, error=question.error)
+            return FileSystem(path, needed=needed, error=question.error)
         count, taken_s = counters.get(_device(mount), (0, 0.0))
         return FileSystem(
-            mount.path,
+            path,
             size_bytes=(found.f_blocks - found.f_bfree + found.f_bavail) * found.f_frsize,
             free_bytes=found.f_bavail * found.f_frsize,
             files=found.f_files,
@@ -121,8 +122,13 @@ def _device(mount: Mount) -> str:
 def _operations() -> dict[str, tuple[int, float]]:
     """By device: how many reads and writes it has completed, and how long they took together."""
     try:
-        lines = Path("/proc/diskstats").read_text().splitlines()
+        return operations_in(Path("/proc/diskstats").read_text(errors="replace"))
     except OSError:
         return {}
-    fields = [line.split() for line in lines]
+
+
+def operations_in(table: str) -> dict[str, tuple[int, float]]:
+    """The same from `diskstats`. Newer kernels add fields; containers imitate the file, and some write broken lines."""
+    rows = (line.split()[:11] for line in table.splitlines())
+    fields = [one for one in rows if len(one) == 11 and all(field.isdecimal() for field in one[3:])]
     return {f"{one[0]}:{one[1]}": (int(one[3]) + int(one[7]), (int(one[6]) + int(one[10])) / 1000) for one in fields}

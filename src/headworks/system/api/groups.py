@@ -107,7 +107,7 @@ def page_of_groups(client: KafkaClient, word: str, part: slice, *, by_lag: bool)
     return GroupPage(rows, len(names))
 
 
-@endpoint("GET", "/v1/groups/{group}/offsets", query=("topic", "from"), numbers=("since", "offset"))
+@endpoint("GET", "/v1/groups/{group:path}/offsets", query=("topic", "from"), numbers=("since", "offset"))
 async def preview(context: ApiContext, http: Http) -> GroupMove:
     """Where a consumer group would go on in `topic`: `from=start`, `from=end`, from the time `since`, or an `offset`.
 
@@ -134,7 +134,7 @@ async def preview(context: ApiContext, http: Http) -> GroupMove:
     return await with_client(context, look)
 
 
-@endpoint("POST", "/v1/groups/{group}/offsets", body=NewOffsets)
+@endpoint("POST", "/v1/groups/{group:path}/offsets", body=NewOffsets)
 async def move(context: ApiContext, http: Http) -> GroupMove:
     """Have a consumer group go on at these offsets. It must have no members meanwhile."""
     group, body = http.path_params["group"], await body_of(http, NewOffsets)

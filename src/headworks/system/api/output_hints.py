@@ -43,6 +43,10 @@ _SENTENCES: tuple[tuple[str, Callable[[UnitSpec], str]], ...] = (
     ),
     (r"too many open files|\bemfile\b", lambda _: "it has as many open files as it may have"),
     (
+        r"^(?:\S*/)?(?:ba|da|a|k|z)?sh: .*: (?:command )?not found$",
+        lambda _: "the shell does not find a program: is its name right, and its folder in PATH?",
+    ),
+    (
         r"no such file or directory|\benoent\b",
         lambda spec: f"a file or program that it needs is missing; it runs in `{spec.directory}`",
     ),

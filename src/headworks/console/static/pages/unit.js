@@ -2,6 +2,7 @@
 
 import { action, runAgain, shellLine } from "../actions.js";
 import { care, coded } from "../alerts.js";
+import { remembered } from "../choices.js";
 import { now } from "../connection.js";
 import { Log } from "../log.js";
 import { capital, command, eventText, h, linkTo, look, many, nothing, panel, short, since, span, state, time } from "../parts.js";
@@ -92,7 +93,7 @@ export async function page(view) {
       h("div", {}, h("p", { class: "small" }, h("a", { href: "#/units" }, "Units"), ` / ${capital(shown.unit.kind)}`), h("h1", {}, short(name)), shown.unit.description && h("p", {}, shown.unit.description)),
       h("div", { class: "tools" }, buttons(shown, detail, name))),
     await instances(view, why.instance),
-    h("div", { class: localStorage.getItem("log-large") === "yes" ? "two large" : "two" },
+    h("div", { class: remembered("log-large") ? "two large" : "two" },
       h("div", { class: "stack" }, steady(reasons(view, why, shown.unit), view, log), log.node),
       h("div", { class: "stack" }, runs(shown, events.events), settings(detail, shown.unit))),
   ];
