@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import socket
 import ssl
@@ -17,16 +18,23 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from headworks.model.specs import BrokerSpec, BrokerUserSpec
+from headworks.model.stages import StageSpec, quoted
+from headworks.streams.access import BrokerUser
 from headworks.streams.broker.problem_reports import listener_problems
 from headworks.streams.broker.server.external_listener import DESCRIPTORS
 from headworks.streams.broker.usage import Quota, read_usage
+from headworks.streams.broker.user_permissions import topic_guard
+from headworks.streams.client.connect import connect
 from headworks.streams.log.open_files import shares
+from headworks.streams.log.record_batch import Record
+from headworks.streams.protocol.fetch import Fetch
 from headworks.system.processes.broker_access import AccessWriter
 from support.apache import FIRST_S, java, why_not
 from support.broker_server import Running, Wire, has_ended, running
 from support.broker_talk import batch, create, produce
 from support.kafka_cluster import make_certificates
 from support.ports import free_port, own_folder
+from support.stages import consume, running_stage, values
 from support.waiting import TIMEOUT_S, wait_for
 
 pytestmark = pytest.mark.long
@@ -274,6 +282,31 @@ def test_nothing_is_answered_before_the_login(secured: Secured) -> None:
         assert has_ended(stranger), "a request that is too large for a login"
 
 
+def test_a_password_in_plain_text_is_taken_only_over_tls(wire: Wire) -> None:
+    answer = wire.ask("SaslHandshake", 1, mechanism="PLAIN")
+    assert answer.error_code == KafkaError.UNSUPPORTED_SASL_MECHANISM and "PLAIN" not in answer.mechanisms
+
+
+def test_a_star_does_not_stand_for_the_platforms_own_topics() -> None:
+    star, named = (topic_guard(BrokerUser({}, read=(one,)), Fetch) for one in ("*", "logs"))
+    assert star is not None and star("orders", False) and not star("logs", True)
+    assert named is not None and named("logs", True)
+
+
+def test_an_uplink_logs_in_and_puts_aside_what_is_too_large(secured: Secured, wire: Wire, tmp_path: Path) -> None:
+    """Its password has characters that mean something in an address."""
+    settings = {name: value for name, value in secured.settings("plant").items() if name != "bootstrap.servers"}
+    query = "&".join(f"{name}={quoted(value)}" for name, value in settings.items())
+    with connect(secured.broker.address) as client:
+        client.create_topic("far", 1, {"max.message.bytes": "2000"})
+        client.create_topic("near", 1, {})
+        client.producer().append("near", [Record(None, value) for value in (b"1", os.urandom(3000), b"3")])
+    spec = StageSpec("near", (f"kafka://127.0.0.1:{secured.port}/far?{query}",))
+    with running_stage(tmp_path, secured.broker.address, spec) as stage:
+        wait_for(lambda: values(secured.broker.address, "far") == [1, 3], stage.log())
+    assert len(consume(secured.broker.address, "near.dlq")) == 1
+
+
 def test_who_is_silent_or_speaks_no_tls_is_disconnected(secured: Secured, wire: Wire) -> None:
     silent = [tls(secured), Wire(f"127.0.0.1:{secured.port}")]  # after the handshake, and before it
     with Wire(f"127.0.0.1:{secured.port}") as garbage:
@@ -319,10 +352,16 @@ def test_permissions_passwords_and_certificates_change_without_a_restart(secured
     wait_for(lambda: "has expired" in str(listener_problems(secured.home)), "the report")
     secured.home.joinpath("node.crt").write_bytes(kept)
     wait_for(lambda: "has expired" not in str(listener_problems(secured.home)), "the report to end")
+    early = tls(secured)
+    early.ask("SaslHandshake", 1, mechanism="PLAIN")
+    assert early.ask("SaslAuthenticate", 1, auth_bytes=f"\0central\0{PASSWORDS['central']}".encode()).error_code == 0
     secured.set_password("central", "another")
     secured.change()
     changed = {**settings, "sasl.password": "another"}
     wait_for(lambda: AdminClient(changed).list_topics(timeout=5), "the new password")
+    with early:
+        early.send("ListGroups", 0)
+        assert has_ended(early), "it has logged in with the old password"
     secured.set_password("central", PASSWORDS["central"])
     secured.change()
     wait_for(lambda: AdminClient(settings).list_topics(timeout=5), "the old password")

@@ -58,6 +58,12 @@ def test_others_are_not(final: str, password: str, more: bytes) -> None:
         log_in(final, password, more)
 
 
+@pytest.mark.parametrize("start", ["n,a=admin,", "p=tls-unique,,", "n,,m=needed,"])
+def test_what_the_server_cannot_do_is_refused(start: str) -> None:
+    with pytest.raises(Denied):
+        ScramExchange("SCRAM-SHA-256", lambda _: (SALT, None)).challenge(f"{start}{FIRST}".encode())
+
+
 def test_a_quota_allows_one_second_at_once_and_then_its_average() -> None:
     account = Account()
     assert [account.charge(1000, 1000, now_ms) for now_ms in (0, 0, 500, 60_000, 60_000)] == [0, 1000, 1500, 0, 1000]
