@@ -49,7 +49,7 @@ def send(seconds: float, rate: int) -> None:
         unit.values(dict(zip(names, registers, strict=True)))
         total += sum(registers)
     unit.flush(END_S)
-    Path("sent.new").write_text(json.dumps([rounds * len(names), total, time.monotonic() - began]))
+    Path("sent.new").write_text(json.dumps([rounds * len(names), total, time.monotonic() - began, time.process_time()]))
     Path("sent.new").rename("sent")
     time.sleep(3600)
 
@@ -75,12 +75,15 @@ def measure(seconds: float, rate: int) -> bool:
                 count, total = count + len(readings), total + sum(one[1] for one in readings)
             if time.monotonic() - began >= len(memory):
                 memory.append((system.memory_info().rss, redis.info("memory")["used_memory"]))
-        wanted, wanted_total, took_s = json.loads(sent.read_text())
+        wanted, wanted_total, took_s, unit_s = json.loads(sent.read_text())
+        redis_s = sum(redis.info("cpu")[name] for name in ("used_cpu_user", "used_cpu_sys"))
+        busy_s = {"unit": unit_s, "system process": sum(system.cpu_times()[:2]), "Redis": redis_s}
     print(f"sent                 {wanted:,} readings in {took_s:.1f} s: {wanted / took_s:,.0f} /s (target 100,000 /s)")
     print(f"read from Redis      {count:,}; their sum is {'the same' if total == wanted_total else 'ANOTHER'}")
     for at, name in enumerate(("the system process", "Redis")):
         halves = [max(one[at] for one in part) / 1e6 for part in (memory[: len(memory) // 2 + 1], memory)]
         print(f"{name:20} at most {halves[0]:.0f} MB in the first half, {halves[1]:.0f} MB until the end")
+    print("processor time      ", ", ".join(f"{name} {one:.1f} s" for name, one in busy_s.items()))
     return bool((count, total) == (wanted, wanted_total))
 
 

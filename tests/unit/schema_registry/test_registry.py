@@ -101,3 +101,16 @@ def test_another_registrys_guid_stays() -> None:
     topic.registry = topic.read_again()
     topic.store(topic.registry.remove("a", [1], for_good=False))
     assert topic.read_again().by_guid(guid.upper()) == id
+
+
+@pytest.mark.parametrize("level", ["BACKWARD", "BACKWARD_TRANSITIVE"])
+def test_a_transitive_level_compares_with_all_versions(level: str) -> None:
+    def record(*fields: dict[str, Any]) -> dict[str, Any]:
+        return asked({"type": "record", "name": "Order", "fields": list(fields)}, kind="AVRO")
+
+    topic, pieces = Topic(), {"name": "pieces", "type": "int"}
+    topic.store(topic.registry.choose_level("orders", level))
+    topic.register("orders", record())
+    topic.register("orders", record({**pieces, "default": 1}))
+    problems = topic.registry.conflicts("orders", topic.registry.schema(record(pieces)), [1, 2])
+    assert ["version 1" in one for one in problems] == ([] if level == "BACKWARD" else [True])
