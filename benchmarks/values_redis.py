@@ -27,6 +27,7 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "examples" / "station")]
 
 STATIONS = 100
+CYCLE = 4  # so often a station is read between two of its steps, which cost more than sending
 END_S = 30.0  # for the last readings
 PLATFORM = """
 engines: {{values: "redis://:${{secret:redis}}@127.0.0.1:{port}/0"}}
@@ -44,7 +45,8 @@ def send(seconds: float, rate: int) -> None:
     rounds, total, began = round(seconds * rate / len(names)), 0, time.monotonic()
     for number in range(rounds):
         time.sleep(max(0.0, began + number * len(names) / rate - time.monotonic()))
-        plants = [step(plant, 0.1, chance) for plant in plants]
+        part = slice(number % CYCLE, None, CYCLE)
+        plants[part] = [step(plant, 0.1, chance) for plant in plants[part]]
         registers = [register for plant in plants for register in to_registers(plant)]
         unit.values(dict(zip(names, registers, strict=True)))
         total += sum(registers)
