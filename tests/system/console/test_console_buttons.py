@@ -281,4 +281,5 @@ def test_every_button_works_at_the_other_widths_and_themes(platform: Platform, b
                 carry_out(tab, found, name)
 
             events = compared.events(press)
-            assert any(kind.startswith("RequestFailed") for kind in events) == (name in FAILING), (name, events)
+            fails = name in (*FAILING, "cancel")  # that ends the request of the start that waited
+            assert any(kind.startswith("RequestFailed") for kind in events) == fails, (name, events)
