@@ -14,6 +14,7 @@ from functools import partial
 
 FIRST_SIGN_S_MAX = 10.0  # the first one that repeats READY
 SIGN_S_MAX = 20.0  # each wakes this process and boot
+EARLY_S = 3.0  # a sign comes so long before the watchdog's time, or after half of a short one
 
 
 class Notify:
@@ -23,7 +24,8 @@ class Notify:
         address = os.environ.pop("NOTIFY_SOCKET", "")
         self._address = "\0" + address[1:] if address.startswith("@") else address
         usec = os.environ.pop("WATCHDOG_USEC", "")
-        self._every_s = min(SIGN_S_MAX, int(usec) / 2e6) if usec.isdigit() else 0.0
+        limit_s = int(usec) / 1e6 if usec.isdigit() else 0.0
+        self._every_s = min(SIGN_S_MAX, max(limit_s / 2, limit_s - EARLY_S))
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
 
     def send(self, text: str) -> None:

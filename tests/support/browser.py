@@ -153,7 +153,7 @@ def browsing(
     tab = new_tab(browser, start_console(platform, role), width=width, theme=theme)
     try:
         yield tab
-        assert not tab.errors()
+        assert not tab.errors(), tab.errors()
     finally:
         tab.page.context.close()
 

@@ -10,6 +10,7 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Callable
+from concurrent.futures import Executor
 from itertools import islice
 from typing import Any, Generic, TypeVar
 
@@ -46,6 +47,7 @@ class JournalWriter(Generic[T]):
         self._wake = asyncio.Event()
         self._tried = asyncio.Event()  # a new one after each attempt
         self._trouble = False  # nothing can be written now
+        self.executor: Executor | None = None  # None: the shared pool, where each write wakes several threads
         self.writing = threading.Lock()  # a cancelled write may still be under way when the last one begins
 
     def __len__(self) -> int:
@@ -80,7 +82,7 @@ class JournalWriter(Generic[T]):
     async def _try(self) -> None:
         put = self._put
         try:
-            written = await asyncio.to_thread(self.flush)
+            written = await asyncio.get_running_loop().run_in_executor(self.executor, self.flush)
         except Unavailable as error:
             if not self._trouble:
                 self._say(f"{error}; trying again")

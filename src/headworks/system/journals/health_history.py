@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import zlib
 from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import msgspec
@@ -36,6 +37,7 @@ class HealthHistory:
         self._folder = folder
         self._journal: Journal | None = None
         self._writer = JournalWriter(self._write, waiting_max=WAITING_MAX, say=log)
+        self._writer.executor = ThreadPoolExecutor(1, "health-history")
 
     def put(self, report: HealthReport) -> None:
         """Have it written soon."""
