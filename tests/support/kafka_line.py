@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Literal
 
+from headworks.streams.protocol.produce import Produce
 from headworks.streams.protocol.transactions import EndTxn
 
 HOST = "127.0.0.1"
@@ -31,13 +32,14 @@ class KafkaLine:
         self._listener, self._port, self._hangs_up = listener, port, hangs_up
         self._names = [HOST.encode() + struct.pack(">i", one) for one in (port, own)]
         self._ends: list[socket.socket] = []
+        self._will_lose: Loss | None = None
         self._loses: Loss | None = None
         self._lock = threading.Lock()
         self.address, self.bytes, self.is_cut = f"{HOST}:{own}", 0, False
 
     def cut_at_commit(self, loses: Loss) -> None:
-        """Break when a client ends its next transaction."""
-        self._loses = loses
+        """Break when a client ends the next transaction that has records."""
+        self._will_lose = loses
 
     def mend(self) -> None:
         """Clients have to connect again."""
@@ -75,7 +77,10 @@ class KafkaLine:
                 head = frames.read(4)
                 body = frames.read(struct.unpack(">i", head)[0])
                 passes = not self.is_cut
-                if passes and are_requests and self._loses and struct.unpack_from(">h", body)[0] == EndTxn.key:
+                key = struct.unpack_from(">h", body)[0] if are_requests else None
+                if key == Produce.key and self._will_lose:
+                    self._loses, self._will_lose = self._will_lose, None
+                if passes and self._loses and key == EndTxn.key:
                     passes, self.is_cut, self._loses = self._loses == "answer", True, None
                 if passes:
                     target.sendall(head + (body if are_requests else body.replace(*self._names)))
