@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from concurrent.futures import wait as wait_for
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Self, TypeVar
 from uuid import UUID
@@ -33,7 +34,7 @@ from confluent_kafka.admin import (
     OffsetSpec,
 )
 
-from headworks.errors import Conflict, Error, NotFound, Unavailable
+from headworks.errors import Conflict, Denied, Error, NotFound, Unavailable
 from headworks.streams.client.interface import END, PATIENCE_S, START, OffsetAndMetadata, StoredBatch, TopicPartition
 from headworks.streams.client.retry import persist
 from headworks.streams.kafka.connection import ClusterConnection
@@ -350,10 +351,20 @@ class ClusterClient:
 
         return self.persist(look)
 
+    def _reach_coordinators(self, names: Sequence[str]) -> None:
+        """Unavailable unless the nodes that keep these groups serve them. It comes before each request for offsets: the
+        admin client of librdkafka 2.16 crashes the process when the answer to that is "not the coordinator".
+        """
+        answers = self._admin.describe_consumer_groups(list(names), request_timeout=ANSWER_S) if names else {}
+        for name, answer in answers.items():
+            with suppress(NotFound, Denied):  # the request itself tells
+                self._result(answer, f"find out how far {name} is")
+
     def offsets_of_groups(self, names: Sequence[str]) -> dict[str, dict[TopicPartition, int]]:
         """See `KafkaClient`. librdkafka asks for one group at a time, but does not wait in between."""
 
         def look() -> dict[str, dict[TopicPartition, int]]:
+            self._reach_coordinators(names)
             answers = {
                 name: self._admin.list_consumer_group_offsets(
                     [ConsumerGroupTopicPartitions(name)], request_timeout=ANSWER_S
@@ -383,6 +394,7 @@ class ClusterClient:
         named = None if places is None else [Place(*place) for place in places]
 
         def look() -> dict[TopicPartition, OffsetAndMetadata]:
+            self._reach_coordinators([group])
             asked = [ConsumerGroupTopicPartitions(group, named)]
             answers = self._admin.list_consumer_group_offsets(
                 asked, require_stable=places is not None, request_timeout=ANSWER_S
@@ -401,6 +413,7 @@ class ClusterClient:
         """See `KafkaClient`."""
 
         def commit() -> None:
+            self._reach_coordinators([group])
             asked = ConsumerGroupTopicPartitions(
                 group, [Place(*place, offset, metadata) for place, offset in places.items()]
             )
