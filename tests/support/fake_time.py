@@ -9,16 +9,26 @@ from pathlib import Path
 from support.debian_programs import unpacked
 
 LIBRARY = "libfaketimeMT.so.1"
-# libfaketime 0.9.10 refuses the call with which Python sleeps, unless the monotonic clock is moved too.
-SLEEP = "import select, time\ntime.sleep = lambda seconds: select.select([], [], [], seconds) and None\n"
+SITE = """
+import os, select, time
+if "LD_PRELOAD" in os.environ:  # libfaketime 0.9.10 refuses the call with which Python sleeps
+    time.sleep = lambda seconds: select.select([], [], [], seconds) and None
+else:
+    def now(real=time.time):
+        with open(os.environ["FAKETIME_TIMESTAMP_FILE"]) as file:
+            return real() + int(file.read())
+    time.time = now
+"""
 
 
 class FakeClock:
-    """Processes with this `environment` follow it within a second."""
+    """Processes with this `environment` follow it within a second. With `python_environment` only `time.time` does:
+    the timeouts of librdkafka use a call that libfaketime does not know, and would last as long as the clock is ahead.
+    """
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir()
-        (folder / "sitecustomize.py").write_text(SLEEP)
+        (folder / "sitecustomize.py").write_text(SITE)
         self._file, self._ahead_s = folder / "time", 0
         self.advance(0)
         self.environment = {
@@ -30,6 +40,7 @@ class FakeClock:
             "NO_FAKE_STAT": "1",
             "PYTHONPATH": os.pathsep.join(filter(None, (str(folder), os.environ.get("PYTHONPATH")))),
         }
+        self.python_environment = {name: text for name, text in self.environment.items() if name != "LD_PRELOAD"}
 
     def advance(self, seconds: int) -> None:
         """Jump forward."""

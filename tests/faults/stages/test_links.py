@@ -74,10 +74,14 @@ def test_a_link_is_cut_for_72_hours(forgets: bool, tmp_path: Path) -> None:
         lines = {loss: stack.enter_context(kafka_line(central)) for loss in LOSSES}
         specs = {loss: StageSpec("raw", (f"kafka://{lines[loss].address}/{loss}",)) for loss in LOSSES}
         stages = [
-            stack.enter_context(running_stage(tmp_path, edge.address, specs[loss], loss, **clock.environment))
+            stack.enter_context(running_stage(tmp_path, edge.address, specs[loss], loss, **clock.python_environment))
             for loss in LOSSES
         ]
-        stack.callback(lambda: print(stages[0].log(), {loss: one.count for loss, one in seen.items()}))
+        stack.callback(
+            lambda: print(
+                [one.process for one in stages], stages[0].log(), {loss: one.count for loss, one in seen.items()}
+            )
+        )
         with watching({loss: in_topic(central, loss) for loss in LOSSES}) as seen:
             write_hour(edge.address, clock, 0)
             wait_for(lambda: all(one.count >= HOUR_S for one in seen.values()), "an hour", timeout_s=3 * TIMEOUT_S)
