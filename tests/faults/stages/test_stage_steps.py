@@ -255,8 +255,8 @@ def test_a_stage_is_killed_between_a_reset_and_its_next_file(raw: Raw, process: 
     assert not raw.faults(read)
     with connect(raw.address) as client:
         client.commit_offsets(old._source._group, {(raw.name, 0): 0, (raw.name, 1): 0})
-    old._open()
-    old._close()
+    (killed := process(spec))._open()
+    killed._close()
     catch_up(process(spec))
     assert not raw.faults(read)
 
