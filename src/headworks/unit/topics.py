@@ -67,6 +67,7 @@ from headworks.unit.handover import HandoverReader
 
 PATIENCE_S = 300.0
 COMMIT_S = 1.0
+OWED_MS = 50  # between commits of a busy reader: each waits for the disk, and so do the next records
 BACKOFF_S_MAX = 300.0
 LOOK_S = 30.0  # a reader asks so often what is declared now; and before it puts a record aside
 AWAY_S = 30.0  # so long it waits for that answer before it puts a record aside
@@ -309,15 +310,24 @@ class Topics:
     def _read(self, topics: Iterable[str], group: str, first: int) -> Iterator[tuple[Message, Record]]:
         self._wait_for(topics)
         with self._join(group, topics, first) as member:
-            committed_at = time.monotonic()
-            while True:
-                for one in member.read():
-                    if message := self._usable(one, group):
-                        yield message, one.record
-                    if time.monotonic() - committed_at > COMMIT_S:
+            committed_at, is_owed = time.monotonic(), False
+            try:
+                while True:
+                    for one in member.read(OWED_MS) if is_owed else member.read():
+                        if message := self._usable(one, group):
+                            yield message, one.record
+                        if time.monotonic() - committed_at > COMMIT_S:
+                            member.commit()
+                            committed_at = time.monotonic()
+                    is_owed = time.monotonic() - committed_at < OWED_MS / 1000
+                    if not is_owed:
                         member.commit()
                         committed_at = time.monotonic()
-                member.commit()
+            except GeneratorExit:
+                if is_owed:
+                    with suppress(Error):
+                        member.commit()
+                raise
 
     def _join(self, group: str, topics: Iterable[str], first: int, instance: str | None = None) -> GroupReader:
         join = partial(self._cluster.consumer, group, list(topics), first, instance or instance_of_run(group))
