@@ -103,4 +103,4 @@ def test_H7_the_message_of_a_failing_script_is_in_state_and_alert_at_once(limit_
         (item,) = wait_for(lambda: server.posts, "the message")[0].body["items"]
         sent_s = time.time() - ended
         print(f"in state and alert after {in_state_s:.2f} s, at the webhook after {sent_s:.2f} s")
-        assert item["output"] == ["no file in /in"] and sent_s < limit_s
+        assert item["output"] == ["no file in /in"] and in_state_s < limit_s
