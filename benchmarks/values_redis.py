@@ -21,6 +21,7 @@ import psutil
 from redis import Redis
 
 from headworks import unit
+from headworks.unit.outbox import VALUES_MAX
 from headworks.values.redis import READINGS
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -50,6 +51,8 @@ def send(seconds: float, rate: int) -> None:
         registers = [register for plant in plants for register in to_registers(plant)]
         unit.values(dict(zip(names, registers, strict=True)))
         total += sum(registers)
+        if number % (VALUES_MAX // len(names)) == 0:  # the client drops readings when more wait
+            unit.flush(END_S)
     unit.flush(END_S)
     Path("sent.new").write_text(json.dumps([rounds * len(names), total, time.monotonic() - began, time.process_time()]))
     Path("sent.new").rename("sent")
