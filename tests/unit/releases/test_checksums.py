@@ -29,6 +29,12 @@ def checked(folder: Path, checksum: bytes) -> str:
         f"SHA256 (shop 1.tgz) = {SUM}\n".encode(),
         f"SHA2-256(shop 1.tgz)= {SUM}\n".encode(),
         f"{SUM.upper()}\r\n".encode("utf-16"),
+        f"\r\nAlgorithm  Hash  Path\r\n---------  ----  ----\r\nSHA256     {SUM.upper()}  C:\\Us...\r\n".encode(
+            "utf-16"
+        ),
+        f"Algorithm : SHA256\r\nHash      : {SUM.upper()}\r\nPath      : C:\\dist\\shop 1.tgz\r\n".encode(),
+        f"SHA256  {OTHER}  C:\\dist\\shop 2.tgz\r\nSHA256  {SUM}  C:\\dist\\shop 1.tgz\r\n".encode(),
+        f"SHA256 hash of shop 1.tgz:\r\n{SUM}\r\nCertUtil: -hashfile command completed successfully.\r\n".encode(),
         f"{OTHER}  shop 2.tgz\n{SUM}  ./shop 1.tgz\n".encode(),
     ],
 )

@@ -20,7 +20,7 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
+from pathlib import Path, PureWindowsPath
 
 from headworks.errors import Denied, NotFound, Refused
 from headworks.home import apps_folder
@@ -31,6 +31,8 @@ NAMESPACE = "file"
 CHECKSUM_BYTES_MAX = 1 << 20
 _SUM = re.compile(r"\\?(?P<sum>[0-9a-fA-F]{64})(?:\s+\*?(?P<name>.+))?")  # sha256sum
 _TAGGED_SUM = re.compile(r"SHA2?-?256 ?\((?P<name>.+)\) ?= ?(?P<sum>[0-9a-fA-F]{64})")  # BSD, OpenSSL
+_POWERSHELL_SUM = re.compile(r"(?:SHA256|Hash\s*:)\s+(?P<sum>[0-9a-fA-F]{64})(?:\s+(?P<name>.+))?")  # Get-FileHash
+_FORMS = (_SUM, _TAGGED_SUM, _POWERSHELL_SUM)
 
 
 @contextmanager
@@ -70,9 +72,9 @@ def _expected_sum(archive: Path) -> str:
         data = file.read(CHECKSUM_BYTES_MAX)
     text = data.decode("utf-16" if data.startswith(codecs.BOM_UTF16_LE) else "utf-8-sig", "replace")  # PowerShell
     lines = [line.strip() for line in text.splitlines()]
-    found = [one for line in lines if (one := _SUM.fullmatch(line) or _TAGGED_SUM.fullmatch(line))]
+    found = [one for line in lines for form in _FORMS if (one := form.fullmatch(line))]
     if len(found) > 1:  # a single one counts also if the archive was renamed
-        found = [one for one in found if Path(one["name"] or "").name == archive.name]
+        found = [one for one in found if PureWindowsPath(one["name"] or "").name == archive.name]
     if len(found) != 1:
         hint = f"`sha256sum {archive.name} > {path.name}` writes it"
         raise Refused(f"cannot deploy {archive.name}: {path.name} has no SHA-256 of it", hint=hint, code="bad_checksum")
