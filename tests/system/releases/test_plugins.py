@@ -91,6 +91,16 @@ def test_D3_a_plugin_is_listed_used_removed_and_replaced(here: Site) -> None:
     assert others == {name: one["pid"] for name, one in here.units().items() if name != "decode"}
 
 
+def test_a_stage_that_waits_for_its_plugin_starts_when_it_is_added() -> None:
+    with site() as here:
+        late = "{from: a, to: b, plugin: level, options: {scale: 1}, restart: {backoff: 1h, backoff_max: 1h}}"
+        here.write(f"topics: {{a: {{}}}}\nstages: {{late: {late}}}\n")
+        here.hw("up", ".", "-d").good()
+        here.until("late", "backoff")
+        add(here, "tank_plugins", "1.0", PLUGIN).good()
+        here.until("late", "ready")
+
+
 @pytest.mark.nightly
 def test_a_running_stage_gets_a_new_version(here: Site) -> None:
     here.until("decode", "ready")

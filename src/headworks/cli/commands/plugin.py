@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import shutil
 import sys
+from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -17,14 +18,16 @@ from headworks import plugins
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
 from headworks.cli.text import Display, columns
-from headworks.client import Answer
+from headworks.client import Answer, find_home, name_of
 from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.home import Layout
 from headworks.host.releases.build_commands import BuildPlace, run_command
 from headworks.host.releases.folders import ReleaseFolder, lock_of, remove_interrupted
+from headworks.names import short, unit_of
 
 DIGEST_DIGITS = 10
 LAST_LINES = 6
+FAILING = ("backoff", "retrying", "failed")
 UNCHANGED = "the plugins of the platform are unchanged"
 
 
@@ -49,7 +52,7 @@ def add_plugin(cli: CliContext, package: str) -> None:
     """Install a package with plugins, or another version of it.
 
     PACKAGE is what pip takes: a wheel, a folder, or NAME==VERSION. Stages that use it get the new version with their
-    next records.
+    next records; those that wait for it start at once.
     """
     home = cli.home.absolute()
     if not (home / Layout.RUNTIME).is_dir():
@@ -67,7 +70,23 @@ def add_plugin(cli: CliContext, package: str) -> None:
         new.discard()
         raise
     new.complete()
-    _show(cli, plugins.plugins_in(place, name))
+    added = plugins.plugins_in(place, name)
+    _show(cli, added)
+    with suppress(Error):  # the package is installed, and the stages try again by themselves
+        _restart_waiting(cli, {one.name for one in added})
+
+
+def _restart_waiting(cli: CliContext, names: set[str]) -> None:
+    """Stages that have failed without these plugins would wait up to a minute for their next try."""
+    if not find_home.is_running(cli.home):
+        return
+    client = cli.client().at_once()
+    units = (client.config(everything=True)["spec"] or {}).get("units", {})
+    users = {name for name, one in units.items() if (one.get("stage") or {}).get("plugin") in names}
+    failing = [name_of(one) for one in client.units()["units"] if one["found"] in FAILING and one["wanted"] == "up"]
+    if waiting := [name for name in failing if unit_of(name) in users]:
+        client.ask("restart", waiting)
+        cli.message(f"starting {', '.join(map(short, waiting))}")
 
 
 @plugin.command("remove")
