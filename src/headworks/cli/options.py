@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, TypeVar
 
 import click
@@ -11,6 +12,7 @@ import click
 from headworks.cli.context import CliContext
 from headworks.client import Client
 from headworks.client.find_home import home_with_node, known_homes, name_of
+from headworks.durations import duration
 from headworks.errors import Error
 from headworks.model.selection import Selector, read_label
 from headworks.names import unit_of
@@ -19,6 +21,18 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 FORMS = ("table", "wide", "json", "jsonl", "yaml", "name")
 NO_UNIT = "no unit fits `--label` and `--app`; `hw ps` lists all"
 _NEGATIVE = re.compile(r"-\.?\d[\d.eE+-]*")
+
+
+class Seconds(click.FloatRange):
+    """A number of seconds, or a duration as in configurations: `90`, `90s`, `5m`."""
+
+    name = "number of seconds or duration"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """The seconds."""
+        with suppress(ValueError):
+            value = duration(str(value))
+        return super().convert(value, param, ctx)
 
 
 class ValueCommand(click.Command):
@@ -116,7 +130,7 @@ def move_option(function: Function) -> Function:
 def timeout(function: Function) -> Function:
     """Adds `--timeout`, for every command that waits."""
     text = "Wait at most this long (exit code 124)."
-    return click.option("--timeout", "timeout_s", type=click.FloatRange(min=0), metavar="SECONDS", help=text)(function)
+    return click.option("--timeout", "timeout_s", type=Seconds(min=0), metavar="SECONDS", help=text)(function)
 
 
 def answer_options(function: Function) -> Function:

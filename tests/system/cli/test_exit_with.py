@@ -56,8 +56,9 @@ def test_the_last_try_of_a_task_gives_the_exit_code_at_each_start() -> None:
             1,
         ),
         ("", ["--exit-with", "db", "--timeout", "0.1"], 124),
+        ("", ["--exit-with", "db", "--timeout", "100ms"], 124),
     ],
-    ids=["killed", "task failed before", "service failed before", "late"],
+    ids=["killed", "task failed before", "service failed before", "late", "late, with a unit"],
 )
 def test_other_ends(units: str, words: list[str], code: int) -> None:
     with site() as here:
@@ -81,3 +82,16 @@ def test_a_restart_is_no_end_and_a_signal_stops_everything() -> None:
                 command.terminate()
             assert command.wait(60) == 143
         assert pid_of(here.home) is None
+
+
+def test_a_unit_of_a_deployed_app_ends_the_platform() -> None:
+    with site() as here:
+        here.up()
+        (here.root / "shop").mkdir()
+        till = "{command: [sh, -c, 'test -e ${data_dir}/end && exit 7; exec sleep 86400'], ready: spawned}"
+        (here.root / "shop/app.yaml").write_text(f"version: 1\napp: shop\nservices: {{till: {till}}}\n")
+        here.hw("deploy", str(here.root / "shop")).good()
+        here.hw("down").good()
+        (here.home / "modules/shop/data/end").touch()
+        done = here.hw("up", ".", "--exit-with", "shop/till", timeout_s=60)
+        assert done.code == 7, done

@@ -40,7 +40,7 @@ from headworks.cli.progress import Progress, check_writable, print_last_output, 
 from headworks.cli.text import many
 from headworks.client import Answer, Client, find_home, name_of
 from headworks.errors import NotFound, Refused
-from headworks.home import Layout
+from headworks.home import Layout, apps_folder
 from headworks.names import resolve_all, short, short_names
 
 if TYPE_CHECKING:
@@ -98,7 +98,7 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
         raise Refused("cannot end the platform with a unit: it runs already", hint=hint)
     if loaded is not None:
         with nothing_left(client.home, early):
-            resolve_all(how["exit_with"], (name for one in loaded.spec.units.values() for name in one.instance_names()))
+            _check_names(how["exit_with"], loaded, Path(client.home))
             move_apps(cli, loaded, runs=has_run)
             start_with(client, loaded, _who(), early)
             planned = apply(cli, client, loaded, again=how["again"])
@@ -114,6 +114,14 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
 
         run_until_end(cli, client, ExitWith(how["exit_with"], how["exit_with_any"], began, how["timeout_s"]))
     _go_on(cli, client, how["timeout_s"], wait=wait, detach=detach)
+
+
+def _check_names(names: Sequence[str], loaded: Loaded, home: Path) -> None:
+    """Raises NotFound for a name of `--exit-with` before anything starts. Only the running platform knows the units of
+    deployed apps.
+    """
+    if names and not any(Path(apps_folder(home)).glob("*/version")):
+        resolve_all(names, (name for one in loaded.spec.units.values() for name in one.instance_names()))
 
 
 def _go_on(cli: CliContext, client: Client, timeout_s: float | None, *, wait: bool, detach: bool) -> None:
