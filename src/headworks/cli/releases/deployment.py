@@ -77,7 +77,7 @@ def remove_unneeded(cli: CliContext, client: Client, made: CompleteRelease) -> N
     app = made.release.app
     folder = AppFolder(Path(client.home), app)
     for name in remove_old(folder, lambda: needed(releases_of(client, app), made.keep)):
-        cli.message(f"removed {app} {name}: {made.keep} releases are kept")
+        cli.message(f"removed {app} {name}: the {made.keep} newest releases that were not rolled back are kept")
     forget(folder)
     forget_sources(folder)
 
