@@ -178,7 +178,7 @@ def lag(cli: CliContext, groups: tuple[str, ...], name: str | None, over_s: floa
 @answer_options
 @click.pass_obj
 def limits(cli: CliContext) -> None:
-    """Show what is used of the embedded broker's limits, and of the quotas of its users."""
+    """Show the use of the embedded broker's limits and user quotas."""
     from headworks.cli.topics.limits import limits_view, used
 
     with connected(cli) as (_, about):
