@@ -102,6 +102,7 @@ NIGHTLY = {
     "KGO_TESTS": ".",
     "LIBRDKAFKA_TESTS": "all",
     "FOREIGN_TESTS_S": "7200",
+    "CONSOLE_BEHIND_NGINX": "1",
     "PROGRAM_STARTS": "all",
 }
 NIGHTLY_PATIENCE = 60

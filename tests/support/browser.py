@@ -11,6 +11,8 @@ host, or has broken its Content-Security-Policy. What a test causes on purpose i
 
 `page` is Playwright's: its `expect` waits until something is so. Look at `tab.picture("name")` when a page is new: it
 writes build/pictures/name.png.
+
+With CONSOLE_BEHIND_NGINX=1, as at night, each tab reaches the console below a path of a real nginx.
 """
 
 from __future__ import annotations
@@ -18,17 +20,19 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Literal, NamedTuple
 from urllib.parse import urlsplit
 
 import pytest
-from playwright.sync_api import Browser, ConsoleMessage, Page, ViewportSize, expect, sync_playwright
+from playwright.sync_api import Browser, Page, ViewportSize, expect, sync_playwright
 
 from support.accessibility import axe_core, barriers
+from support.console_nginx import through_nginx
 from support.platform import Platform
 
+BEHIND_NGINX = bool(os.environ.get("CONSOLE_BEHIND_NGINX"))
 WIDTHS = (360, 900, 1400)
 THEMES = ("light", "dark")
 TIMEOUT_MS = 60_000  # a busy machine is slow
@@ -74,13 +78,14 @@ class Tab:
         page.on("request", lambda request: self._look_at(request.url))
         page.on("websocket", lambda socket: self._look_at(socket.url))
 
-    def _take_message(self, line: ConsoleMessage) -> None:
-        if line.type == "error":
-            self._errors.append(f"{line.text} {line.location}")
-
     def _look_at(self, url: str) -> None:
-        if urlsplit(url).netloc != urlsplit(self.url).netloc and not url.startswith("data:"):
+        asked, own = urlsplit(url), urlsplit(self.url)
+        if asked.scheme == "data":
+            return
+        if asked.netloc != own.netloc:
             self._errors.append(f"a request to another host: {url}")
+        elif not f"{asked.path}/".startswith(own.path):
+            self._errors.append(f"a request outside of the console's path: {url}")
 
     def allow(self, text: str) -> None:
         """Errors with this text are expected."""
@@ -150,12 +155,13 @@ def browsing(
     platform: Platform, browser: Browser, *, role: str = "operator", width: int = 1400, theme: str = "light"
 ) -> Iterator[Tab]:
     """A tab that is logged in to the console of this platform, on the overview."""
-    tab = new_tab(browser, start_console(platform, role), width=width, theme=theme)
-    try:
-        yield tab
-        assert not tab.errors(), tab.errors()
-    finally:
-        tab.page.context.close()
+    with (through_nginx if BEHIND_NGINX else nullcontext)(start_console(platform, role)) as link:
+        tab = new_tab(browser, link, width=width, theme=theme)
+        try:
+            yield tab
+            assert not tab.errors(), tab.errors()
+        finally:
+            tab.page.context.close()
 
 
 def new_tab(browser: Browser, link: str, *, width: int = 1400, theme: str = "light") -> Tab:

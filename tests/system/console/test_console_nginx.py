@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import re
-import socket
-import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -17,13 +14,10 @@ from playwright.sync_api import Browser, expect
 from headworks.model.specs import ConsoleSpec, PlatformSpec, ProxySpec
 from support.browser import Tab
 from support.console import Console
-from support.debian_programs import unpacked
-from support.docs import ROOT
+from support.console_nginx import PATH, nginx
 from support.platform import Platform, running, service
 from support.ports import free_port
-from support.waiting import wait_for
 
-PATH = "/plant-7/"
 PLACES = (
     "overview",
     "units",
@@ -37,33 +31,6 @@ PLACES = (
     "health",
 )
 PUMP = ["sh", "-c", "while ! [ -e open ]; do sleep 0.02; done; echo x; exec sleep 1000"]
-CONFIG = """daemon off; master_process off; pid {folder}/pid; error_log stderr;
-events {{}}
-http {{
-    access_log off;
-    client_body_temp_path {folder}/1; proxy_temp_path {folder}/2; fastcgi_temp_path {folder}/3;
-    uwsgi_temp_path {folder}/4; scgi_temp_path {folder}/5;
-    server {{ listen 127.0.0.1:{port}; {location} }}
-}}
-"""
-
-
-@contextmanager
-def nginx(folder: Path, port: int, console: str) -> Iterator[None]:
-    """It publishes the console with the words of the manual. `alice` has the password `pump`."""
-    page = (ROOT / "docs/how-to/console.md").read_text()
-    location = page.partition("```nginx\n")[2].partition("```")[0]
-    location = location.replace("127.0.0.1:8470", console).replace("/etc/nginx/users", f"{folder}/users")
-    (folder / "nginx.conf").write_text(CONFIG.format(folder=folder, port=port, location=location))
-    secret = subprocess.run(["openssl", "passwd", "-apr1", "pump"], check=True, capture_output=True, text=True).stdout
-    (folder / "users").write_text(f"alice:{secret}")
-    command = [unpacked("nginx") / "usr/sbin/nginx", "-p", folder, "-e", "stderr", "-c", folder / "nginx.conf"]
-    with (folder / "log").open("wb") as log, subprocess.Popen(command, stdout=log, stderr=log) as process:
-        try:
-            wait_for(lambda: socket.create_connection(("127.0.0.1", port)).close() is None, "nginx")
-            yield
-        finally:
-            process.terminate()
 
 
 @pytest.fixture

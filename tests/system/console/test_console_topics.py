@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import subprocess
 import sys
 import time
 from collections.abc import Iterator
@@ -214,6 +215,41 @@ def test_new_records_appear_while_a_topic_is_followed(tab: Tab, platform: Platfo
         expect(records.filter(has_text=f"burst {number}")).to_have_count(1)
     tab.page.get_by_role("button", name="Follow").click()
     expect(tab.page.get_by_role("button", name="Follow")).to_have_attribute("aria-pressed", "false")
+
+
+FLOOD = """
+import sys, time
+from headworks.streams.client.connect import connect
+from headworks.streams.log.record_batch import Record
+with connect(sys.argv[1]) as client:
+    client.create_topic("fast", 1, {})
+    print("made", flush=True)
+    producer, due = client.producer(), time.monotonic()
+    while True:
+        producer.append("fast", [Record(None, b"1")] * 5000)
+        due += 0.05
+        time.sleep(max(0, due - time.monotonic()))
+"""
+
+
+@pytest.mark.nightly
+@pytest.mark.alone
+def test_a_flood_of_records_is_sampled_and_blocks_no_other_tab(tab: Tab, platform: Platform) -> None:
+    bootstrap = platform.get("/v1/topics")["bootstrap"]
+    with subprocess.Popen([sys.executable, "-c", FLOOD, bootstrap], stdout=subprocess.PIPE) as flood:
+        try:
+            assert flood.stdout.readline()
+            tab.open("topics/fast")
+            tab.page.get_by_role("button", name="Follow").click()
+            rate = re.compile(r"The newest 50, of about (9\d|1[01]\d),\d{3} new each second")
+            expect(tab.page.get_by_text(rate)).to_be_visible()
+            assert tab.page.get_by_role("table", name="Records").locator("tbody tr").count() == 50
+            other, began = tab.page.context.new_page(), time.monotonic()
+            other.goto(f"{tab.url}#/topics")
+            expect(other.get_by_role("row", name="plc.raw")).to_be_visible()
+            print(f"a second tab was open after {time.monotonic() - began:.2f} s")
+        finally:
+            flood.kill()
 
 
 def test_records_between_two_times_in_one_partition(tab: Tab) -> None:
