@@ -52,6 +52,7 @@ class Pipes:
         self._spares: deque[str] = deque()
         self._late: dict[str, float] = {}  # ended runs with output that is not yet taken: since when
         self._collecting = CollectorClient(loop, lambda: self.folder)
+        self._is_collecting = False
         os.makedirs(self.folder, 0o700, exist_ok=True)
 
     def move(self, home: str) -> None:
@@ -66,8 +67,17 @@ class Pipes:
             name, dot, _ = file.partition(".")
             if dot and name not in self._held:
                 remove(f"{self.folder}/{file}")
-        self._collecting.start()
         self._loop.after_pass += [self._held.close_left, self.make_room, self._make_spares]
+        if os.listdir(self.folder):
+            self.collect()
+
+    def collect(self) -> None:
+        """Start the collector, once. Without adopted runs this waits for the first request: until then the system
+        process and `hw up` are loading, and need the processors.
+        """
+        if not self._is_collecting:
+            self._is_collecting = True
+            self._collecting.start()
 
     @property
     def own(self) -> tuple[int, ...]:

@@ -53,6 +53,7 @@ class RequestHandler:
 
     def _answer(self, client: Client, message: Fields) -> Fields:
         self.see_home()
+        self._runs.pipes.collect()
         answer = getattr(self, "_op_" + message["op"], None)
         if answer is None:
             raise RequestError("Refused", "unknown_op", f"cannot do {message['op']!r}: this boot does not know it")

@@ -98,8 +98,7 @@ def prepare(home: Path) -> Folders:
             _link(folder / path, base)
         for name in PROMISED:
             _link(folder / "first" / name, f"{own}/{name}")
-        for name, text in _commands(folder, Path(own)):
-            _offer(folder / "bin" / name, text)
+        _offer(folder / "bin", _commands(folder, Path(own)))
     except OSError as problem:  # a full disk: the next start creates it
         log(f"cannot make {folder}: {problem.strerror}")
         if not (folder / "first/python").exists():
@@ -132,10 +131,10 @@ def _commands(folder: Path, own: Path) -> Iterator[tuple[str, str]]:
             yield found.name, f'{_OURS}exec "{found}" "$@"\n'
 
 
-def _write(path: Path, text: str, mode: int = 0o644) -> None:
+def _write(path: Path, text: str) -> None:
     path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     if not path.exists() or path.read_bytes() != text.encode():
-        files.replace(path, text.encode(), mode=mode)
+        files.replace(path, text.encode(), mode=0o644)
 
 
 def _link(path: Path, target: str) -> None:
@@ -144,7 +143,11 @@ def _link(path: Path, target: str) -> None:
         files.link(path, target)
 
 
-def _offer(path: Path, text: str) -> None:
-    """Write a command, but keep one of this name that a unit has installed."""
-    if not path.exists() or path.read_bytes().startswith(_OURS.encode()):
-        _write(path, text, 0o755)
+def _offer(folder: Path, commands: Iterator[tuple[str, str]]) -> None:
+    """Write commands, but keep those of the same names that a unit has installed."""
+    there = set(os.listdir(folder))
+    for name, text in commands:
+        path, new = folder / name, text.encode()
+        old = path.read_bytes() if name in there and path.exists() else _OURS.encode()
+        if old != new and old.startswith(_OURS.encode()):
+            files.replace(path, new, mode=0o755)

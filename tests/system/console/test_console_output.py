@@ -82,7 +82,7 @@ def test_output_is_searched_followed_and_never_moves_while_it_is_read(
     seen = log.locator(".line").last.inner_text()
     expect(log.locator(".line").last).not_to_have_text(seen)
     with browsing(platform, browser) as colleague:
-        colleague.page.goto(link)
+        colleague.open(link.partition("#/")[2])
         same = colleague.page.get_by_role("log", name="Output of pump").locator(".line.is")
         expect(same).to_contain_text("line 775")
         expect(same).to_be_in_viewport()
