@@ -15,13 +15,13 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import lru_cache
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import msgspec
+from msgspec import Struct
 
 from headworks.config.env_files import DEFAULT_NAMES, read_env_files
 from headworks.config.reading.env_file_syntax import EnvFileError
@@ -45,16 +45,14 @@ OWN_PROGRAMS = (".venv/bin", "venv/bin", "node_modules/.bin")  # of a release: f
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
-@dataclass(frozen=True, slots=True)
-class Account:
+class Account(Struct, frozen=True):
     """The user that a run belongs to."""
 
     name: str
     home: str
 
 
-@dataclass(frozen=True, slots=True)
-class RunFacts:
+class RunFacts(Struct, frozen=True):
     """What is known only when a run starts."""
 
     home: str  # the platform's home folder
@@ -68,7 +66,7 @@ class RunFacts:
     socket: str = ""  # HEADWORKS_SOCKET
     bootstrap: str = ""  # HEADWORKS_BOOTSTRAP
     cluster: ClusterConnection | None = None  # how to connect to a cluster; None: the embedded broker
-    token: str = field(default="", repr=False)  # HEADWORKS_TOKEN
+    token: str = ""  # HEADWORKS_TOKEN
     interpreter_dir: str = ""  # the folder of the platform's python: first in PATH
     path: str = SYSTEM_PATH  # the rest of PATH
     modules_dir: str = ""  # the folder with the package `headworks` for any Python
@@ -77,20 +75,23 @@ class RunFacts:
     arguments: tuple[str, ...] = ()  # that a person gave to this run
     nominal_at: float | None = None  # the time that a schedule or a person named for this run, however late it starts
 
+    def __repr__(self) -> str:
+        """Without the token."""
+        return f"RunFacts({self.run!r})"
+
     @property
     def instance(self) -> str:
         """The instance's number, `0` for a unit without `instances:`, as in the names of folders."""
         return str(number_of(self.run) or 0)
 
 
-@dataclass(frozen=True, slots=True)
-class Launch:
+class Launch(Struct, frozen=True):
     """A run's settings with all variables replaced. `executable` is argv[0] as an absolute path, or empty when PATH has
     no such program.
     """
 
     argv: tuple[str, ...]
-    env: dict[str, str] = field(repr=False)
+    env: dict[str, str]
     directory: str
     executable: str
     ready: Ready
@@ -98,7 +99,11 @@ class Launch:
     listen: dict[str, str]
     smoke: tuple[Probe, ...] = ()
     stop_command: tuple[str, ...] = ()
-    secrets: tuple[str, ...] = field(default=(), repr=False)
+    secrets: tuple[str, ...] = ()
+
+    def __repr__(self) -> str:
+        """Without the environment, which may hold secrets."""
+        return f"Launch({self.executable!r})"
 
 
 Finder = Callable[[str, str, str], str]  # as `find_program`

@@ -33,7 +33,7 @@ def key_fault(key: str) -> str | None:
     """What is wrong with this key, or None."""
     if not key.startswith("/"):
         return "it does not begin with '/'"
-    if _FORBIDDEN.search(key):
+    if not (key.isascii() and key.isprintable()) and _FORBIDDEN.search(key):
         return "it has a control or private character"
     segments = key.split("/")[1:]
     if "" in segments:

@@ -18,8 +18,8 @@ from headworks.streams.client import topics
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import START
 from headworks.streams.log.record_batch import Record
+from headworks.system.triggers.streams_engine import StreamsEngine
 from headworks.system.triggers.topic_records import TopicWatch, read_again
-from headworks.system.triggers.topic_source import StreamsEngine
 from support.waiting import TIMEOUT_S, wait_for
 
 

@@ -23,8 +23,8 @@ from headworks.streams.kafka import consumer
 from headworks.streams.kafka.connection import ClusterConnection
 from headworks.streams.log.record_batch import Record
 from headworks.system.triggers.cluster_topic import ClusterTopic
+from headworks.system.triggers.streams_engine import StreamsEngine
 from headworks.system.triggers.topic_records import TopicWatch
-from headworks.system.triggers.topic_source import StreamsEngine
 from headworks.unit.topics import Topics
 from support.apache import FIRST_S, why_not
 from support.kafka_cluster import PASSWORD, USER, KafkaCluster, kafka_cluster

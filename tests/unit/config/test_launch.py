@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 from datetime import datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import pytest
+from msgspec import structs
 
 from headworks.config import Account, RunFacts, expand_unit
 from headworks.config.cluster_connection import connection_of
@@ -140,7 +140,7 @@ def test_P3_the_program_is_found_in_path_or_in_the_units_folder(tmp_path: Path) 
 )
 def test_arguments_of_a_run_follow_its_command_and_are_those_of_a_script(command: str, started: str) -> None:
     task = spec(kind="task", command=tuple(command.split()))
-    found = expand_unit(task, dataclasses.replace(facts(), arguments=("a", "b"))).argv
+    found = expand_unit(task, structs.replace(facts(), arguments=("a", "b"))).argv
     assert found == tuple(started.split())
     assert expand_unit(task, facts()).argv == task.command
 
@@ -162,7 +162,7 @@ def test_a_script_that_reads_no_arguments_is_known(script: str, reads: bool) -> 
 
 
 def test_arguments_are_no_variables() -> None:
-    found = expand_unit(spec(kind="task"), dataclasses.replace(facts(), arguments=("${home}", "$1"))).argv
+    found = expand_unit(spec(kind="task"), structs.replace(facts(), arguments=("${home}", "$1"))).argv
     assert found[-2:] == ("${home}", "$1")
 
 
@@ -176,7 +176,7 @@ def test_a_unit_finds_the_cluster_in_its_environment(tmp_path: Path) -> None:
     unit = loaded_from(tmp_path, f"platform: p\n{engines}services: {{web: {{command: [sh]}}}}\n").spec.units["main/web"]
     assert "sesame" not in repr(unit)
     cluster = connection_of("/h", unit.streams)
-    launch = expand_unit(unit, dataclasses.replace(facts(), bootstrap="k1:9093,k2:9093", cluster=cluster))
+    launch = expand_unit(unit, structs.replace(facts(), bootstrap="k1:9093,k2:9093", cluster=cluster))
     assert {name: value for name, value in launch.env.items() if "KAFKA" in name or "BOOTSTRAP" in name} == {
         "HEADWORKS_BOOTSTRAP": "k1:9093,k2:9093",
         "HEADWORKS_KAFKA_BOOTSTRAP_SERVERS": "k1:9093,k2:9093",
@@ -187,5 +187,5 @@ def test_a_unit_finds_the_cluster_in_its_environment(tmp_path: Path) -> None:
         "HEADWORKS_KAFKA_SASL_PASSWORD": "open sesame",
     }
     assert launch.secrets == ("open sesame",)
-    env = expand_unit(spec(), dataclasses.replace(facts(), bootstrap="127.0.0.1:9092")).env
+    env = expand_unit(spec(), structs.replace(facts(), bootstrap="127.0.0.1:9092")).env
     assert [name for name in env if "KAFKA" in name] == ["HEADWORKS_KAFKA_BOOTSTRAP_SERVERS"]

@@ -24,7 +24,7 @@ from headworks.model.triggers import File
 from headworks.system.journals.boot_journal import BootJournal
 from headworks.system.loop.controller import Controller
 from headworks.system.runs.run_input import write_run_input
-from headworks.system.triggers.topic_source import StreamsEngine
+from headworks.system.triggers.streams_engine import StreamsEngine
 
 ODD = "a\udcf6\ud800\0\x1b"
 

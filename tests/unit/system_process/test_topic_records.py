@@ -23,8 +23,9 @@ from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record
 from headworks.streams.log.recovery.inventory import POINT_NAME
 from headworks.system.runs.run_input import remove_run_input, write_run_input
+from headworks.system.triggers.streams_engine import StreamsEngine
 from headworks.system.triggers.topic_records import TopicWatch, read_again
-from headworks.system.triggers.topic_source import StreamsEngine, next_offset
+from headworks.system.triggers.topic_source import next_offset
 
 NOW = Now(1000.0, 1_790_000_000.0)
 NOW_MS = 1_790_000_000_000

@@ -20,6 +20,7 @@ from functools import partial
 from pathlib import Path
 
 import msgspec
+from msgspec import structs
 
 from headworks.cli.releases.build_account import BuildAccount, build_environment, check_owner
 from headworks.config.building.host_checks import Checks
@@ -210,7 +211,7 @@ class _Preparation:
     def _checks(self, path: Path) -> Checks:
         """Everything that validation can check on this machine, with the PATH of the release's units."""
         checks = Checks.here(self.around.home)
-        return replace(checks, interpreter_dir=search_path(own_programs(str(path)), checks.interpreter_dir))
+        return structs.replace(checks, interpreter_dir=search_path(own_programs(str(path)), checks.interpreter_dir))
 
     def load(self, path: Path, checks: Checks) -> LoadedApp:
         """Load `app.yaml`."""

@@ -19,10 +19,11 @@ import resource
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from headworks.config.env_files import env_files_of, read_beforehand
 from headworks.config.reading.variables import secrets_in
@@ -41,17 +42,20 @@ ENTER, READ = 1, 4  # bits of a mode; that for entering a folder also lets a pro
 CAP_SYS_RESOURCE = 24  # the bit of the right to raise limits
 
 
-@dataclass(frozen=True, slots=True)
-class Checks:
+class Checks(Struct, frozen=True):
     """What validation checks and knows. `environment` answers `${env:X}`."""
 
     machine: bool = False  # look for programs, folders and users
     root: bool = False  # the platform runs as root
     user: str = ""  # the platform's own user: naming it is allowed without root
-    environment: Mapping[str, str] = field(default_factory=dict, repr=False)
+    environment: Mapping[str, str] = {}
     home: str | None = None  # the platform's home, for secrets; None: they are not looked for
     interpreter_dir: str = ""  # first in every unit's PATH
     path: str = SYSTEM_PATH  # what follows there
+
+    def __repr__(self) -> str:
+        """Without the environment, which may hold secrets."""
+        return f"Checks(machine={self.machine}, home={self.home!r})"
 
     @classmethod
     def here(cls, home: str | os.PathLike[str] | None = None) -> Checks:

@@ -26,8 +26,8 @@ from headworks.model.events import HistoryEvent
 from headworks.model.state import Instance, Request, State
 from headworks.model.trigger_input import InputItem, RunInput, TriggerInput
 from headworks.names import instance_of, short
+from headworks.system.triggers.streams_engine import StreamsEngine
 from headworks.system.triggers.topic_records import read_again
-from headworks.system.triggers.topic_source import StreamsEngine
 
 if TYPE_CHECKING:
     from headworks.system.api.context import ApiContext

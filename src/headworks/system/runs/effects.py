@@ -36,7 +36,7 @@ from headworks.system.runs.log_subscriptions import LogSubscriptions
 from headworks.system.runs.preparation import Preparation
 from headworks.system.runs.run_input import remove_run_input, write_run_input
 from headworks.system.runs.start_permits import LeasedStarts
-from headworks.system.triggers.topic_source import StreamsEngine
+from headworks.system.triggers.streams_engine import StreamsEngine
 
 Begun = dict[str, set[str]]  # ids of effects, by run
 Ready = dict[str, Any] | RunEnded  # the request to boot, or the reason why a run cannot start

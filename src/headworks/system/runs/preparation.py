@@ -17,9 +17,10 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Generic, TypeVar
+
+from msgspec import Struct, field
 
 from headworks.model.state import State
 from headworks.names import instance_of
@@ -30,8 +31,7 @@ GIVE_UP_S = 5.0
 T = TypeVar("T")
 
 
-@dataclass(slots=True, eq=False)
-class _Step(Generic[T]):
+class _Step(Struct, Generic[T], eq=False):
     """One run to prepare."""
 
     state: State

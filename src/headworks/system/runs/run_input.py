@@ -25,7 +25,7 @@ from headworks.model.escaping import unescape
 from headworks.model.trigger_input import EVENTS_TOPIC, TriggerInput
 from headworks.streams.record_fields import text_of
 from headworks.system.runs.causes import with_output
-from headworks.system.triggers.topic_source import StreamsEngine
+from headworks.system.triggers.streams_engine import StreamsEngine
 
 
 def write_run_input(

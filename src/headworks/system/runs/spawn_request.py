@@ -17,10 +17,11 @@ import secrets
 import sys
 import time
 from contextlib import suppress
-from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
 from typing import Any
+
+from msgspec import Struct
 
 from headworks import files
 from headworks.config.building.host_checks import closed_to
@@ -44,15 +45,18 @@ MACHINE_PYTHON = "/usr/bin/python3"
 ACCOUNT_S = 10.0  # for so long the account of this process is not read again
 
 
-@dataclass(frozen=True, slots=True)
-class Installation:
+class Installation(Struct, frozen=True):
     """The facts about this platform that are the same for every start: folders, sockets, secret."""
 
     home: str
-    secret: bytes = field(repr=False)  # the tokens of runs are derived from it
+    secret: bytes  # the tokens of runs are derived from it
     interpreter_dir: str = os.path.dirname(sys.executable)
     path: str = SYSTEM_PATH
     modules_dir: str = ""
+
+    def __repr__(self) -> str:
+        """Without the secret."""
+        return f"Installation({self.home!r})"
 
     @property
     def socket(self) -> str:

@@ -29,7 +29,7 @@ from headworks.model.triggers import Data, File
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import start_task
 from headworks.system.triggers.new_files import FolderWatch, clear
-from headworks.system.triggers.topic_source import StreamsEngine
+from headworks.system.triggers.streams_engine import StreamsEngine
 
 if TYPE_CHECKING:
     from headworks.streams.client.connect import LastingClient

@@ -27,7 +27,8 @@ from headworks.model.triggers import Data
 from headworks.streams.client.conversion import ReadRecords
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
-from headworks.system.triggers.topic_source import StreamsEngine, TopicSource
+from headworks.system.triggers.streams_engine import StreamsEngine
+from headworks.system.triggers.topic_source import TopicSource
 
 ROUND_RECORDS_MAX = 10_000  # looked at in one go, so that no topic keeps the others waiting
 PASSED_RECORDS_MAX = 100_000  # records that do not match are read again after a restart, but not more than these

@@ -11,16 +11,12 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable, Mapping, Sequence
-from functools import partial
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
-from headworks.config.cluster_connection import place_of
 from headworks.errors import Corrupt, NotFound
 from headworks.home import Layout
-from headworks.model.specs import PlatformSpec, TopicSpec
-from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.streams.log.committed_reader import CommittedReader
 from headworks.streams.log.journal_reader import JournalReader
 from headworks.streams.log.reader import Reader
@@ -28,7 +24,6 @@ from headworks.streams.log.record_batch import Record
 from headworks.streams.log.recovery.inventory import POINT_NAME
 from headworks.streams.log.recovery.scan import ScannedBatch
 from headworks.streams.log.segment import base_offsets, path_of
-from headworks.system.triggers.cluster_topic import ClusterTopic, FollowedTopic
 
 
 class TopicSource(Protocol):
@@ -62,39 +57,6 @@ class TopicSource(Protocol):
 
     def close(self) -> None:
         """Let go; it may be used again."""
-
-
-def undeclared(_: str) -> TopicSpec | None:
-    """For topics without a declaration."""
-    return None
-
-
-class StreamsEngine(NamedTuple):
-    """Where the platform's records are. `declared`: how a topic is declared now."""
-
-    home: str
-    engine: str = "embedded"
-    declared: Callable[[str], TopicSpec | None] = undeclared
-
-    @classmethod
-    def of(cls, home: str, spec: PlatformSpec | None) -> StreamsEngine:
-        """As a configuration says."""
-        return cls(home) if spec is None else cls(home, spec.engines.get("streams", "embedded"), spec.topics.get)
-
-    @property
-    def is_cluster(self) -> bool:
-        """Whether others look after them."""
-        return self.engine.startswith("kafka:")
-
-    def open(self, topic: str, *, follow: bool = False) -> TopicSource:
-        """One topic, which need not be there yet. `follow`: for looking again and again what is new. The platform's own
-        events are always in its home.
-        """
-        if topic == EVENTS_TOPIC:
-            return EventsTopic(self.home, topic)
-        if self.is_cluster:
-            return (FollowedTopic if follow else ClusterTopic)(partial(place_of, self.home, self.engine), topic)
-        return FileTopic(self.home, topic)
 
 
 class UnsyncedFollower(CommittedReader):
