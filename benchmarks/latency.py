@@ -2,11 +2,12 @@
 
     python benchmarks/latency.py                    # a minute as it runs, and a minute with an upgrade in the middle
     python benchmarks/latency.py --only steady --seconds 10
+    python benchmarks/latency.py --durability none  # topics whose writers do not wait for the disk
 
     producer ─► raw ─┬─► handler
                      └─► stage with SQL ─► good ─► handler
 
-Both paths run at the same time, with topics that sync each write to the disk. Each record is due at its own
+Both paths run at the same time, by default with topics that sync each write to the disk. Each record is due at its own
 millisecond and is timed from then, so a producer that has to wait makes the figures worse, not better. The upgrade is a
 new release, which replaces both handlers and the stage at once.
 """
@@ -51,7 +52,7 @@ PATHS = {"raw": "producer → handler", "good": "producer → stage → handler"
 PHASES = {"steady": ("", 10), "upgrade": (" with an upgrade", 100)}  # with the target for p99, in ms
 
 
-def deploy(shop: Shop, number: int, partitions: int) -> None:
+def deploy(shop: Shop, number: int, like: TopicSpec) -> None:
     """A release in which all units differ from those before."""
     name = f"r{number}"
     (shop.here.home / "modules/shop/version" / name).mkdir(parents=True)
@@ -60,7 +61,7 @@ def deploy(shop: Shop, number: int, partitions: int) -> None:
     units = [UnitSpec("shop", f"on-{topic}", "service", command, "/", **usual) for topic, command in commands.items()]
     stage = StageSpec("raw", ("good",), f"select n, due, celsius * 1.8 + 32 as fahrenheit, '{name}' as v from records")
     units.append(UnitSpec("shop", "good", "service", PROGRAM, "/", stage=stage, **usual))
-    topics = {topic: TopicSpec(topic, partitions=partitions) for topic in PATHS}
+    topics = {topic: msgspec.structs.replace(like, name=topic) for topic in PATHS}
     spec = PlatformSpec("test", {unit.full_name: unit for unit in units}, topics=topics)
     release = msgspec.to_builtins(Release("shop", name, f"digest of {name}", spec, source="folder"))
     assert shop.over(shop.client.call("POST", "/v1/apps/shop/releases", release)["request"]) == "done"
@@ -89,19 +90,19 @@ def timings(here: Site, topic: str, numbers: range) -> list[float]:
     return wait_for(complete, f"all records of {topic}")
 
 
-def measure(phases: list[str], seconds: int, partitions: int) -> list[Found]:
+def measure(phases: list[str], seconds: int, like: TopicSpec) -> list[Found]:
     """The figures of each path."""
     found = {topic: Found(title) for topic, title in PATHS.items()}
     with site() as here:
         here.up()
         shop, numbers = Shop(here), range(WARM_UP)
-        deploy(shop, 0, partitions)
+        deploy(shop, 0, like)
         address = here.hw("status", "--json").good().json["bootstrap"]
         write(address, numbers)
         timings(here, "good", numbers)
         for phase in phases:
             numbers = range(numbers.stop, numbers.stop + seconds * RATE)
-            before, upgrade = shop.client.units()["units"], threading.Timer(seconds / 2, deploy, (shop, 1, partitions))
+            before, upgrade = shop.client.units()["units"], threading.Timer(seconds / 2, deploy, (shop, 1, like))
             if phase == "upgrade":
                 upgrade.start()
             write(address, numbers)
@@ -121,11 +122,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=int, default=60)
     parser.add_argument("--partitions", type=int, default=3)
+    parser.add_argument("--durability", choices=("group", "none"), default="group")
     parser.add_argument("--only", choices=PHASES)
     options = parser.parse_args()
     print(f"{machine.describe()}, {options.partitions} partitions\n", flush=True)
     phases = [options.only] if options.only else list(PHASES)
-    paths, rows, ours = measure(phases, options.seconds, options.partitions), list[Row](), Found("Headworks")
+    like = TopicSpec("", partitions=options.partitions, durability=options.durability)
+    paths, rows, ours = measure(phases, options.seconds, like), list[Row](), Found("Headworks")
     for phase in phases:
         words, target = PHASES[phase]
         for path in paths:

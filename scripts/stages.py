@@ -66,7 +66,7 @@ STAGES = (
     Stage("wire", 4, 83, fast=True),
     Stage("faults", 20, 250, processes=2, whole_files=True),
     Stage("system", 30, 530, processes=3, whole_files=True),
-    Stage("clients", 20, 241, processes=3, whole_files=True),  # all: each suite of another project is one test
+    Stage("clients", 20, 247, processes=3, whole_files=True),  # all: each suite of another project is one test
     Stage("docs", 6, 31, processes=2),
 )
 

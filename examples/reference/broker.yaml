@@ -12,4 +12,6 @@ broker:
       read: ["plc.*"]                # topics, also as patterns
       write: orders
       groups: ["central*"]           # consumer groups and transactional ids; default: its name, `central-*`, `central.*`
+      write_rate: 1MB                # its quota, in bytes a second
+      read_rate: 10MB
   local_login: true                  # programs of other users of this machine need a name and password, too

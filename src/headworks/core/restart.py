@@ -16,6 +16,7 @@ import zlib
 
 from msgspec import Struct
 
+from headworks.durations import span
 from headworks.model.specs import Restart, UnitSpec
 from headworks.model.state import Exit, Instance, Now, Run, Start
 
@@ -175,7 +176,12 @@ def restart(spec: UnitSpec, instance: Instance) -> RestartLater | NoRestart:
         last.exit.cause == "spawn"
     ):  # a program, folder or port that is missing may come back, and should not wait for us
         wait_s = max(SPAWN_AGAIN_S, wait_s)
-        return RestartLater(last.ended_at + wait_s, f"{last.exit}; tried again after {wait_s:.3g} s", slow=True)
+        return RestartLater(last.ended_at + wait_s, f"{last.exit}; tried again after {_wait_text(wait_s)}", slow=True)
     return RestartLater(
-        last.ended_at + wait_s, f"{last.exit}; end {instance.failures} in a row, waiting {wait_s:.3g} s"
+        last.ended_at + wait_s, f"{last.exit}; end {instance.failures} in a row, waiting {_wait_text(wait_s)}"
     )
+
+
+def _wait_text(wait_s: float) -> str:
+    """Short waits in seconds, with their random part; long ones as `1 h 5 min`."""
+    return f"{wait_s:.3g} s" if wait_s < 999 else span(wait_s)

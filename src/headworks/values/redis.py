@@ -108,7 +108,8 @@ class RedisMirror:
         while len(self._waiting) > WAITING_MAX:
             self._waiting.popleft()
             self.lost += 1
-        self._more.set()
+        if self._waiting:
+            self._more.set()
 
     async def _send_all(self) -> None:
         failures = 0
@@ -179,9 +180,9 @@ class RedisMirror:
         self._changed = waiting
         try:
             newest, number, found = await at_once.execute()
+            own = {value.name: value for value in await self._engine.list(limit=WAITING_MAX)}
         finally:
             self._changed = None
-        own = {value.name: value for value in await self._engine.list(limit=WAITING_MAX)}
         for key, text in found.items():
             with suppress(*_WRONG):
                 name, (value, at, quality, by) = key.decode(), _decode(text)
