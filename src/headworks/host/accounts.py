@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import getpass
 import os
 import pwd
 from collections.abc import Iterator, Sequence
@@ -69,8 +70,6 @@ def _variables(user: pwd.struct_passwd) -> dict[str, str]:
 
 def login_name() -> str:
     """Who calls, as the history names them."""
-    import getpass
-
     try:
         return getpass.getuser()
     except (KeyError, OSError):  # a number without a name: usual in containers
