@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from headworks import plugins
 from headworks.errors import Refused, Unavailable
 from headworks.home import Layout
 from headworks.stage.plugin import PluginTransform
@@ -58,3 +59,12 @@ def test_a_record_waits_for_the_machine(home: str) -> None:
 def test_wrong_options_fail_before_the_first_record(home: str) -> None:
     with pytest.raises(Refused, match="unexpected keyword argument 'scale'"):
         PluginTransform(home, "answer", {"scale": "1"})
+
+
+def test_the_digest_follows_the_content_of_the_package(home: str) -> None:
+    plugin = plugins.find(home, "answer")
+    (plugin.folder / "answers-1.dist-info/RECORD").write_text("answers.py,,\n")
+    before = plugins.digest_of(plugin)
+    assert plugins.digest_of(plugin) == before
+    (plugin.folder / "answers.py").write_text(CODE.replace("eval", "repr"))
+    assert plugins.digest_of(plugin) != before
