@@ -8,7 +8,7 @@ import pytest
 
 from headworks.config import Checks, RunFacts, expand_unit
 from headworks.config.deployed_app import LoadedApp, Surroundings, app_name, load_app, with_content
-from headworks.config.reading.mistakes import Mistakes
+from headworks.config.reading.mistakes import Mistakes, mistakes_of
 from headworks.errors import Error
 from headworks.home import watched_path
 from headworks.model.placement import Needs
@@ -221,3 +221,16 @@ def test_shared_paths_do_not_lie_in_each_other(tmp_path: Path, shared: str, prob
 def test_paths_with_a_common_beginning_can_be_shared(tmp_path: Path) -> None:
     (tmp_path / "app.yaml").write_text("app: shop\nshared: [public, public-old/, shop.db, shop.db-wal]\n")
     assert load_app(tmp_path, Surroundings(PLATFORM, str(tmp_path)), Checks()).settings.shared
+
+
+@pytest.mark.parametrize("key", ["build: {}", "test: {}", "services:\n  api:\n    command: [api]\n    test: {}"])
+def test_one_command_needs_no_outer_list(tmp_path: Path, key: str) -> None:
+    def read(name: str, value: str) -> object:
+        app = load(tmp_path / name, f"version: 1\napp: shop\n{key.format(value)}\n")
+        return app.settings.build, app.settings.test, app.tests
+
+    assert read("flat", "[pytest, -q]") == read("nested", "[[pytest, -q]]") != read("two", "[[pytest], [-q]]")
+    for name, value in (("text", "pytest -q"), ("texts", "[pytest -q, ruff check]")):
+        with pytest.raises(Mistakes) as caught:
+            read(name, value)
+        assert mistakes_of(caught.value)[0].hint == "[pytest, -q]"

@@ -122,6 +122,14 @@ def _command(value: Any) -> Any:
     return value
 
 
+def _commands(value: Any) -> Any:
+    """`[pytest, -q]` is short for `[[pytest, -q]]`. `[pytest -q, ruff check]` is not: it means two commands."""
+    if isinstance(value, str):
+        return [value]
+    is_flat = isinstance(value, list) and value and all(isinstance(word, str) for word in value)
+    return [value] if is_flat and len(value[0].split()) == 1 else value
+
+
 def _schema(**facts: Any) -> WithJsonSchema:
     return WithJsonSchema(facts)
 
@@ -159,5 +167,6 @@ Command = Annotated[
     Field(min_length=1),
     _schema(type="array", items={"type": ["string", "number", "boolean"]}),
 ]
+Commands = Annotated[list[Command], BeforeValidator(_commands, json_schema_input_type=list[Command] | Command)]
 typed = BeforeValidator(_typed)
 one_of = BeforeValidator(constant)  # before a Literal: the word itself, variables resolved

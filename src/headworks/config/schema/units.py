@@ -14,6 +14,7 @@ from headworks.config.reading.yaml_nodes import TypedText
 from headworks.config.schema.field_types import (
     Boolean,
     Command,
+    Commands,
     Constant,
     Cpus,
     Duration,
@@ -320,7 +321,7 @@ class Unit(Section):
     )
     labels: dict[str, Text] = Field(default={}, description="Your own labels, to select units.")
     logs: Logs = Field(default=Logs.defaults(), description="How much of its output is kept.")
-    test: list[Command] = Field(
+    test: Commands = Field(
         default=[],
         description="For `hw deploy` and `hw test`: commands that test this unit, such as `[[pytest, test_api.py]]`. "
         "They run in the folder of the release, after the tests of the app.",

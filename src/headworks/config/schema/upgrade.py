@@ -10,7 +10,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from headworks.config.schema.field_types import Boolean, Command, Constant, Duration, Integer, Text, one_of
+from headworks.config.schema.field_types import Boolean, Command, Commands, Constant, Duration, Integer, Text, one_of
 from headworks.config.schema.section import Section, one_or_many
 
 
@@ -90,12 +90,12 @@ class ReleaseSettings(Section):
         description="For `hw deploy`: what this release is called, such as `1.4`. Default: the tag, the name of the "
         "archive, or the commit.",
     )
-    build: list[Command] = Field(
+    build: Commands = Field(
         default=[],
         description="For `hw deploy`: commands that build the release in its folder, such as "
         "`[[python3, -m, venv, .venv], [pip, install, -r, requirements.txt]]`. The first that fails ends it.",
     )
-    test: list[Command] = Field(
+    test: Commands = Field(
         default=[], description="For `hw deploy`: commands that must succeed before the release is used."
     )
     shared: Annotated[list[Constant], one_or_many] = Field(
