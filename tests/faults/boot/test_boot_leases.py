@@ -91,7 +91,8 @@ def test_linux_ends_boot_and_the_run_when_boot_does_not(node: Node) -> None:
     assert alive(pid)
     wait_for(lambda: not alive(pid), "its end")
     assert now() < until + 1.0
-    assert alive(other) and not alive(boot)
+    wait_for(lambda: not alive(boot), "the end of boot")  # the run dies with one thread of boot, maybe not its last
+    assert alive(other)
 
 
 @pytest.mark.alone
