@@ -25,11 +25,11 @@ bench: environment  ## the tables of docs/benchmarks.md, beside the peers (about
 sim: environment  ## the simulation with ten times as many seeds
 	@SIMULATION_SEEDS=20000 $(python) scripts/stages.py --patience 10 simulation
 
-nightly: environment  ## everything in full size, for hours: new examples and seeds, many kills, all zones
+nightly: environment  ## everything in full size, for hours: new seeds, many kills, all zones; SMALL=1: about an hour
 	@failed=; \
-	./test --nightly || failed="$$failed tests"; \
-	$(python) benchmarks/time_oracle.py || failed="$$failed time_oracle"; \
-	$(python) benchmarks/soak.py || failed="$$failed soak"; \
+	./test --nightly $(if $(SMALL),--small) || failed="$$failed tests"; \
+	$(python) benchmarks/time_oracle.py $(if $(SMALL),--quick --for 1m) || failed="$$failed time_oracle"; \
+	$(python) benchmarks/soak.py $(if $(SMALL),--minutes 2) || failed="$$failed soak"; \
 	if [ -n "$$failed" ]; then echo "failed:$$failed"; exit 1; fi
 
 docs: environment  ## run every example of the documentation

@@ -139,7 +139,7 @@ def main(arguments: Sequence[str]) -> int:
     signal.signal(signal.SIGINT, signal.default_int_handler)  # ignored in the background of a shell, and tests send it
     total, proven, memory = Result(), list[str](), Passed(ROOT, OUT / "passed.json")
     stages = choose(wanted(options.stages, options.fast), options, memory)
-    sizes = night() if options.nightly else {}
+    sizes = night(options.small) if options.nightly else {}
     try:
         for stage, files in stages.items():
             result = run(replace(stage, budget_min=stage.budget_min * options.patience), options.pytest, sizes, files)
@@ -176,6 +176,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--fast", action="store_true", help="only the stages that take seconds")
     parser.add_argument("--all", action="store_true", help="also test files that no change since they passed affects")
     parser.add_argument("--nightly", action="store_true", help="all tests in full size, for hours, with new seeds")
+    parser.add_argument("--small", action="store_true", help="with --nightly: in the sizes of every day")
     parser.add_argument("--patience", type=int, metavar="N", help="give each stage N times its budget")
     end = arguments.index("--") if "--" in arguments else len(arguments)
     options = parser.parse_args(arguments[:end])
@@ -213,9 +214,9 @@ def slow_files(stage: Stage) -> list[str]:
     return [path.relative_to(ROOT).as_posix() for path in found]
 
 
-def night() -> dict[str, str]:
-    """The large sizes, and seeds that no other day has, unless the caller's environment names others."""
-    found = {**NIGHTLY, "TEST_SEED": str(int(time.time() // 86_400) * SEEDS_A_DAY)}
+def night(small: bool) -> dict[str, str]:
+    """The large sizes unless `small`, and seeds that no other day has. The caller's environment may name others."""
+    found = {**({} if small else NIGHTLY), "TEST_SEED": str(int(time.time() // 86_400) * SEEDS_A_DAY)}
     found |= {name: os.environ[name] for name in found if name in os.environ}
     print(f"To try the seeds of this run again: TEST_SEED={found['TEST_SEED']} ./test --nightly", flush=True)
     return found

@@ -150,6 +150,16 @@ def test_what_is_marked_nightly_runs_at_night_with_seeds_of_that_day(
     assert said.splitlines()[-1] == "2 passed, 0 failed, 0 skipped" and "TEST_SEED=" in said.splitlines()[0]
 
 
+def test_a_small_night_runs_the_same_tests_in_the_sizes_of_every_day(
+    stages: ModuleType, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("LOG_KILLS", raising=False)
+    write(stages, "import os\n@pytest.mark.nightly\ndef test_b(): assert 'LOG_KILLS' not in os.environ\n")
+    assert stages.main(["wire", "--nightly", "--small"]) == 0
+    assert last_line(capfd) == "1 passed, 0 failed, 0 skipped"
+    assert stages.main(["wire", "--nightly"]) == 1
+
+
 def test_fails_in_ci_when_fewer_tests_run_than_must(stages: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
     write(stages, "def test_a(): pass\ndef test_known(): pytest.skip('x')\n")
     few, enough = stages.Stage("wire", 1, tests_min=2), stages.Stage("wire", 1, tests_min=1)
