@@ -27,7 +27,7 @@ import hwboot
 from headworks import errors, files
 from headworks.home import Layout
 from headworks.host.boot_client_blocking import ask
-from headworks.host.processes import all_pids, is_running, running_pid, stat
+from headworks.host.processes import all_pids, arguments, is_running, running_pid, stat
 
 PRESERVED_ENVIRONMENT = ("PATH", "HOME", "USER", "LANG", "LC_ALL", "TZ", "TMPDIR")
 START_S = 90.0  # for a busy disk; a boot that cannot start is noticed much earlier
@@ -305,8 +305,8 @@ def _lost_boots(home: Path) -> list[int]:
     words, lock = os.fsencode(f"{home}/{Layout.BOOT_CODE}\0{home}\0"), home / Layout.BOOT_LOCK
     found = []
     for pid in all_pids():
-        with suppress(OSError), open(f"/proc/{pid}/cmdline", "rb") as argv:  # else it has ended, or is another user's
-            if words in argv.read() and (held := _held_lock(pid)) and not (lock.exists() and held.samefile(lock)):
+        with suppress(OSError):  # it has ended, or is another user's
+            if words in arguments(pid) and (held := _held_lock(pid)) and not (lock.exists() and held.samefile(lock)):
                 found.append(pid)
     return found
 

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from headworks.procfs import boot_id
 
 STAT_BYTES_MAX = 4096
+ARGUMENTS_BYTES_MAX = 16_384  # four of the longest paths
 
 
 class Stat(NamedTuple):
@@ -29,13 +30,8 @@ class Stat(NamedTuple):
 
 def stat(pid: int) -> Stat:
     """What the kernel says about this process."""
-    try:
-        file = os.open(f"/proc/{pid}/stat", os.O_RDONLY)  # `open` makes twice as many calls, for each of all processes
-        try:
-            line = os.read(file, STAT_BYTES_MAX)
-        finally:
-            os.close(file)
-    except OSError:
+    line = _read(f"/proc/{pid}/stat", STAT_BYTES_MAX)
+    if not line:
         return Stat()
     fields = line.rpartition(b")")[2].split(None, 22)  # the name before it may contain anything
     ticks = int(fields[11]) + int(fields[12]) + int(fields[13]) + int(fields[14])
@@ -46,6 +42,23 @@ def is_running(pid: int, start_ticks: int | None = None) -> bool:
     """Whether the process lives (a zombie does not) and, when given, started at that tick."""
     found = stat(pid)
     return found.state not in "ZX" and start_ticks in (None, found.start_ticks)
+
+
+def arguments(pid: int) -> bytes:
+    """The beginning of its command line, each word ended by a zero. Empty when it has ended, or is hidden."""
+    return _read(f"/proc/{pid}/cmdline", ARGUMENTS_BYTES_MAX)
+
+
+def _read(path: str, bytes_max: int) -> bytes:
+    """Callers go through all processes of the machine, and `open` makes twice as many system calls."""
+    try:
+        file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            return os.read(file, bytes_max)
+        finally:
+            os.close(file)
+    except OSError:
+        return b""
 
 
 def all_pids() -> list[int]:
