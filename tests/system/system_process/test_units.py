@@ -235,6 +235,28 @@ def test_a_listener_outlives_the_service_and_boot(platform: Platform) -> None:
     assert int(platform.get("/v1/logs?name=held&tail=1")["lines"][0]["text"].split()[1]) == port
 
 
+def test_a_port_is_closed_when_no_unit_names_it_any_more(platform: Platform) -> None:
+    """Else its clients would wait for ever, and a unit with another name could not have it."""
+    port = free_port()
+    sleeps, listen = ["sleep", "1000"], {"web": f"tcp://127.0.0.1:{port}"}
+
+    def is_open() -> bool:
+        with socket.socket() as client:
+            return client.connect_ex(("127.0.0.1", port)) == 0
+
+    for name in ("old", "new"):
+        platform.apply(service(name, sleeps, listen=listen))
+        platform.until_found(name, "ready")
+    platform.apply(service("new", sleeps))
+    wait_for(lambda: not is_open(), "the port that is not named any more")
+    platform.apply(service("new", sleeps, listen=listen))
+    wait_for(is_open)
+    platform.ask("stop", "new")
+    assert is_open()
+    platform.apply()
+    wait_for(lambda: not is_open(), "the port of a stopped unit that was removed")
+
+
 def test_a_unit_is_not_ready_when_another_process_answers(platform: Platform) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]

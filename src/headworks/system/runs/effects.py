@@ -22,7 +22,7 @@ from headworks.host.clock import Clock
 from headworks.model.actions import Effect, End, ForgetRun, Signal, Spawn
 from headworks.model.events import Event, RunEnded, RunStarted, ShutdownBegan, SignalSent, StartWithheld
 from headworks.model.leases import StartPermit
-from headworks.model.specs import UnitSpec
+from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Exit, Run, State, request_chain
 from headworks.names import instance_of
 from headworks.system.boot import messages
@@ -68,6 +68,8 @@ class EffectRunner:
         self._preparation = Preparation(self._prepare, _no_answer)
         self._log_subscriptions = log_subscriptions
         self._listeners = Listeners(installation.home)
+        self._spec: PlatformSpec | None = None  # for which unwanted sockets were closed
+        controller.on_commit.append(self._on_commit)
         self.permit: Callable[[str], Awaitable[StartPermit]]  # set by `start_permits.py`
         self._leased = LeasedStarts(self._may_start)
         self._permits: dict[str, StartPermit] = {}
@@ -76,8 +78,18 @@ class EffectRunner:
 
     async def _renew(self, boot: BootClient, alive: set[str]) -> None:
         """A new connection: effects that were not finished over the old one are begun again by the next `perform`."""
-        self._begun, self._prepared = {}, {}
+        self._begun, self._prepared, self._spec = {}, {}, None
         self._log_subscriptions.output.living(alive)
+
+    def _on_commit(self, state: State, _: set[str]) -> None:
+        if state.spec is not self._spec:
+            self._spec = state.spec
+            if state.spec is not None and self._listeners.unwanted(state.spec.units):
+                self._begin(self._close_unwanted(), [])
+
+    async def _close_unwanted(self) -> None:
+        if self._spec is not None:
+            await self._listeners.close_unwanted(self._boot_connection.boot, self._spec.units)
 
     def prepare(self, turn: Turn) -> None:
         """Prepare the starts of a turn while it is being committed. This only creates a few empty files; the runs start
@@ -299,6 +311,7 @@ class EffectRunner:
             remove_run_input(self._installation.home, run)
         await self._boot_connection.journal.flush()
         await self._listeners.ended(self._boot_connection.boot, runs)
+        await self._close_unwanted()
         await self._boot_connection.boot.call("forget", runs=runs)
         for run in runs:
             self._begun.pop(run, None)

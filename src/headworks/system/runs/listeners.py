@@ -6,6 +6,7 @@ lost only when both processes die at once.
 A unit whose address changes has two sockets for a while: instances that are not replaced yet still answer on the old
 one. Boot holds the second socket under a separate name. So a change can be reverted, and a socket's file stays while a
 process serves it. After the end of a run, sockets that no process uses are closed (`ended`).
+So are those of a unit that was removed, has moved to another node, or does not name them any more (`close_unwanted`).
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from headworks.home import Layout
 from headworks.host.boot_client import BootClient
 from headworks.host.boot_client_blocking import return_listener, take_listener
 from headworks.host.port_owners import holder_of, holders
+from headworks.model.specs import UnitSpec
 from headworks.names import instance_of, unit_of
 from headworks.system.boot.messages import OWN
 
@@ -96,6 +98,24 @@ class Listeners:
                 async with self._turn:
                     unused = await self._unused(name)
                     for one in unused if len(unused) < len(self._names(name)) else ():
+                        await self._close(boot, one)
+
+    def unwanted(self, units: Mapping[str, UnitSpec]) -> set[str]:
+        """The sockets of the configuration that are still held, though none of these units has them here."""
+        found = set()
+        for one in self._held:
+            name, short = "/".join(one.split("/")[:2]), one.rpartition("/")[2]
+            unit = units.get(name)
+            if unit is None or short not in unit.listen or unit.here == ():
+                found.add(f"{name}/{short}")
+        return found
+
+    async def close_unwanted(self, boot: BootClient, units: Mapping[str, UnitSpec]) -> None:
+        """Close them, unless a run still has them: else clients would wait there, and nothing could take the port."""
+        if self.unwanted(units):
+            async with self._turn:
+                for name in self.unwanted(units):
+                    for one in await self._unused(name):
                         await self._close(boot, one)
 
     async def _bound(self, boot: BootClient, name: str, address: str) -> Mapping[str, Any]:
