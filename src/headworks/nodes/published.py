@@ -44,6 +44,7 @@ class Ports(NamedTuple):
     others: Mapping[str, Neighbour]
     certificates: Mapping[str, str]  # files for names that browsers use
     module: str = ""  # as in `nginx.Front`
+    taken: frozenset[int] = frozenset()  # by other programs of this machine: with one of them nginx would not start
 
 
 def configuration(ports: Ports) -> str:
@@ -147,7 +148,7 @@ def _to_nodes(ports: Ports, folder: str) -> Iterator[str]:
 
 def _for_programs(ports: Ports, folder: str) -> Iterator[str]:
     """The ports of services that only run elsewhere."""
-    taken = {one.port for one in ports.here.values()}
+    taken = {one.port for one in ports.here.values()} | ports.taken
     for unit in sorted({unit for node in ports.others.values() for unit in node.served} - ports.here.keys()):
         port = next(node.served[unit].port for _, node in sorted(ports.others.items()) if unit in node.served)
         if port in taken:

@@ -17,6 +17,7 @@ from headworks.model.specs import Publish
 from headworks.nodes import nginx as front
 from headworks.nodes.identity import Identity, host_and_port
 from headworks.nodes.published import Neighbour, Ports, Served, configuration
+from headworks.system.nodes.published_ports import taken_ports
 from support.nginx import module, nginx
 from support.nodes import Authority
 from support.ports import free_port
@@ -104,3 +105,15 @@ def test_S1_S2_a_service_answers_by_its_name_on_every_node(shop: int, tmp_path: 
         assert ask(port)[0] == 502, "the other node is down"
         with node(edge, {"shop/web": web}, {}) as beside:
             assert (ask(beside)[0], ask(port)[0]) == (200, 502), "a node that was removed reaches a port"
+
+
+def test_a_port_that_another_program_has_does_not_stop_nginx(shop: int, tmp_path: Path) -> None:
+    plant, free = Authority(), free_port()
+    first = plant.node(tmp_path / "first", "first", f"127.0.0.1:{three_ports()}")
+    folder = Path(first.home, Layout.NGINX_FOLDER)
+    (folder / "temporary").mkdir(parents=True)
+    taken = taken_ports(folder / "nginx.conf", (shop, free))
+    assert taken == {shop}
+    others = {"edge-1": Neighbour(f"127.0.0.1:{free_port()}", "1A", {"a/web": Publish(shop), "a/db": Publish(free)})}
+    with nginx(folder, configuration(Ports(first, {}, frozenset(), others, {}, module(), taken)), free):
+        assert taken_ports(folder / "nginx.conf", (shop, free)) == {shop}, "its own port is not taken"

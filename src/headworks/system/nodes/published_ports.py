@@ -14,7 +14,7 @@ import os
 import signal
 import socket
 import ssl
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -38,6 +38,7 @@ SERVES = "/serves"
 FAILURES_MAX = 2  # in a row: until then clients wait for the next start, afterwards they go to other nodes
 AGAIN_S = 5.0
 REFRESH_S = 300.0  # certificates are renewed, and machines get other addresses
+TAKEN_S = 0.5  # so often a port is tried that something else has
 GRACE_S = 3.0
 RANK = -1.0  # after all units, which may use it until their end
 
@@ -57,6 +58,7 @@ class PublishedPorts:
         self._ports: Ports | None = None  # what nginx has to serve; None: nothing
         self._module: str | None = None  # of nginx; None: there is none, or it was not needed yet
         self._is_told = False
+        self._taken: frozenset[int] = frozenset()
         self._process = OwnProcess(node.boot, "@nginx", self._wanted)
 
     def on_commit(self, state: State, _: set[str]) -> None:
@@ -83,17 +85,19 @@ class PublishedPorts:
 
     async def _turn(self) -> float | None:
         ready = self._ready(self._node.controller.state)
-        self._ports = await self._all_ports(ready)
-        self._process.wake.set()
+        before, self._ports = self._ports, await self._all_ports(ready)
+        if self._ports != before:
+            self._process.wake.set()
+        again_s = TAKEN_S if self._ports is not None and self._ports.taken else None
         if self._mirror.place is None:  # what the store has is not known yet
-            return None
+            return again_s
         if ready != self._known():
             try:
                 await self._node.store.put(f"{SERVES}/{self._node.name}", encode(ready))
             except Error:  # the store is away
-                return AGAIN_S
+                return again_s or AGAIN_S
         self._served = ready
-        return None
+        return again_s
 
     def _known(self) -> Served:
         """What the others know."""
@@ -119,7 +123,14 @@ class PublishedPorts:
             others[name] = Neighbour(seen[name].member.address, seen[name].member.serial, served)
         if not self._here and not any(node.served for node in others.values()):
             return None
-        return Ports(own, self._here, frozenset(ready), others, {}) if await self._has_nginx() else None
+        if not await self._has_nginx():
+            return None
+        wanted = {one.port for node in others.values() for one in node.served.values()}
+        taken = taken_ports(self._folder / "nginx.conf", wanted - {one.port for one in self._here.values()})
+        for port in sorted(taken - self._taken):
+            log(f"cannot lead 127.0.0.1:{port} to other nodes while something else listens there; it is tried again")
+        self._taken = taken
+        return Ports(own, self._here, frozenset(ready), others, {}, taken=taken)
 
     async def _has_nginx(self) -> bool:
         if self._module is None:
@@ -196,9 +207,30 @@ def _with_number(node: Neighbour) -> Neighbour:
         return node._replace(served={})
 
 
-def _reload(file: Path) -> None:
-    """Tell the nginx that uses this configuration, if it runs."""
+def taken_ports(file: Path, wanted: Iterable[int]) -> frozenset[int]:
+    """The ports of the loopback that the nginx with this configuration cannot get, and does not have."""
+    found = set()
+    for port in wanted:
+        with socket.socket() as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            try:
+                probe.bind(("127.0.0.1", port))
+            except OSError:
+                found.add(port)
+    own = file.read_text() if found and _pid(file) else ""
+    return frozenset(port for port in found if f"listen 127.0.0.1:{port};" not in own)
+
+
+def _pid(file: Path) -> int | None:
+    """Of the nginx that uses this configuration, if it runs."""
     with suppress(OSError, ValueError):
         pid = int((file.parent / "pid").read_text())
         if os.fsencode(file) in Path(f"/proc/{pid}/cmdline").read_bytes():
+            return pid
+    return None
+
+
+def _reload(file: Path) -> None:
+    if pid := _pid(file):
+        with suppress(OSError):
             os.kill(pid, signal.SIGHUP)
