@@ -146,6 +146,8 @@ class Leader:
         for name, seen in self._members.seen.items():
             if seen.alive is not None:
                 self._gone[name] = None
+            elif name == self._name and self._members.connected_s() < AGAIN_S:  # as after a power cut: it is here
+                self._gone[name], again_at = None, min(again_at, now + AGAIN_S)
             elif name not in self._gone and now < since + PATIENCE_S:
                 again_at = min(again_at, since + PATIENCE_S)
             elif self._gone.get(name) is None:
