@@ -4,7 +4,8 @@ An instance comes to a node that `node:` allows and that has room for its `needs
 instance of its unit, if there is one, and then to the one with the fewest units. It stays there: only a node that is
 drained, gone, or does not fit any more loses instances. Those that a release replaces get a node like new ones. From a
 drained or gone node an instance moves only if it can run elsewhere. Otherwise it stays in the share of its node, which
-may be well and only cut off.
+may be well and only cut off. One exception: a service with all its instances on one node gives one of them to another
+node that can take it. Else the next failure would end them all.
 
 When many nodes vanish together, they are probably cut off from this one. Then nothing leaves them for a while.
 
@@ -23,6 +24,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Set
 from itertools import chain, repeat
 from math import inf
+from operator import attrgetter
 
 import msgspec
 from msgspec import Struct
@@ -38,13 +40,12 @@ WAIT_S = 2 * NODE_LEASE_S  # so long instances stay on nodes that vanished toget
 FEW_NODES = 32  # a choice of so many is looked through by itself
 LISTED_MAX = 3  # nodes in a reason
 NOTHING = (0, 0, 0)
+COUNTS = attrgetter("kind", "node", "needs", "instances", "concurrency", "exclusive")  # of a unit
 WHOLE = 0  # the number of an instance without a number, and of all runs of a task with `concurrency`
 
 Units = Mapping[str, UnitSpec]
 Cost = tuple[int, int, int]  # units, bytes of memory, thousandths of processors
-Choice = tuple[
-    bool, tuple[str, ...], tuple[tuple[str, str], ...], bool
-]  # whether there is one, names, labels, exclusive
+Choice = tuple[bool, tuple[str, ...], tuple[tuple[str, str], ...], bool]  # is there one, names, labels, exclusive
 
 
 class Basis(Struct, frozen=True):
@@ -54,7 +55,7 @@ class Basis(Struct, frozen=True):
     nodes: Mapping[str, Node]
     loads: dict[str, Cost]  # what the units of each node take
     everywhere: frozenset[str]  # units with `node: every`
-    unsettled: frozenset[str]  # units with an instance that has a reason
+    unsettled: frozenset[str]  # units with an instance that has a reason, or with all instances on one node
 
 
 def place(
@@ -77,7 +78,9 @@ def _placed(units: Units, nodes: Mapping[str, Node], running: Shares, now: float
     work.make_room()
     for name in work.in_order():
         work.distribute(name)
-    return work.result(running)
+    has_moved = [work.separate(name) for name in sorted(work.together)]
+    made = work.result(running)
+    return _placed(units, nodes, made, now, frozenset()) if any(has_moved) else made  # that has made room
 
 
 def share_of(shares: Shares, node: str, units: Units) -> dict[str, UnitSpec]:
@@ -135,8 +138,7 @@ def _has_changed(old: UnitSpec | None, unit: UnitSpec) -> bool:
     """Whether anything about a unit is different that counts here."""
     if old is None or old is unit:
         return old is None
-    before, now = ((one.node, one.needs, one.instances, one.concurrency, one.exclusive) for one in (old, unit))
-    return before != now
+    return bool(COUNTS(old) != COUNTS(unit))
 
 
 def _cost(unit: UnitSpec) -> Cost:
@@ -155,6 +157,10 @@ def _numbers(unit: UnitSpec) -> Iterable[int]:
 
 def _is_everywhere(unit: UnitSpec) -> bool:
     return unit.node is not None and unit.node.every
+
+
+def _may_separate(unit: UnitSpec) -> bool:
+    return unit.kind == "service" and may_move(unit.node) and not unit.exclusive
 
 
 def _choice(unit: UnitSpec) -> Choice:
@@ -192,6 +198,7 @@ class _Placement:
         self.matching: dict[Choice, frozenset[str]] = {}
         self.full: set[tuple[Choice, Cost]] = set()  # for these there is no room any more
         self.failed: list[tuple[str, int, str]] = []  # unit, number, the node that it should leave or come to
+        self.together: set[str] = set()  # services with several instances, and all on one node
         self.reasons: dict[tuple[Choice, Cost, str], str] = {}
         self.waits_until = moves_wait_until(nodes, now)
 
@@ -309,6 +316,18 @@ class _Placement:
             siblings[best] += 1
         if name in self.freed:
             self._keep_numbers(name)
+        if len(self.places[name]) > 1 and len({node for _, node in self.places[name]}) == 1 and _may_separate(unit):
+            self.together.add(name)
+
+    def separate(self, name: str) -> bool:
+        """Move the last instance of a service that has all on one node, if another node can take it."""
+        number, had = max(self.places[name])
+        best = self._best(self.units[name], {had: 1}, set()) if self.nodes[had].is_open else None
+        if best is None or best == had:
+            return False
+        self._take(name, number, had)
+        self._put(name, number, best)
+        return True
 
     def _keep_numbers(self, name: str) -> None:
         """Give each freed instance the node that it had, if the unit still has one there: its files may be there."""
@@ -384,7 +403,7 @@ class _Placement:
         spread = self.before.everywhere - self.places.keys() if self.before is not None else frozenset()
         spread |= {name for name in self.places.keys() & self.units.keys() if _is_everywhere(self.units[name])}
         loads = {name: self.loads[name] for name in self.nodes}
-        basis = Basis(self.units, self.nodes, loads, spread, frozenset(name for name, _, _ in self.failed))
+        basis = Basis(self.units, self.nodes, loads, spread, frozenset(self.together | {one[0] for one in self.failed}))
         return Shares(shares, reasons, self.waits_until if reasons else None, basis)
 
     def _instance(self, name: str, number: int, node: str) -> str:

@@ -112,7 +112,14 @@ def check(platform: Platform, before: Shares, after: Shares) -> None:
     for (name, number), places in where(before).items():
         now = found.get((name, number), [])
         for left in set(places) - set(now) if len(places) == 1 or not now else ():  # else it ran on every node
-            check_reason(platform, before, name, number, left)
+            if not was_separated(after, name, left):
+                check_reason(platform, before, name, number, left)
+
+
+def was_separated(shares: Shares, name: str, node: str) -> bool:
+    """Whether a node has all instances of a unit but one."""
+    places = [one for (unit, number), nodes in where(shares).items() if unit == name and number for one in nodes]
+    return 0 < places.count(node) == len(places) - 1
 
 
 def check_everything_is_placed(platform: Platform, shares: Shares, name: str) -> None:
@@ -127,6 +134,9 @@ def check_everything_is_placed(platform: Platform, shares: Shares, name: str) ->
     if unit.node.every:
         assert not takers - set(found.get((name, 0), ()))
         return
+    places = [node for (one, _), nodes in found.items() if one == name for node in nodes]
+    if len(places) > 1 and len({*places}) == 1:
+        assert not takers - {*places}, "one failure would end all instances"
     for number in range(1, unit.instances + 1) if unit.instances else (0,):
         if (name, number) not in found:
             assert not takers and (f"{name}.{number}" if number else name) in shares.reasons
@@ -169,7 +179,10 @@ def test_a_new_node_moves_nothing_that_is_well(seed: int) -> None:
     platform.nodes["new"] = Node("new", {"site": "north", "disk": "fast"})
     after = platform.place(before)
     stays = [name for name, node in platform.nodes.items() if not node.draining and name != "new"]
-    assert all(before.by_node[name].items() <= after.by_node[name].items() for name in stays)
+    for node in stays:
+        for name, _ in before.by_node[node].items() - after.by_node[node].items():
+            was_together = [one for one, share in before.by_node.items() if name in share] == [node]
+            assert was_together and was_separated(after, name, node)
 
 
 @settings(max_examples=50)

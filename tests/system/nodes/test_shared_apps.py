@@ -107,17 +107,17 @@ def test_an_earlier_release_returns_on_all_nodes(nodes: list[Site]) -> None:
     wait_for(lambda: [running(one).keys() for one in nodes] == [{"api.2", "db"}, {"api.1"}])
 
 
-def test_the_instances_of_a_dead_node_run_on_the_other_one_and_stay_there(nodes: list[Site]) -> None:
+def test_the_instances_of_a_dead_node_run_on_the_other_one_until_it_is_back(nodes: list[Site]) -> None:
     before, died_at = running(nodes[0]), time.monotonic()
     power_off(nodes[1])
     wait_for(lambda: "api.1" in running(nodes[0]))
     assert time.monotonic() - died_at < REPLACED_S + 1  # a busy machine
     nodes[1].hw("up", "-d").good()
-    wait_for(lambda: not running(nodes[1]))
-    assert before.items() <= running(nodes[0]).items() and "api.1" in running(nodes[0])
+    wait_for(lambda: [running(one).keys() for one in nodes] == [{"api.1", "db"}, {"api.2"}], "one on each node again")
+    assert running(nodes[0])["db"] == before["db"]
 
 
-def test_the_next_release_spreads_them_again_once_all_nodes_can_get_it(nodes: list[Site]) -> None:
+def test_the_next_release_waits_until_all_nodes_can_get_it(nodes: list[Site]) -> None:
     """Its source is on a node that the other one cannot call for a while."""
     identity = load(nodes[1].home)
     assert identity is not None

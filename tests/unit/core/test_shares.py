@@ -27,33 +27,40 @@ def test_instances_are_spread_and_what_has_no_node_stays_at_home() -> None:
     assert deployed().places() == {("db", 0): ["n1"], ("api", 1): ["n2"], ("api", 2): ["n1"]}
 
 
-def test_the_instances_of_a_node_that_vanishes_come_to_another_one_and_stay_there() -> None:
+def test_the_instances_of_a_node_that_vanishes_come_to_another_one_and_one_returns() -> None:
     made = deployed()
     made.is_gone("n2")
     made.lead()
     made.work("n1")
     assert made.places()[("api", 1)] == ["n1"]
     made.is_gone("n2", gone=False)
+    made.lead()
+    made.work("n1")
+    assert "n1" in made.places()[("api", 2)], "until it is ready on the other node"
     made.come_to_rest()
-    assert made.places() == {("db", 0): ["n1"], ("api", 1): ["n1"], ("api", 2): ["n1"]}
+    assert made.places() == {("db", 0): ["n1"], ("api", 1): ["n1"], ("api", 2): ["n2"]}
 
 
 def test_a_release_spreads_again_what_a_vanished_node_had() -> None:
-    made = deployed()
+    made, four = ModelCluster(1, 2), {"api": PlacedUnit(node=ANY, instances=4)}
+
+    def on_n2() -> int:
+        made.come_to_rest()
+        return list(made.places().values()).count(["n2"])
+
+    made.deploy(1, four)
+    assert on_n2() == 2
     made.is_gone("n2")
     made.come_to_rest()
     made.is_gone("n2", gone=False)
-    made.come_to_rest()
-    made.deploy(2, {name: replace(unit, run="r1") for name, unit in API.items()})  # it replaces nothing
-    made.come_to_rest()
-    assert made.places() == {("db", 0): ["n1"], ("api", 1): ["n1"], ("api", 2): ["n1"]}
+    assert on_n2() == 1
+    made.deploy(2, {name: replace(unit, run="r1") for name, unit in four.items()})  # it replaces nothing
+    assert on_n2() == 1
     made.unbuildable.add(3)
-    made.deploy(3, API)
-    made.come_to_rest()
-    assert made.places() == {("db", 0): ["n1"], ("api", 1): ["n1"], ("api", 2): ["n1"]}
-    made.deploy(4, API)
-    made.come_to_rest()
-    assert made.places() == {("db", 0): ["n1"], ("api", 1): ["n1"], ("api", 2): ["n2"]}
+    made.deploy(3, four)
+    assert on_n2() == 1
+    made.deploy(4, four)
+    assert on_n2() == 2
 
 
 def test_an_app_from_a_single_node_is_spread_by_its_next_release() -> None:
