@@ -24,6 +24,7 @@ from headworks.nodes.identity import Identity, server_name
 from headworks.nodes.nginx import BROWSERS, NODES, place_of
 
 Served = Mapping[str, Publish]  # by the names of the services
+LEFT_OUT_S = 10
 NODE_PORT = "p{}"  # the first part of the server name
 
 
@@ -207,15 +208,20 @@ def _for_browsers(ports: Ports, folder: str) -> Iterator[str]:
 
 
 def _servers(ports: Ports, unit: str, folder: str) -> str:
-    """Where a service runs. This node stands there twice: after an instance has failed, another one is tried."""
+    """Where a service runs. This node stands there twice: after an instance has failed, another one is tried.
+
+    While it is ready here, a node that has failed is left out for some time: without the shared store nobody tells
+    that a node is down, and its share of the requests would wait for the timeout.
+    """
+    fails = f"max_fails=1 fail_timeout={LEFT_OUT_S}s" if unit in ports.ready else "max_fails=0"
     places = [
-        f"unix:{folder}/{_socket(name, node.served[unit].port)}"
+        f"unix:{folder}/{_socket(name, node.served[unit].port)} {fails}"
         for name, node in sorted(ports.others.items())
         if unit in node.served
     ]
     if unit in ports.ready or not places:  # if it runs nowhere, clients wait for it here, or are refused
-        places += [f"127.0.0.1:{ports.here[unit].port}"] * 2
-    return "".join(f"        server {place} max_fails=0;\n" for place in places)
+        places += [f"127.0.0.1:{ports.here[unit].port} max_fails=0"] * 2
+    return "".join(f"        server {place};\n" for place in places)
 
 
 def _socket(node: str, port: int) -> str:

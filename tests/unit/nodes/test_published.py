@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from socketserver import TCPServer
 
 import pytest
 
@@ -117,3 +118,19 @@ def test_a_port_that_another_program_has_does_not_stop_nginx(shop: int, tmp_path
     others = {"edge-1": Neighbour(f"127.0.0.1:{free_port()}", "1A", {"a/web": Publish(shop), "a/db": Publish(free)})}
     with nginx(folder, configuration(Ports(first, {}, frozenset(), others, {}, module(), taken)), free):
         assert taken_ports(folder / "nginx.conf", (shop, free)) == {shop}, "its own port is not taken"
+
+
+def test_a_node_that_does_not_answer_gets_few_requests_while_the_service_runs_here(shop: int, tmp_path: Path) -> None:
+    first = Authority().node(tmp_path / "first", "first", f"127.0.0.1:{three_ports()}")
+    web, calls = {"shop/web": Publish(shop, NAME)}, list[object]()
+    with TCPServer(("127.0.0.1", free_port()), lambda *_: calls.append(1)) as broken:  # type: ignore[arg-type]
+        thread = threading.Thread(target=broken.serve_forever, args=(0.01,))
+        thread.start()
+        others = {"edge-1": Neighbour(f"127.0.0.1:{broken.server_address[1]}", "1A", web)}
+        try:
+            with node(first._replace(address=f"127.0.0.1:{free_port()}"), web, others) as port:
+                assert {ask(port)[0] for _ in range(30)} == {200}
+        finally:
+            broken.shutdown()
+            thread.join()
+    assert 1 <= len(calls) <= 6, "one for each worker and period; a third of all without that"
