@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from headworks.core.apply_upgrade import use_release
 from headworks.core.deployed_apps import release_of
-from headworks.core.draft import Draft, put_deployment, put_release, record_event
+from headworks.core.draft import Draft, put_deployment, put_instance, put_release, record_event
 from headworks.core.placement import share_of
 from headworks.model.events import ReleasePrepared, ShareApplied
 from headworks.model.placement import Here, Shares
@@ -66,7 +66,11 @@ def share_applied(draft: Draft, event: ShareApplied, now: Now) -> None:
     for number in numbers:
         if (release := release_of(draft, app, number)) is not None:
             put_release(draft, restricted(release, event.units))
+    new = [full for name in event.came_held if (full := f"{app}/{name}") not in draft.instances]
     use_release(draft, app, now, is_held=event.held)
+    for name in new:
+        if name in draft.instances:
+            put_instance(draft, draft.instances[name], held=True)
     named = sorted(_instances(event.units))
     text = ", ".join(named[:NAMED_MAX]) + (f" and {len(named) - NAMED_MAX} more" if len(named) > NAMED_MAX else "")
     record_event(draft, "ShareApplied", app, now, f"{app}: this node runs {text}", instances=named)

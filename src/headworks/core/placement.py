@@ -30,7 +30,7 @@ import msgspec
 from msgspec import Struct
 
 from headworks.core.upgrade_waves import awaited_for, needs
-from headworks.model.placement import NODE_LEASE_S, Here, Node, NodeChoice, Shares, is_placed_singly, may_move
+from headworks.model.placement import NODE_LEASE_S, STAYS, Here, Node, NodeChoice, Shares, is_placed_singly, may_move
 from headworks.model.specs import UnitSpec
 from headworks.sizes import size
 
@@ -426,7 +426,7 @@ class _Placement:
             return lack
         if self.nodes[had].gone_at is not None and self.waits_until is not None:
             return f"{lack}, nor do many others: what it runs is moved if that lasts"
-        return f"{lack}, but it stays there: {self._why_nowhere(unit, had)}"
+        return f"{lack}, {STAYS}: {self._why_nowhere(unit, had)}"
 
     def _why_nowhere(self, unit: UnitSpec, had: str) -> str:
         """Why no node can take an instance, apart from the one that has it."""

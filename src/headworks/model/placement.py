@@ -12,6 +12,7 @@ import msgspec
 
 NODE_LEASE_S = 6.0  # a node that has not reported for this time counts as gone
 UNIT_LEASE_S = 6.0  # of an exclusive unit, unless it has a `lease:` of its own
+STAYS = "but it stays there"  # in the reason of an instance that has a node
 
 Here = tuple[int, ...] | None  # the numbers of a unit's instances on one node; None: all that the unit has there
 

@@ -89,9 +89,25 @@ async def connect(identity: Identity, node: Peer, path: str = STORE_PATH) -> Cli
 
 
 def context_of(identity: Identity) -> ssl.SSLContext:
-    """What this node needs to call others."""
-    context = client_context((Path(identity.home) / Layout.NODE_AUTHORITY).read_text())
-    context.load_cert_chain(Path(identity.home) / Layout.NODE_CERTIFICATE, Path(identity.home) / Layout.NODE_KEY)
+    """What this node needs to call others. Raises Unavailable."""
+    return with_own_keys(client_context(""), identity)
+
+
+def with_own_keys(context: ssl.SSLContext, identity: Identity) -> ssl.SSLContext:
+    """This context, with the authority, the certificate and the key of a node. Raises Unavailable, with the file."""
+    names = Layout.NODE_AUTHORITY, Layout.NODE_CERTIFICATE, Layout.NODE_KEY
+    authority, certificate, key = (Path(identity.home, name) for name in names)
+    file = authority
+    try:
+        context.load_verify_locations(file)
+        file = certificate
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(file)
+        file = key
+        context.load_cert_chain(certificate, key, password="")
+    except OSError as error:
+        reason = "it is damaged, or of another node" if isinstance(error, ssl.SSLError) else str(error.strerror).lower()
+        hint = f"restore it from a backup, or `hw node rm {identity.name} --force` here and join again"
+        raise Unavailable(f"cannot use {file}: {reason}", hint=hint) from error
     return context
 
 
@@ -100,7 +116,8 @@ def client_context(authority: str) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_ecdh_curve("prime256v1")  # with OpenSSL 3.0 a handshake takes a third of the time that X25519 needs
-    context.load_verify_locations(cadata=authority)
+    if authority:
+        context.load_verify_locations(cadata=authority)
     return context
 
 

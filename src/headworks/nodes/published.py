@@ -210,7 +210,7 @@ def _for_browsers(ports: Ports, folder: str) -> Iterator[str]:
 def _servers(ports: Ports, unit: str, folder: str) -> str:
     """Where a service runs. This node stands there twice: after an instance has failed, another one is tried.
 
-    While it is ready here, a node that has failed is left out for some time: without the shared store nobody tells
+    While it is ready here, a node that has failed is left out for some time: without the shared store no leader says
     that a node is down, and its share of the requests would wait for the timeout.
     """
     fails = f"max_fails=1 fail_timeout={LEFT_OUT_S}s" if unit in ports.ready else "max_fails=0"

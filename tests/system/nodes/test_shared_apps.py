@@ -144,6 +144,17 @@ def test_a_drained_node_is_emptied_except_for_what_only_it_can_run(nodes: list[S
     assert "drained" in nodes[0].hw("node", "ls").out
     nodes[0].hw("node", "drain", "first", "--end").good()
     assert "drained" not in nodes[0].hw("node", "ls").out
+    wait_for(lambda: [running(one).keys() for one in nodes] == [{"api.2", "db"}, {"api.1"}], "one on each node again")
+
+
+def test_a_held_instance_does_not_start_on_its_next_node(nodes: list[Site]) -> None:
+    nodes[1].hw("hold", "shop/api.1").good()
+    nodes[0].hw("node", "drain", "edge", "--timeout", "60").good()
+    assert nodes[0].units()["api.1"]["pid"] is None and nodes[0].hw("start", "shop/api.1").code != 0
+    nodes[0].hw("unhold", "shop/api.1").good()
+    wait_for(lambda: "api.1" in running(nodes[0]))
+    nodes[0].hw("node", "drain", "edge", "--end").good()
+    wait_for(lambda: [running(one).keys() for one in nodes] == [{"api.1", "db"}, {"api.2"}])
 
 
 def test_an_app_is_stopped_and_started_on_all_nodes(nodes: list[Site]) -> None:
@@ -160,7 +171,8 @@ def test_an_instance_that_fits_nowhere_has_a_reason(nodes: list[Site]) -> None:
     (folder / "app.yaml").write_text(text)
     done = nodes[0].hw("deploy", str(folder))
     assert done.code == 5 and "a has no node: " in done.err and "it needs 9.0 TB" in done.err
-    assert "it needs 9.0 TB" in nodes[1].hw("status").out
+    status = nodes[1].hw("status")
+    assert status.code == 3 and "it needs 9.0 TB" in status.out and "and 1 without a node" in status.out
     assert "large/a is waiting" in nodes[1].hw("why", "large/a").good().out
     nodes[1].hw("app", "remove", "large").good()
 

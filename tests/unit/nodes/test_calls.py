@@ -90,3 +90,13 @@ def test_certificates_are_made_in_a_process_of_their_own(plant: Authority) -> No
     assert set(signed) == {"certificate", "serial"} and int(signed["serial"], 16)
     with pytest.raises(Refused, match="cannot sign this request"):
         certificates.made("sign", **plant.own, request="none", name="edge-1", platform="plant")
+
+
+@pytest.mark.parametrize("name", ["authority.pem", "certificate.pem", "key.pem"])
+def test_a_file_that_is_empty_or_missing_is_named(tmp_path: Path, name: str) -> None:
+    identity = Authority().node(tmp_path, "first", "127.0.0.1:1")
+    file = tmp_path / "runtime/node" / name
+    for spoil, reason in ((lambda: file.write_text(""), "it is damaged"), (file.unlink, "no such file")):
+        spoil()
+        with pytest.raises(Unavailable, match=f"cannot use {file}: {reason}"):
+            call(identity, identity.first_peer, "GET", "/")

@@ -22,7 +22,7 @@ from headworks.cli.platform_start import EarlyBoot, nothing_left, start
 from headworks.cli.progress import retry_while_away
 from headworks.cli.text import Display, clock, columns, many
 from headworks.client import ANY_BYTES, Answer, Client, find_home
-from headworks.errors import NotFound
+from headworks.errors import Conflict, NotFound
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 JOIN_S = 120.0
@@ -291,10 +291,15 @@ def drain(cli: CliContext, name: str, ends: bool, timeout_s: float | None) -> No
 def _until_empty(cli: CliContext, client: Client, name: str, timeout_s: float | None) -> Answer:
     """What a node still runs when nothing moves or ends any more. Exit 124 when that takes longer than `timeout_s`."""
     deadline, told = None if timeout_s is None else time.monotonic() + timeout_s, set[str]()
+    has_begun = False
     while True:
         known = retry_while_away(client, lambda: client.call("GET", "/v1/shares"))["shares"]
         share: Answer = next((one for one in known if one["node"] == name), {"draining": False})
-        waits = _waits(share)
+        if has_begun and not share["draining"]:
+            raise Conflict(
+                f"cannot empty {name}: its drain was ended, or the node removed", hint="`hw node ls` shows it"
+            )
+        has_begun, waits = share["draining"], _waits(share)
         if waits is None:
             return share
         for text in waits:

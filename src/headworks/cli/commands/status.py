@@ -50,7 +50,7 @@ def status(cli: CliContext, name: str | None, at: str | None) -> None:
     view = platform_view if name is None else unit_view
     cli.show(answer, lambda shown, display: view(shown, display, _more(client.at_once(), name, answer)))
     unmet = answer.get("unmet") if name is None else [one for one in answer["instances"] if not one["unit"]["ok"]]
-    if unmet or trouble_of(answer) or answer.get("topics_trouble") or answer.get("unreachable"):
+    if unmet or trouble_of(answer) or any(map(answer.get, ("topics_trouble", "unreachable", "without_node"))):
         raise click.exceptions.Exit(Exit.UNMET)
 
 
@@ -142,6 +142,8 @@ def platform_view(answer: Answer, display: Display, more: Answer) -> list[str]:
         good, colour = f"{many(count, 'instance')}; topics have problems", "red"
     elif unmet:
         good, colour = f"{len(unmet)} of {many(count, 'instance')} not as wanted", "red"
+    elif nowhere := answer.get("without_node"):
+        good, colour = f"{many(count, 'instance')}, and {len(nowhere)} without a node", "red"
     else:
         good, colour = f"{many(count, 'instance')}, all as wanted", "green"
     called = more.get("label") or answer["platform"]
@@ -233,6 +235,8 @@ def _worth_trying(answer: Answer) -> str:
         return "hw doctor"
     if answer["unmet"]:
         return f"hw why {short(_causes_first(answer)[0].partition(' ')[0])}"
+    if answer.get("without_node"):
+        return "hw app ls"
     if answer.get("machine"):
         return "hw health"
     return "hw top" if answer["counts"] else "hw up FOLDER"

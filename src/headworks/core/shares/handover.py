@@ -13,6 +13,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from headworks.core.shares.cluster import NOTHING, Cluster
 from headworks.core.shares.releases import BACK
 from headworks.model.placement import Here, is_placed_singly
@@ -51,6 +53,7 @@ class Handover:
     def __init__(self, cluster: Cluster, apps: Mapping[str, SharedApp], placed: Placed) -> None:
         self.cluster, self.apps, self.placed = cluster, apps, placed
         self._brought = _brought(cluster, apps)
+        self._on_hold: dict[str, set[str]] = {}  # by app
 
     def brings(self, node: str) -> bool:
         """Whether a node runs an app that no share names yet."""
@@ -71,8 +74,24 @@ class Handover:
             leaving = {one: here for one in units if (here := _without(units[one], target.get(one, ()))) != ()}
             if units:
                 is_held = state.hold is not None and state.hold.held
-                found[name] = AppShare(turn.release, units, turn.request, turn.is_new, turn.is_back, is_held, leaving)
+                made = AppShare(turn.release, units, turn.request, turn.is_new, turn.is_back, is_held, leaving)
+                found[name] = replace(made, came_held=self._came_held(name, made, before.apps.get(name)))
         return NodeShare(found, self.cluster.nodes[node].draining, before.leader)
+
+    def _came_held(self, app: str, share: AppShare, before: AppShare | None) -> tuple[str, ...]:
+        """The instances that an operator has held before they came to this node: they must not start there."""
+        had, found = before.instances() if before is not None else [], before.came_held if before is not None else ()
+        if app not in self._on_hold:
+            shares = ((node, self.cluster.share(node, app)) for node in self.cluster.nodes)
+            self._on_hold[app] = {
+                name for node, one in shares if one is not None for name in self._held(node, app, one)
+            }
+        return tuple(one for one in share.instances() if one in (found if one in had else self._on_hold[app]))
+
+    def _held(self, node: str, app: str, share: AppShare) -> set[str]:
+        """What a node holds, or is going to."""
+        found = {*self.cluster.report(node, app).on_hold, *(() if self.cluster.has_share(node) else share.came_held)}
+        return found.intersection(share.instances()) if found else found
 
     def _units(self, app: str, node: str, turn: _Turn, target: Units) -> Iterator[tuple[str, Here]]:
         """The units of its release that a node runs, with its instances of them."""

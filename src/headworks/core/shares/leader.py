@@ -23,7 +23,7 @@ from headworks.model.placement import Here, Shares
 from headworks.model.shares import NodeShare, SharedApp, Units
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Now
-from headworks.names import app_of, split_app
+from headworks.names import app_of, split_app, split_instance
 
 STEPS_MAX = 100  # that may follow from one change; more is a bug of ours
 REASONS_MAX = 100  # of one app
@@ -112,7 +112,10 @@ def _replaced(cluster: Cluster, name: str, app: SharedApp) -> set[str]:
     shares = (cluster.share(node, name) for node in cluster.nodes)
     if old is None or new is None or any(share is not None and share.release == app.goal for share in shares):
         return set()
-    units = {unit: one.run for unit, one in new.units.items() if one.run and unit in old.units}
+    held = {
+        split_instance(one)[0] for node in cluster.nodes for one in cluster.report(node, name).on_hold
+    }  # these stay
+    units = {unit: one.run for unit, one in new.units.items() if one.run and unit in old.units and unit not in held}
     return {f"{name}/{unit}" for unit, run in units.items() if run != old.units[unit].run}
 
 

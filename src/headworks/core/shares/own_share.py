@@ -19,7 +19,7 @@ from headworks.core.elsewhere import waits_for
 from headworks.core.placement import matches
 from headworks.core.rollout import HEALTHY
 from headworks.model.events import Requested, ShareApplied, UpgradeControlled, UpgradeRequested
-from headworks.model.placement import Here, Node
+from headworks.model.placement import Here, Node, may_move
 from headworks.model.releases import Deployment, Release
 from headworks.model.shares import AppReport, AppShare, NodeShare, SharedApp, SharedRelease, Wanted
 from headworks.model.state import Now, Request, State
@@ -103,10 +103,10 @@ def next_event(
         return (
             None
             if restricted(release, share.units) == release
-            else ShareApplied(app, share.release, share.units, share.held)
+            else ShareApplied(app, share.release, share.units, share.held, share.came_held)
         )
     if deployment is None and not share.is_new:
-        return ShareApplied(app, share.release, share.units, share.held)
+        return ShareApplied(app, share.release, share.units, share.held, share.came_held)
     name = request_id(node, share.request)
     if _has_failed(release, name):
         return None
@@ -124,7 +124,7 @@ def _during_upgrade(state: State, deployment: Deployment, share: AppShare) -> Sh
     used = [one for number in (rollout.old, rollout.new) if (one := release_of(state, app, number)) is not None]
     if all(restricted(one, share.units) == one for one in used):
         return None
-    return ShareApplied(app, share.release, share.units, share.held)
+    return ShareApplied(app, share.release, share.units, share.held, share.came_held)
 
 
 def report_of(state: State, app: str, share: AppShare | None, node: str) -> AppReport:
@@ -135,6 +135,8 @@ def report_of(state: State, app: str, share: AppShare | None, node: str) -> AppR
     found = AppReport(
         release, "upgrading" if is_busy else "runs", coming=_coming(state, app), held=_is_held(state, app)
     )
+    if share is not None and not share.held:
+        found = replace(found, on_hold=_on_hold(state, app))
     if is_busy:
         found = replace(found, waits_for=waits_for(state, app))
     wanted = release_of(state, app, share.release) if share is not None else None
@@ -154,6 +156,13 @@ def _is_held(state: State, app: str) -> bool:
     """Whether all its units are stopped."""
     mine = [one for one in state.instances.values() if one.unit.startswith(f"{app}/")]
     return bool(mine) and all(one.held and one.run is None for one in mine)
+
+
+def _on_hold(state: State, app: str) -> tuple[str, ...]:
+    """Held instances of services that may move. Tasks take their hold along in `core/task_records.py`."""
+    held = ((one.name, state.unit(one.unit)) for one in state.instances.values() if one.held)
+    mine = ((name, unit) for name, unit in held if unit is not None and unit.app == app)
+    return tuple(sorted(split_app(name)[1] for name, unit in mine if unit.kind == "service" and may_move(unit.node)))
 
 
 def _coming(state: State, app: str) -> dict[str, Here]:

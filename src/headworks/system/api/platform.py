@@ -26,6 +26,7 @@ from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.hanging_tasks import why_hanging
 from headworks.system.api.logs import run_output
 from headworks.system.api.pools import PoolShape, pool_shapes
+from headworks.system.api.shared_apps import without_node
 from headworks.system.api.snapshot import GONE, Snapshot, counts, is_met, why_idle, why_late
 
 OUTPUT_OF_MAX = 10  # instances
@@ -65,6 +66,7 @@ class Platform(JoinedAnswer, frozen=True):
     cluster: str = ""  # an external Kafka cluster: asked (not known yet), reached or away
     topics_warning: str = ""  # what may go wrong with topics in a cluster
     damages: list[dict[str, str]] = NONE  # on the disk: `text` says what is lost, `fix` what to do
+    without_node: list[str] = NONE  # instances that no node can take; `upgrades` has the reasons
     output: list[FailedOutput] = NONE  # of instances in `unmet` that do not wait for others
     machine: list[str] = NONE  # what is wrong with the machine: `hw health`
     upgrades: list[str] = NONE  # those on their way, and what was rolled back
@@ -131,6 +133,7 @@ async def platform(context: ApiContext, http: Http) -> Platform:
         counts=counts(snapshot),
         unmet=unmet(snapshot),
         stopped=stopped(snapshot),
+        without_node=without_node(context),
         store={
             "rev": status.rev,
             "size_bytes": status.size_bytes,

@@ -15,6 +15,7 @@ import msgspec
 from headworks.core.apply_share import whole
 from headworks.core.deployed_apps import release_of
 from headworks.errors import Conflict, NotFound, Unavailable
+from headworks.model.placement import STAYS
 from headworks.model.releases import Release
 from headworks.model.shares import Ended, NodeShare, SharedApp, SharedRelease
 from headworks.system.api.app_shapes import (
@@ -203,6 +204,14 @@ def notes(context: ApiContext) -> Iterator[str]:
             has = f"{name} has {known[app.current].name}, because a newer release was rolled back"
             yield f"{has}: {known[last.tried].name}: {last.reason}"
         yield from (f"{name}/{one}: {reason}" for one, reason in list(app.reasons.items())[:REASONS_MAX])
+
+
+def without_node(context: ApiContext) -> list[str]:
+    """The instances that run nowhere, because no node can take them."""
+    apps = context.nodes.apps.registry.apps if context.nodes.apps is not None else {}
+    return [
+        f"{name}/{one}" for name, app in sorted(apps.items()) for one, why in app.reasons.items() if STAYS not in why
+    ]
 
 
 def _places(app: str, shares: Mapping[str, NodeShare]) -> dict[str, list[str]]:

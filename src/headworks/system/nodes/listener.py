@@ -15,12 +15,11 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from headworks.errors import Error, Unavailable
-from headworks.home import Layout
 from headworks.host.boot_client_blocking import ask, return_listener, take_listener
+from headworks.nodes.calls import with_own_keys
 from headworks.nodes.identity import PORT, Identity, host_and_port, joined
 from headworks.sockets import BACKLOG
 from headworks.system.boot.messages import NODE_SOCKET
@@ -174,9 +173,7 @@ class _Waiting(asyncio.Protocol):
 
 
 def _context(identity: Identity) -> ssl.SSLContext:
-    context, home = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), Path(identity.home)
+    context = with_own_keys(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), identity)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.load_cert_chain(home / Layout.NODE_CERTIFICATE, home / Layout.NODE_KEY)
-    context.load_verify_locations(home / Layout.NODE_AUTHORITY)
     context.verify_mode = ssl.CERT_OPTIONAL  # a machine that wants to join has none yet
     return context
