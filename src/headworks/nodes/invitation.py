@@ -59,7 +59,7 @@ def digest_of_authority(certificate: str) -> bytes:
 
 def read(word: str) -> Invitation:
     """What a word says. Raises Refused when it is not as `hw node invite` has printed it."""
-    word = re.sub(r"\s", "", word)
+    word = re.sub(r"\s", "", re.split(r"\bjoin\s", word)[-1])  # also the whole line
     try:
         data = urlsafe_b64decode(word + "=" * (-len(word) % 4))
         said, check = data[:-4], data[-4:]

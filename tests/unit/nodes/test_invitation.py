@@ -15,6 +15,8 @@ def test_a_word_says_what_was_written() -> None:
     word = INVITED.word
     assert invitation.read(word) == INVITED
     assert invitation.read(f" {word[:40]}\n  {word[40:]}\n") == INVITED  # as a mail may break it
+    for line in (f"hw node join {word}\n", f"    sudo ./boot.sh --join {word}\r\n"):
+        assert invitation.read(line) == INVITED
     assert word.replace("-", "").replace("_", "").isalnum() and word[0] != "-" and len(word) < 100
 
 

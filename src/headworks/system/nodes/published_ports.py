@@ -190,10 +190,11 @@ def _is_ready(instance: Instance, *, was_ready: bool) -> bool:
 def _is_certificate(file: Path) -> bool:
     """Whether nginx can use it: else it would not start at all."""
     try:
-        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(file)
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(file, password="")  # else OpenSSL asks the terminal
         return True
     except OSError as error:
-        log(f"cannot use the certificate {file}: {error}")
+        wanted = "it needs the certificates and their key without a passphrase, as PEM, each beginning on a new line"
+        log(f"cannot use the certificate {file}: {wanted if isinstance(error, ssl.SSLError) else error.strerror}")
         return False
 
 

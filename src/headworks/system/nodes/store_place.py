@@ -15,9 +15,8 @@ from urllib.parse import quote
 import msgspec
 
 from headworks import files
-from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import Reference, VariableError, expand, late_references
-from headworks.config.secrets import read_secret
+from headworks.config.secrets import read_password, read_secret
 from headworks.config.store_address import EMBEDDED
 from headworks.errors import Corrupt, Refused
 from headworks.home import Layout
@@ -78,7 +77,7 @@ def own_secrets(home: Path, address: str) -> dict[str, StoreSecret]:
     for kind, name in late_references(address):
         path = Path(home, Layout.SECRETS, name) if kind == "secret" else Path(name)
         with suppress(Refused, OSError):
-            text = read_secret(str(home), name) if kind == "secret" else read_text(path, f"file `{name}`")
+            text = read_secret(str(home), name) if kind == "secret" else read_password(path, f"file `{name}`")
             if text is not None:
                 found[f"{kind}:{name}"] = StoreSecret(text, os.stat(path).st_mtime)
     return found
