@@ -11,7 +11,8 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -48,6 +49,7 @@ from headworks.system.requests import validate_release
 
 COMMIT_S = 60.0
 GATHER_S = 0.1  # changes that come together are reported together
+TELL_S = 2.0
 ROUND_BYTES = 100_000_000  # another kernel leaves a little more or less memory
 Change = ShareApplied | UpgradeControlled | UpgradeRequested
 
@@ -206,6 +208,14 @@ class OwnShare:
             await self._store.put(f"{REPORTS}/{self._name}", encode(report))
             self._reported = report
 
+    async def tell_holds(self) -> None:
+        """Wait until the leader can know what is held here, if the store answers: a drain may be the next command."""
+        self._wake.set()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(TELL_S):
+                while _holds((self._reported or NodeReport()).apps.items()) != _holds(self._apps()):
+                    await asyncio.sleep(GATHER_S / 4)
+
     def _apps(self) -> Iterator[tuple[str, AppReport]]:
         for app in sorted(self.apps()):
             share = self.known.share.apps.get(app)
@@ -214,6 +224,10 @@ class OwnShare:
             if share is not None and request == share.request and reason:
                 report = msgspec.structs.replace(report, tried=request, failed=reason)
             yield app, report
+
+
+def _holds(reports: Iterable[tuple[str, AppReport]]) -> set[tuple[str, str]]:
+    return {(app, name) for app, report in reports for name in report.on_hold}
 
 
 def _is_done(state: State, event: Change) -> bool:
