@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import signal
 import subprocess
 
 import pytest
 
 from headworks.client.boot import pid_of
+from headworks.home import Layout
 from support.cli import HW, site
 from support.waiting import wait_for
 
@@ -68,10 +70,11 @@ def test_other_ends(units: str, words: list[str], code: int) -> None:
         assert pid_of(here.home) is None
 
 
-def test_a_restart_is_no_end_and_a_signal_stops_everything() -> None:
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+def test_a_restart_is_no_end_and_a_signal_stops_everything(number: int) -> None:
     with site() as here:
         here.write(DB)
-        words = [HW, "up", ".", "--exit-with", "db"]
+        words = ["env", "--default-signal=HUP", HW, "up", ".", "--exit-with", "db"]  # the tests may run under nohup
         with subprocess.Popen(words, env=here.environment(), cwd=here.folder, stdout=subprocess.PIPE) as command:
             try:
                 assert command.stdout is not None and b"open" in command.stdout.readline()
@@ -79,8 +82,8 @@ def test_a_restart_is_no_end_and_a_signal_stops_everything() -> None:
                 here.hw("restart", "db").good()
                 wait_for(lambda: b"open" in command.stdout.readline(), "the output of the next run")
             finally:
-                command.terminate()
-            assert command.wait(60) == 143
+                command.send_signal(number)
+            assert command.wait(60) == 128 + number
         assert pid_of(here.home) is None
 
 
@@ -93,5 +96,13 @@ def test_a_unit_of_a_deployed_app_ends_the_platform() -> None:
         here.hw("deploy", str(here.root / "shop")).good()
         here.hw("down").good()
         (here.home / "modules/shop/data/end").touch()
+        log = here.home / Layout.SYSTEM_LOG
+        log.unlink()
+        for path in (["."], []):
+            done = here.hw("up", *path, "--exit-with", "shop/tll")
+            assert done.code == 4 and "shop/till" in done.err and not log.exists(), "nothing has started"
         done = here.hw("up", ".", "--exit-with", "shop/till", timeout_s=60)
         assert done.code == 7, done
+        here.write(DB + "include: [../shop/app.yaml]\n")  # only the running platform refuses an app that is deployed
+        done = here.hw("up", ".", "--exit-with", "db", timeout_s=60)
+        assert done.code and "deployed" in done.err and pid_of(here.home) is None, done

@@ -16,7 +16,7 @@ import sys
 import time
 from collections.abc import Collection, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
@@ -40,8 +40,8 @@ from headworks.cli.progress import Progress, check_writable, print_last_output, 
 from headworks.cli.text import many
 from headworks.client import Answer, Client, find_home, name_of
 from headworks.errors import NotFound, Refused
-from headworks.home import Layout, apps_folder
-from headworks.names import resolve_all, short, short_names
+from headworks.home import Layout
+from headworks.names import short, short_names
 
 if TYPE_CHECKING:
     from headworks.config import Loaded, Plan
@@ -96,32 +96,39 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
     if is_tied and has_run and early is None:
         hint = f"`{find_home.command(client.home)} down` first; `hw run NAME` runs a task in it"
         raise Refused("cannot end the platform with a unit: it runs already", hint=hint)
+    if is_tied:
+        from headworks.cli.exit_with import ExitWith, check_names, run_until_end, stopped_on_failure
+
+        with nothing_left(client.home, early):
+            check_names(how["exit_with"], loaded.spec if loaded else None, Path(client.home))
+        with stopped_on_failure(cli):
+            _start(cli, client, loaded, early, _Start(has_run, how["again"]))
+            run_until_end(cli, client, ExitWith(how["exit_with"], how["exit_with_any"], began, how["timeout_s"]))
+    _start(cli, client, loaded, early, _Start(has_run, how["again"]))
+    _go_on(cli, client, how["timeout_s"], wait=wait, detach=detach)
+
+
+class _Start(NamedTuple):
+    """`has_run`: the platform ran before this command. `again`: the option."""
+
+    has_run: bool
+    again: bool
+
+
+def _start(cli: CliContext, client: Client, loaded: Loaded | None, early: EarlyBoot | None, how: _Start) -> None:
+    """See that the platform runs, with this configuration or else with the one applied last."""
     if loaded is not None:
         with nothing_left(client.home, early):
-            _check_names(how["exit_with"], loaded, Path(client.home))
-            move_apps(cli, loaded, runs=has_run)
+            move_apps(cli, loaded, runs=how.has_run)
             start_with(client, loaded, _who(), early)
-            planned = apply(cli, client, loaded, again=how["again"])
-        if has_run:
+            planned = apply(cli, client, loaded, again=how.again)
+        if how.has_run:
             warn_of_outdated(cli, client, planned.restarted)
     else:
         start(client)
         warn_of_edits(cli, client)
-        if has_run:
+        if how.has_run:
             warn_of_outdated(cli, client)
-    if is_tied:
-        from headworks.cli.exit_with import ExitWith, run_until_end
-
-        run_until_end(cli, client, ExitWith(how["exit_with"], how["exit_with_any"], began, how["timeout_s"]))
-    _go_on(cli, client, how["timeout_s"], wait=wait, detach=detach)
-
-
-def _check_names(names: Sequence[str], loaded: Loaded, home: Path) -> None:
-    """Raises NotFound for a name of `--exit-with` before anything starts. Only the running platform knows the units of
-    deployed apps.
-    """
-    if names and not any(Path(apps_folder(home)).glob("*/version")):
-        resolve_all(names, (name for one in loaded.spec.units.values() for name in one.instance_names()))
 
 
 def _go_on(cli: CliContext, client: Client, timeout_s: float | None, *, wait: bool, detach: bool) -> None:
