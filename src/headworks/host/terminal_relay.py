@@ -24,6 +24,7 @@ from contextlib import suppress
 SIZE = (24, 80)  # lines, columns
 TERM = b"xterm"
 PART_BYTES = 65_536
+LINE_BYTES_MAX = 4000  # Linux drops what a line has beyond 4095 bytes, unless the program reads single keys
 LOCK_FD = 63  # as in `hwboot/spawn.py`: each process of a run holds it
 CLOSED_S = 1.0  # how often a closed terminal is tried: a program may open /dev/tty again
 CANNOT_START = 127
@@ -40,14 +41,35 @@ def open_terminal() -> tuple[int, int]:
     return master, slave
 
 
+def with_long_lines_whole(master: int, typed: bytes, column: int) -> tuple[bytes, int]:
+    """What to type so that nothing of a long line is dropped, and the length of the line after it. Ctrl-D within a line
+    hands its beginning to the program, and is no end of input. `column`: the length of the line so far.
+    """
+    settings = termios.tcgetattr(master)
+    if not settings[3] & termios.ICANON:
+        return typed, 0
+    hand_over, made = settings[6][termios.VEOF], bytearray()
+    for line in typed.splitlines(keepends=True):
+        rest = line
+        while column + len(rest.rstrip(b"\r\n")) > LINE_BYTES_MAX:
+            made += rest[: LINE_BYTES_MAX - column] + hand_over
+            rest, column = rest[LINE_BYTES_MAX - column :], 0
+        made += rest
+        column = 0 if rest.endswith((b"\n", b"\r", hand_over)) else column + len(rest)
+    return bytes(made), column
+
+
 def relay(master: int) -> None:
     """Copy in both directions. Input that the program does not read holds up no output."""
     os.set_blocking(master, False)
-    typed, inputs = b"", [0]
+    os.set_blocking(0, False)  # in an upgrade another run reads the same FIFO, and may be faster
+    typed, column, inputs = b"", 0, [0]
     while True:
         readable, writable, _ = select.select([master, *([] if typed else inputs)], [master] if typed else [], [])
-        if 0 in readable and not (typed := os.read(0, PART_BYTES)):
-            inputs = []
+        if 0 in readable:
+            with suppress(BlockingIOError):
+                typed, column = with_long_lines_whole(master, os.read(0, PART_BYTES), column)
+                inputs = inputs if typed else []
         if writable:
             with suppress(OSError):
                 typed = typed[os.write(master, typed) :]

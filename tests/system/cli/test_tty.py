@@ -63,6 +63,9 @@ def test_the_program_has_the_pid_the_input_and_the_signals_and_outlives_boot(her
     (fifo,) = here.home.glob("runtime/units/main/talker/*/stdio/stdin")
     fifo.write_text("hello\n")
     wait_until_said("heard hello")
+    for length in (4000, 8001):  # a terminal takes lines of 4095 bytes
+        fifo.write_text(f"{'x' * length}\n")
+        wait_for(lambda n=length: f"heard {'x' * n}\n" in here.hw("logs", "talker", "--raw").out, "the long line")
     assert here.units()["talker"]["pid"] == pid
     here.hw("stop", "talker").good()
     wait_until_said("saved")
