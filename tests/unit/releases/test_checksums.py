@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import hashlib
 from pathlib import Path
 
@@ -36,6 +37,15 @@ def checked(folder: Path, checksum: bytes) -> str:
         f"SHA256  {OTHER}  C:\\dist\\shop 2.tgz\r\nSHA256  {SUM}  C:\\dist\\shop 1.tgz\r\n".encode(),
         f"SHA256 hash of shop 1.tgz:\r\n{SUM}\r\nCertUtil: -hashfile command completed successfully.\r\n".encode(),
         f"{OTHER}  shop 2.tgz\n{SUM}  ./shop 1.tgz\n".encode(),
+        f"{OTHER}  shop 2.tgz\0{SUM}  shop 1.tgz\0".encode(),
+        f"{OTHER} Ushop 2.tgz\n{SUM} Ushop 1.tgz\n".encode(),
+        f"{OTHER} *my shop 1.tgz\n{SUM} *shop 1.tgz\n{SUM} *shop 1.tgz\n".encode(),
+        f"\\SHA256 (dist\\\\shop 1.tgz) = {SUM}\n".encode(),
+        f"(stdin)= {SUM}\n".encode(),
+        f"sha256:{SUM}\n".encode(),
+        f"SHA2-256(shop 1.tgz)= {bytes.fromhex(SUM).hex(':')}\n".encode(),
+        f"SHA256 hash of file shop 1.tgz:\r\n{bytes.fromhex(SUM).hex(' ')}\r\n".encode(),
+        b"SHA256 (shop 1.tgz) = " + base64.b64encode(bytes.fromhex(SUM)),
     ],
 )
 def test_U2_it_fits(tmp_path: Path, checksum: bytes) -> None:
@@ -47,3 +57,9 @@ def test_U2_it_does_not_fit(tmp_path: Path, checksum: str) -> None:
     with pytest.raises(Refused, match="SHA-256"):
         checked(tmp_path, checksum.encode())
     assert not list(tmp_path.glob("modules/*"))
+
+
+def test_U2_a_checksum_that_cannot_be_read_is_not_skipped(tmp_path: Path) -> None:
+    (tmp_path / "shop.tgz.sha256").symlink_to("gone")
+    with pytest.raises(Refused, match="no such file"), checked_archive(tmp_path, tmp_path / "shop.tgz"):
+        pass

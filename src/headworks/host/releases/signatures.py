@@ -13,14 +13,16 @@ Who calls this: `cli/commands/deploy.py`.
 
 from __future__ import annotations
 
+import base64
 import codecs
 import hashlib
+import os
 import re
 import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path, PureWindowsPath
+from pathlib import Path
 
 from headworks.errors import Denied, NotFound, Refused
 from headworks.home import apps_folder
@@ -29,9 +31,10 @@ from headworks.host.releases.folders import CHECKSUM, SIGNATURE, ReleaseFolder
 SIGNERS = "allowed_signers"
 NAMESPACE = "file"
 CHECKSUM_BYTES_MAX = 1 << 20
-_SUM = re.compile(r"\\?(?P<sum>[0-9a-fA-F]{64})(?:\s+\*?(?P<name>.+))?")  # sha256sum
-_TAGGED_SUM = re.compile(r"SHA2?-?256 ?\((?P<name>.+)\) ?= ?(?P<sum>[0-9a-fA-F]{64})")  # BSD, OpenSSL
-_POWERSHELL_SUM = re.compile(r"(?:SHA256|Hash\s*:)\s+(?P<sum>[0-9a-fA-F]{64})(?:\s+(?P<name>.+))?")  # Get-FileHash
+_DIGEST = r"(?P<sum>(?:[0-9a-fA-F]{2}[ :]?){31}[0-9a-fA-F]{2}|[A-Za-z0-9+/]{43}=)"  # also in pairs, or in Base64
+_SUM = re.compile(rf"\\?(?:sha256:)?{_DIGEST}(?:\s+(?P<name>.+))?")  # sha256sum, shasum, `sha256 -r`, certutil
+_TAGGED_SUM = re.compile(rf"\\?(?:SHA2?-?256 ?\((?P<name>.+)\)|\(stdin\)) ?= ?{_DIGEST}")  # BSD, cksum, OpenSSL
+_POWERSHELL_SUM = re.compile(rf"(?:SHA256|Hash\s*:)\s+{_DIGEST}(?:\s+(?P<name>.+))?")  # Get-FileHash
 _FORMS = (_SUM, _TAGGED_SUM, _POWERSHELL_SUM)
 
 
@@ -66,19 +69,37 @@ def checked_archive(home: Path, archive: Path) -> Iterator[tuple[Path, str]]:
 def _expected_sum(archive: Path) -> str:
     """The SHA-256 that the file beside an archive has for it; empty without such a file."""
     path = Path(f"{archive}{CHECKSUM}")
-    if not path.is_file():
+    if not os.path.lexists(path):
         return ""
-    with path.open("rb") as file:
-        data = file.read(CHECKSUM_BYTES_MAX)
-    text = data.decode("utf-16" if data.startswith(codecs.BOM_UTF16_LE) else "utf-8-sig", "replace")  # PowerShell
-    lines = [line.strip() for line in text.splitlines()]
+    hint = f"`sha256sum {archive.name} > {path.name}` writes it"
+    try:
+        with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:  # a FIFO
+            data = file.read(CHECKSUM_BYTES_MAX) or b""
+    except OSError as error:
+        problem = f"cannot read {path.name}: {(error.strerror or 'it failed').lower()}"
+        raise Refused(f"cannot deploy {archive.name}: {problem}", hint=hint, code="bad_checksum") from None
+    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell
+    text = data.decode("utf-16", "replace") if is_wide else data.decode("utf-8-sig", "surrogateescape")
+    lines = [line.strip() for line in re.split(r"[\r\n\0]", text)]  # `sha256sum --zero`
     found = [one for line in lines for form in _FORMS if (one := form.fullmatch(line))]
     if len(found) > 1:  # a single one counts also if the archive was renamed
-        found = [one for one in found if PureWindowsPath(one["name"] or "").name == archive.name]
-    if len(found) != 1:
-        hint = f"`sha256sum {archive.name} > {path.name}` writes it"
+        found = [one for one in found if _is_about(one, archive.name)]
+    sums = {_in_hex(one["sum"]) for one in found}  # `>>` may have written it twice
+    if len(sums) != 1:
         raise Refused(f"cannot deploy {archive.name}: {path.name} has no SHA-256 of it", hint=hint, code="bad_checksum")
-    return found[0]["sum"].lower()
+    return sums.pop()
+
+
+def _is_about(line: re.Match[str], name: str) -> bool:
+    """Whether a line names this file: after a folder, or after the sign for the mode in which it was read. A line that
+    begins with a backslash has each one in the name twice.
+    """
+    written = name.replace("\\", "\\\\") if line[0].startswith("\\") else name
+    return re.fullmatch(rf"(?:.*[/\\]|[*?U])?{re.escape(written)}", line["name"] or "") is not None
+
+
+def _in_hex(digest: str) -> str:
+    return base64.b64decode(digest).hex() if digest.endswith("=") else re.sub("[ :]", "", digest).lower()
 
 
 def _check_sum(archive: Path, expected: str) -> None:
