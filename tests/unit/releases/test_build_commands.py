@@ -48,6 +48,7 @@ def test_a_command_that_has_closed_its_output(place: BuildPlace) -> None:
     [
         (["sh", "-c", "exit 3"], "ended with exit code 3"),
         (["sh", "-c", "kill -9 $$"], "was ended by SIGKILL"),
+        (["sh", "-c", "kill -35 $$"], "was ended by signal 35"),
         (["no-such-program"], "there is no program `no-such-program`"),
         (["/dev/null"], "`/dev/null` cannot be started"),
         (["a\0b"], "cannot be started"),
@@ -76,3 +77,15 @@ def test_the_log_has_a_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         log.close()
     assert (tmp_path / "1.4.log.1").read_text() == "first 0\nfirst 1\n"
     assert (tmp_path / "1.4.log").read_text() == "second 0\nsecond 1\n"
+
+
+@pytest.mark.parametrize(
+    ("text", "mode", "hint"),
+    [("#!/bin/sh\r\n", 0o755, "Windows"), ("#!/bin/sh\n", 0o644, "chmod"), ("true\n", 0o755, "#!/bin/sh")],
+)
+def test_a_script_that_cannot_start_is_not_called_missing(place: BuildPlace, text: str, mode: int, hint: str) -> None:
+    (place.folder / "check.sh").write_text(text)
+    (place.folder / "check.sh").chmod(mode)
+    with pytest.raises(Refused) as failed:
+        run_command(["./check.sh"], place, lambda line: None)
+    assert hint in failed.value.hint

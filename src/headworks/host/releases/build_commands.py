@@ -8,6 +8,7 @@ Who calls this: `cli/releases/preparation.py`.
 
 from __future__ import annotations
 
+import errno
 import os
 import pwd
 import select
@@ -26,6 +27,10 @@ from headworks.host import processes
 LINE_BYTES_MAX = 8 * 1024  # a longer line is shown in parts
 LOG_BYTES_MAX = 8 * 1024**2  # then the log goes on in a new file; the one before is `NAME.log.1`
 POLL_S, LAST_OUTPUT_S, GRACE_S = 0.1, 1.0, 5.0
+START_HINTS = {
+    errno.EACCES: "`chmod +x` it, or name its interpreter before it",
+    errno.ENOEXEC: "its first line must name an interpreter, such as `#!/bin/sh`",
+}
 
 
 class BuildPlace(Struct, frozen=True):
@@ -71,10 +76,15 @@ def run_command(argv: Sequence[str], place: BuildPlace, show: Callable[[str], No
             extra_groups=groups,
         )  # fmt: skip
     except FileNotFoundError:
+        if _exists(argv[0], place):
+            hint = "its first line must name an interpreter that exists, and must not end as lines do on Windows"
+            raise Refused(f"the interpreter of `{argv[0]}` is missing", hint=hint) from None
         hint = f"install it, or write its whole path; looked in {place.env['PATH']}"
         raise Refused(f"there is no program `{argv[0]}`", hint=hint) from None
     except (OSError, ValueError) as error:
-        raise Refused(f"`{argv[0]}` cannot be started: {str(error).lower()}") from None
+        hint = START_HINTS.get(getattr(error, "errno", 0), "")
+        reason = getattr(error, "strerror", "") or str(error)
+        raise Refused(f"`{argv[0]}` cannot be started: {reason.lower()}", hint=hint) from None
     try:
         in_time = _follow(process, place.deadline, show)
     finally:
@@ -86,8 +96,13 @@ def run_command(argv: Sequence[str], place: BuildPlace, show: Callable[[str], No
         raise Error("it did not end in the time given", exit_code=124)
     if process.returncode:
         code = process.returncode
-        ended = f"ended with exit code {code}" if code > 0 else f"was ended by {signal.Signals(-code).name}"
-        raise Error(ended)
+        name = next((one.name for one in signal.Signals if one == -code), f"signal {-code}")
+        raise Error(f"ended with exit code {code}" if code > 0 else f"was ended by {name}")
+
+
+def _exists(program: str, place: BuildPlace) -> bool:
+    folders = [""] if "/" in program else place.env["PATH"].split(":")
+    return any((place.folder / folder / program).is_file() for folder in folders)
 
 
 def _account(user: str) -> tuple[int | None, int | None, list[int] | None]:
