@@ -23,6 +23,7 @@ from headworks.errors import NotFound
 from headworks.home import Layout
 
 GROUP = "headworks.transforms"
+_NAMED = re.compile(r"\s*([\w.-]+)\s*(?:[\[(<>=!~;@]|$)")  # a requirement that begins with the name of a package
 _OF_INSTALLERS = frozenset({"RECORD", "INSTALLER", "REQUESTED", "direct_url.json", "uv_cache.json"})
 
 
@@ -52,6 +53,18 @@ def plugins_in(folder: Path, package: str = "") -> list[InstalledPlugin]:
         if package in ("", name):
             found += [InstalledPlugin(point.name, name, one.version, point.value, folder) for point in points]
     return found
+
+
+def asked_for(folder: Path, requirement: str) -> str:
+    """Which of the packages in a folder was installed for this requirement; the others are its dependencies. The file
+    REQUESTED does not tell: uv writes it for all.
+    """
+    found = {package_name(one.metadata["Name"] or ""): one for one in metadata.distributions(path=[str(folder)])}
+    if not os.path.exists(requirement) and (named := _NAMED.match(requirement)) and package_name(named[1]) in found:
+        return package_name(named[1])
+    needed = {package_name(name[1]) for one in found.values() for name in map(_NAMED.match, one.requires or ()) if name}
+    from_files = sorted(name for name, one in found.items() if one.read_text("direct_url.json"))
+    return min(from_files, key=lambda name: name in needed, default="")
 
 
 def installed(home: str | os.PathLike[str]) -> list[InstalledPlugin]:

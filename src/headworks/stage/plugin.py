@@ -7,7 +7,7 @@ An exception makes its record a dead letter, unless it is one of the machine: th
 plugin is not installed, records wait. Python cannot exchange an imported package, so the stage ends when another
 version was installed, and its next run uses that.
 
-    python -m headworks.stage.plugin FOLDER             # for `hw plugin add`: fails unless all plugins there load
+    python -m headworks.stage.plugin FOLDER PACKAGE     # for `hw plugin add`: fails unless all its plugins load
 
 Read next: `headworks/plugins.py`.
 """
@@ -21,7 +21,10 @@ import site
 import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from importlib.machinery import PathFinder
 from importlib.metadata import EntryPoint
+from importlib.util import module_from_spec
 from pathlib import Path
 from typing import Any
 
@@ -45,7 +48,8 @@ class PluginTransform:
         self._identity, self._digest = _identity(self._plugin.folder), plugins.digest_of(self._plugin)
         self._function = load(self._plugin)
         try:
-            inspect.signature(self._function).bind(None, **self._options)
+            with suppress(ValueError):  # a compiled function may not tell its parameters
+                inspect.signature(self._function).bind(None, **self._options)
         except TypeError as error:
             hint = f"it is called as {self._plugin.function}(record, **options)"
             raise Refused(f"cannot use the plugin `{name}` with these options: {error}", hint=hint) from None
@@ -98,15 +102,33 @@ def _identity(folder: Path) -> tuple[int, int] | None:
 
 
 def load(plugin: plugins.InstalledPlugin) -> Callable[..., Any]:
-    """Import its function. The packages of Headworks come before those of the plugin."""
+    """Import its function. The packages of Headworks come before the dependencies of the plugin."""
     try:
         site.addsitedir(str(plugin.folder))
-        function: Callable[..., Any] = EntryPoint(plugin.name, plugin.function, plugins.GROUP).load()
-        inspect.signature(function)
+        point = EntryPoint(plugin.name, plugin.function, plugins.GROUP)
+        _import_from(plugin.folder, point.module.partition(".")[0])
+        function: Callable[..., Any] = point.load()
+        if not callable(function):
+            raise TypeError(f"{function!r:.80} is not a callable object")
+        if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError("a plugin cannot be `async`")
     except (Exception, SystemExit) as error:
         told = f"cannot load the plugin `{plugin.name}` of {plugin.package} {plugin.version}: {_told(error)}"
         raise Refused(told, hint=f"its entry point names {plugin.function}", code="broken_plugin") from None
     return function
+
+
+def _import_from(folder: Path, name: str) -> None:
+    """Import the module that was installed, not a copy in the working directory or the environment of Headworks."""
+    spec = PathFinder.find_spec(name, [str(folder)])
+    if spec is None or spec.loader is None or name in sys.modules or name in sys.stdlib_module_names:
+        return
+    module = sys.modules[name] = module_from_spec(spec)
+    try:
+        spec.loader.exec_module(module)
+    except BaseException:
+        del sys.modules[name]
+        raise
 
 
 def _records_of(answer: Any, given: Record) -> Iterator[Record]:
@@ -127,10 +149,10 @@ def _told(error: BaseException) -> str:
     return f"{type(error).__name__}: {error}"[:REASON_CHARS_MAX]
 
 
-def main(folder: str) -> int:
-    """Load all plugins in a folder."""
+def main(folder: str, package: str) -> int:
+    """Load all plugins of a package in a folder."""
     try:
-        for one in plugins.plugins_in(Path(folder)):
+        for one in plugins.plugins_in(Path(folder), package):
             load(one)
     except Error as error:
         print(error.message)

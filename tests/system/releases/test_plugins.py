@@ -21,7 +21,7 @@ topics: {raw: {}, levels: {}, copies: {}}
 services:
   sleeper: {command: [sleep, "86400"], ready: spawned}
 stages:
-  decode: {from: raw, to: levels, plugin: level, options: {scale: 10}, restart: {backoff_max: 200ms}}
+  decode: {from: raw, to: levels, plugin: level, options: {scale: 10}, ready: notify, restart: {backoff_max: 200ms}}
   copy: {from: raw, to: copies}
 """
 PLUGIN = """
@@ -36,7 +36,7 @@ def wheel(folder: Path, package: str, version: str, code: str, plugin: str = "le
     about = f"{package}-{version}.dist-info"
     files = {
         f"{package}.py": code.replace("VERSION", version),
-        f"{about}/METADATA": f"Metadata-Version: 2.1\nName: {package}\nVersion: {version}\n",
+        f"{about}/METADATA": f"Metadata-Version: 2.1\nName: {package}\nVersion: {version}\nRequires-Dist: headworks\n",
         f"{about}/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
         f"{about}/entry_points.txt": f"[headworks.transforms]\n{plugin} = {package}:level\n" if plugin else "",
     }

@@ -68,3 +68,30 @@ def test_the_digest_follows_the_content_of_the_package(home: str) -> None:
     assert plugins.digest_of(plugin) == before
     (plugin.folder / "answers.py").write_text(CODE.replace("eval", "repr"))
     assert plugins.digest_of(plugin) != before
+
+
+def test_a_copy_of_the_module_elsewhere_is_not_used(home: str) -> None:
+    Path(home, "answers.py").write_text("def answer(record): return None")
+    sys.path.insert(0, home)  # as the working directory of a stage
+    assert PluginTransform(home, "answer", {}).apply("t", 0, [given("{'value': 2}")]).records
+
+
+def test_a_compiled_function_needs_no_signature(home: str) -> None:
+    (plugins.find(home, "answer").folder / "answers.py").write_text("answer = max")
+    PluginTransform(home, "answer", {})
+
+
+def test_an_async_function_is_refused(home: str) -> None:
+    (plugins.find(home, "answer").folder / "answers.py").write_text("async def answer(record): pass")
+    with pytest.raises(Refused, match="async"):
+        PluginTransform(home, "answer", {})
+
+
+@pytest.mark.parametrize("requirement", ["Tank_Plugins[x]>=1", "./tank", "https://example.org/tank_plugins.whl"])
+def test_a_dependency_is_not_taken_for_the_package(tmp_path: Path, requirement: str) -> None:
+    for name, needs in (("answers", ""), ("tank_plugins", "Requires-Dist: answers @ file:///answers\n")):
+        (about := tmp_path / f"{name}-1.dist-info").mkdir()
+        (about / "METADATA").write_text(f"Name: {name}\nVersion: 1\n{needs}")
+        (about / "direct_url.json").write_text("{}")
+        (about / "REQUESTED").touch()  # as uv does
+    assert plugins.asked_for(tmp_path, requirement) == "tank-plugins"

@@ -8,12 +8,15 @@ from __future__ import annotations
 import os
 import shutil
 import sys
+import tempfile
+import zipfile
 from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 
 import click
 
+import headworks
 from headworks import plugins
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
@@ -28,6 +31,8 @@ from headworks.names import short, unit_of
 DIGEST_DIGITS = 10
 LAST_LINES = 6
 FAILING = ("backoff", "retrying", "failed")
+OWN_PACKAGE = "headworks"
+PYTHON = (sys.executable, "-E", "-P")  # `-I` would hide what `pip install --user` has installed
 UNCHANGED = "the plugins of the platform are unchanged"
 
 
@@ -62,6 +67,7 @@ def add_plugin(cli: CliContext, package: str) -> None:
         remove_interrupted(home)
         _install(new, package)
         name = _checked(home, new.path, package)
+        _run([*PYTHON, "-B", "-m", "headworks.stage.plugin", str(new.path), name], new, package)
         place = home / Layout.PLUGINS / name
         place.parent.mkdir(mode=0o755, exist_ok=True)
         _remove(place)
@@ -107,32 +113,55 @@ def remove_plugin(cli: CliContext, name: str) -> None:
 
 
 def _install(folder: ReleaseFolder, package: str) -> None:
-    """With pip, or else uv, and their settings on this machine. Then another process imports the plugins."""
+    """With pip, or else uv, and their settings on this machine."""
     if find_spec("pip") is not None:
-        installer = [sys.executable, "-I", "-m", "pip", "install", "--no-input", "--disable-pip-version-check"]
+        installer = [*PYTHON, "-m", "pip", "install", "--no-input", "--disable-pip-version-check"]
     elif uv := shutil.which("uv"):
         installer = [uv, "pip", "install", "--python", sys.executable]
     else:
         raise NotFound(f"cannot install {package}: there is neither pip nor uv", hint=f"{sys.executable} -m ensurepip")
-    beside = ["--find-links", os.path.dirname(package) or "."] if package.endswith(".whl") else []
-    source = os.path.abspath(package) if os.path.exists(package) else package
+    file, bracket, extras = (package, "", "") if os.path.exists(package) else package.partition("[")
+    is_here = os.path.exists(file)
+    beside = ["--find-links", os.path.dirname(file) or "."] if is_here and file.endswith(".whl") else []
+    source = os.path.abspath(file) + bracket + extras if is_here else package
+    with tempfile.TemporaryDirectory() as scratch:
+        own = ["--constraint", str(_own_constraint(Path(scratch)))]
+        _run([*installer, "--quiet", "--target", str(folder.path), *own, *beside, "--", source], folder, package)
+    for about in folder.path.glob(f"{OWN_PACKAGE}-*.dist-info"):
+        shutil.rmtree(about)
+
+
+def _own_constraint(folder: Path) -> Path:
+    """A file that has a dependency on Headworks met by an empty package of this version. Installers see no installed
+    packages with `--target`, and would ask an index for one of this name.
+    """
+    name = f"{OWN_PACKAGE}-{headworks.__version__}"
+    files = {
+        "METADATA": f"Metadata-Version: 2.1\nName: {OWN_PACKAGE}\nVersion: {headworks.__version__}\n",
+        "WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+        "RECORD": "".join(f"{name}.dist-info/{one},,\n" for one in ("METADATA", "WHEEL", "RECORD")),
+    }
+    wheel, constraint = folder / f"{name}-py3-none-any.whl", folder / "constraints.txt"
+    with zipfile.ZipFile(wheel, "w") as archive:
+        for one, text in files.items():
+            archive.writestr(f"{name}.dist-info/{one}", text)
+    constraint.write_text(f"{OWN_PACKAGE} @ {wheel.as_uri()}\n")
+    return constraint
+
+
+def _run(command: list[str], folder: ReleaseFolder, package: str) -> None:
     place = BuildPlace(Path.cwd(), {"PATH": os.defpath, **os.environ, "PIP_USER": "0"}, folder.lock)
-    for command in (
-        [*installer, "--quiet", "--target", str(folder.path), *beside, "--", source],
-        [sys.executable, "-I", "-B", "-m", "headworks.stage.plugin", str(folder.path)],
-    ):
-        lines: list[str] = []
-        try:
-            run_command(command, place, lines.append)
-        except Error as error:
-            said = "\n".join([line for line in lines if line.strip()][-LAST_LINES:]) or error.message
-            raise Error(f"cannot install {package}", hint=f"{said}\n{UNCHANGED}") from None
+    lines: list[str] = []
+    try:
+        run_command(command, place, lines.append)
+    except Error as error:
+        said = "\n".join([line for line in lines if line.strip()][-LAST_LINES:]) or error.message
+        raise Error(f"cannot install {package}", hint=f"{said}\n{UNCHANGED}") from None
 
 
 def _checked(home: Path, folder: Path, given: str) -> str:
     """The name of the package that was asked for. Raises Refused or Conflict unless the platform can use it."""
-    asked = {plugins.package_name(one.parent.name.partition("-")[0]) for one in folder.glob("*.dist-info/REQUESTED")}
-    found = [one for one in plugins.plugins_in(folder) if one.package in asked]
+    found = plugins.plugins_in(folder, name) if (name := plugins.asked_for(folder, given)) else []
     if not found:
         hint = f'its pyproject.toml needs [project.entry-points."{plugins.GROUP}"]; {UNCHANGED}'
         raise Refused(f"cannot install {given}: it has no plugins", hint=hint)
