@@ -240,7 +240,9 @@ def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: s
     if how.pop("installed"):
         if app or control or only_wait or how["only_plan"] or how["detach"]:
             raise Refused("cannot combine `--installed` with this", hint="write `hw upgrade --installed` alone")
-        _use_installed(cli)
+        from headworks.cli.platform_upgrade.installed import use_installed
+
+        use_installed(cli)
         return
     if app is None or _is_platform(app):
         if control is not None or only_wait:
@@ -265,22 +267,6 @@ def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: s
         cli.show(answer, lambda shown, _: [f"the upgrade to {app} {shown['to']} is paused"])
         return
     _change(cli, app, "upgrade", {"control": control} if control else {"release": release}, how)
-
-
-def _use_installed(cli: CliContext) -> None:
-    """Replace the system process, so that it loads the code that is installed now."""
-    from headworks.cli.commands.debug import change_system
-    from headworks.cli.drift import is_of_another_installation
-
-    if is_of_another_installation(cli.home):
-        told = "cannot use the installed Headworks: this platform has a version of its own, from `hw upgrade`"
-        raise Refused(told, hint="name the next one: `hw upgrade VERSION`")
-    found = change_system(cli, "restart")
-    if found["state"] != "up":
-        hint = "units run on; `hw doctor` says why. Install the previous version, and repeat this command"
-        raise Error("cannot start the system process of the installed Headworks", hint=hint)
-    told = f"{cli.platform} runs Headworks {cli.client().platform()['version']} as installed; units ran on"
-    cli.show({"schema": "hw.system/1", **found}, lambda *_: [told])
 
 
 def _wait(cli: CliContext, app: str, release: str | None, timeout_s: float | None) -> None:

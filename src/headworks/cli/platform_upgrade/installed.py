@@ -1,0 +1,56 @@
+"""`hw upgrade --installed`: replaces the system process, so that it loads the code that is installed now.
+
+A platform stays with the installation that has started it, since its units may use the packages there. Only when that
+one is gone does it get the one of this command.
+
+Who calls this: `cli/commands/apps.py`.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+from headworks.cli import platform_start
+from headworks.cli.commands.debug import change_system
+from headworks.cli.context import CliContext
+from headworks.cli.drift import is_of_another_installation
+from headworks.client import find_home
+from headworks.client.boot import connect_to_boot
+from headworks.errors import Error, Refused
+from headworks.home import Layout
+from headworks.host import boot_process
+
+
+def use_installed(cli: CliContext) -> None:
+    """Raises Error unless a new system process answers. Then the next boot process gets the new code, too."""
+    home = cli.home
+    if is_of_another_installation(home):
+        told = "cannot use the installed Headworks: this platform has a version of its own, from `hw upgrade`"
+        raise Refused(told, hint="name the next one: `hw upgrade VERSION`")
+    with connect_to_boot(home) as boot:
+        before = boot.call("hello")["system"]["pid"]
+    other = _other_installation(home)
+    if not other:
+        boot_process.start_system_with(home, platform_start.system_argv(home))
+    found = change_system(cli, "restart")
+    if found["state"] != "up" or found["pid"] == before:
+        hint = "units run on; `hw doctor` says why. Install the previous version, and repeat this command"
+        raise Error("cannot start the system process of the installed Headworks", hint=hint)
+    if other:
+        change = f"`{find_home.command(home)} up -d` and this command again give it the one of this `hw`"
+        cli.message(f"the platform keeps the installation that has started it, {other}; {change}", "yellow")
+    else:
+        boot_process.renew_code(home)  # a machine that restarts runs the copy in the home
+    told = f"{cli.platform} runs Headworks {cli.client().platform()['version']} as installed; units ran on"
+    cli.show({"schema": "hw.system/1", **found}, lambda *_: [told])
+
+
+def _other_installation(home: Path) -> str:
+    """The Python that runs the system process, if it exists and is not of the environment of this command."""
+    if (home / Layout.PLATFORM_VERSIONS).exists():  # the launcher starts this one
+        return ""
+    python = boot_process.system_argv(home)[0]
+    is_own = Path(python).parent.resolve() == Path(sys.executable).parent.resolve()
+    return "" if is_own or not os.access(python, os.X_OK) else python
