@@ -129,13 +129,15 @@ Trigger = OnStart | Manual | Cron | Every | Hours | After | StoreChange | Data |
 def any_case(pattern: str) -> str:
     """The glob pattern that matches the same paths in capitals and small letters: `*.[cC][sS][vV]` for `*.csv`."""
 
-    def other(letters: str) -> str:
-        swapped = letters.swapcase()
-        return swapped if letters[0].isalpha() and letters[-1].isalpha() and len(swapped) == len(letters) else ""
+    def others(first: str, last: str) -> str:
+        """The counterparts of the letters in a range that are not in it."""
+        swapped = (chr(code).swapcase() for code in range(ord(first), ord(last) + 1))
+        return "".join(one for one in swapped if len(one) == 1 and not first <= one <= last)
 
     def both(part: re.Match[str]) -> str:
-        if len(text := part[0]) > 1:  # a set: each of its letters and ranges gets its counterpart
-            return "[" + re.sub(r".-.|.", lambda one: one[0] + other(one[0]), text[1:-1]) + "]"
-        return f"[{text}{other(text)}]" if text == "[" or other(text) not in ("", text) else text
+        if len(text := part[0]) == 1:
+            return f"[{text}{others(text, text)}]" if others(text, text) or text == "[" else text
+        begin = "[!" if text[1] == "!" else "["  # a set: each of its letters and ranges gets its counterparts
+        return begin + re.sub(r".-.|.", lambda one: one[0] + others(one[0][0], one[0][-1]), text[len(begin) : -1]) + "]"
 
     return re.sub(r"\[!?+\]?+[^\]/]*\]|.", both, pattern)

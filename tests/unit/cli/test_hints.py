@@ -88,6 +88,8 @@ def test_shells_complete_the_fields_that_can_be_explained() -> None:
         ("*.csv", "DATA.CsV", "data.tsv"),
         ("[a-c]?.ü", "B1.Ü", "D1.ü"),
         ("[!a]*", "B", "A"),
+        ("[!-a]*", "b", "A"),
+        ("[0-Z]", "b", "_"),
         ("[a-]x", "-X", "bx"),
         ("[]a]", "A", "b"),
         ("a[b", "A[B", "ab"),
