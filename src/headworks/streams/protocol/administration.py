@@ -1,4 +1,4 @@
-"""Requests that would change what a single node without quotas lacks: places of replicas, quotas, passwords, tokens.
+"""Requests that would change what clients cannot change on this broker: places of replicas, quotas, passwords, tokens.
 
 Each gets the answer of a cluster that cannot do it. They are advertised because tools such as kminion infer the version
 of a broker from its list of requests, and take one without them for Kafka 0.11.
