@@ -103,6 +103,7 @@ def test_a_unit_of_a_deployed_app_ends_the_platform() -> None:
             assert done.code == 4 and "shop/till" in done.err and not log.exists(), "nothing has started"
         done = here.hw("up", ".", "--exit-with", "shop/till", timeout_s=60)
         assert done.code == 7, done
-        here.write(DB + "include: [../shop/app.yaml]\n")  # only the running platform refuses an app that is deployed
+        (here.folder / "shop.yaml").write_text("version: 1\napp: shop\ntasks: {count: {command: ['true']}}\n")
+        here.write(DB + "include: [shop.yaml]\n")  # only the running platform refuses an app that is deployed
         done = here.hw("up", ".", "--exit-with", "db", timeout_s=60)
         assert done.code and "deployed" in done.err and pid_of(here.home) is None, done

@@ -21,7 +21,8 @@ topics: {raw: {}, levels: {}, copies: {}}
 services:
   sleeper: {command: [sleep, "86400"], ready: spawned}
 stages:
-  decode: {from: raw, to: levels, plugin: level, options: {scale: 10}, ready: notify, restart: {backoff_max: 200ms}}
+  decode:
+    {from: raw, to: levels, plugin: level, options: {scale: 10}, ready: {notify: 1m}, restart: {backoff_max: 200ms}}
   copy: {from: raw, to: copies}
 """
 PLUGIN = """
