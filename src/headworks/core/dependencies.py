@@ -56,7 +56,7 @@ def unmet(state: State, spec: UnitSpec) -> UnmetDependency | None:
             instance = state.instances[instance_name]
             if holds(condition, instance, state.platform_start):
                 continue
-            return _unmet(instance, condition, target)
+            return _unmet(instance, condition, target, state.platform_start)
         if target.awaited and (elsewhere := unmet_elsewhere(state, target, condition)) is not None:
             return elsewhere
     return UnmetDependency(gone, hopeless=False) if (gone := ended_needs(state, spec)) else None
@@ -168,13 +168,19 @@ def settled(state: State, spec: UnitSpec) -> bool:
     return not changing and unmet(state, spec) is None
 
 
-def _unmet(instance: Instance, condition: Condition, target: UnitSpec) -> UnmetDependency:
-    why, hopeless = standing(instance, target, is_to_fail=condition == "failed")
+def _unmet(instance: Instance, condition: Condition, target: UnitSpec, platform_start: int) -> UnmetDependency:
+    why, hopeless = standing(instance, target, platform_start, is_to_fail=condition == "failed")
     return UnmetDependency(f"needs {instance.name} {condition}{why}", hopeless)
 
 
-def standing(instance: Instance, target: UnitSpec, *, is_to_fail: bool = False) -> tuple[str, bool]:
+def standing(
+    instance: Instance, target: UnitSpec, platform_start: int, *, is_to_fail: bool = False
+) -> tuple[str, bool]:
     """Why an instance is not in a condition, as the end of a sentence, and whether nothing changes that by itself."""
+    is_old = instance.last is not None and instance.last.platform_start != platform_start
+    follows = target.kind == "task" and any(isinstance(trigger, After) for trigger in target.triggers)
+    if instance.status is Status.FAILED and is_old and follows and not instance.held:
+        return "; it has not run since the platform started", False
     if instance.status in GIVEN_UP and not is_to_fail:
         return f", but it is {instance.status.value}: {instance.reason}", True
     if instance.held:

@@ -42,7 +42,8 @@ def own_instances(state: State, units: list[str], node: str) -> tuple[OtherInsta
         version = unit.version if run_once(unit) else ""
         for instance in instances_of(state, name):
             holds = tuple(one for one in get_args(Condition) if dependencies.holds(one, instance, state.platform_start))
-            found.append(OtherInstance(instance.name, node, holds, *dependencies.standing(instance, unit), version))
+            standing = dependencies.standing(instance, unit, state.platform_start)
+            found.append(OtherInstance(instance.name, node, holds, *standing, version))
     return tuple(found)
 
 
