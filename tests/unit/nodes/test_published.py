@@ -76,7 +76,7 @@ def node(identity: Identity, here: Served, others: Mapping[str, Neighbour]) -> I
 
 def ask(port: int) -> tuple[int, str]:
     """What a browser gets that asks a node for the shop."""
-    context = ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=20)
     connection.connect()

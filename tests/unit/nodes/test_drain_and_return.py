@@ -1,0 +1,34 @@
+"""A drain that is ended meanwhile, and a leader whose machine has just come back."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from headworks.cli.commands.node import _until_empty
+from headworks.errors import Conflict
+from headworks.system.nodes.leader import PATIENCE_S, Leader
+from headworks.system.nodes.members import Alive, Member, Seen
+
+
+@pytest.mark.parametrize("then", [[{"node": "edge", "draining": False}], []], ids=["ended", "removed"])
+def test_the_wait_for_a_drain_ends_with_the_drain(then: list[Any]) -> None:
+    answers = iter([[{"node": "edge", "draining": True, "instances": {"shop/api": ""}}], then])
+    client: Any = SimpleNamespace(call=lambda *_: {"shares": next(answers)})
+    cli: Any = SimpleNamespace(message=lambda _: None)
+    with pytest.raises(Conflict, match="its drain was ended"):
+        _until_empty(cli, client, "edge", None)
+
+
+@pytest.mark.parametrize(("connected_s", "gone"), [(0.0, {"edge"}), (60.0, {"first", "edge"})], ids=["back", "leaves"])
+def test_a_leader_keeps_its_instances_when_its_lease_from_before_ends(connected_s: float, gone: set[str]) -> None:
+    members = SimpleNamespace(seen={}, connected_s=lambda: connected_s)
+    node: Any = SimpleNamespace(name="first", store=None, members=members, controller=SimpleNamespace(now=None))
+    registry: Any = SimpleNamespace(mirror=SimpleNamespace(on_change=[]))
+    leader = Leader(node, registry)
+    for alive in (Alive("1", 0, 0.0), None):
+        members.seen = {name: Seen(Member("", "1", 0.0), alive, 0.0) for name in ("first", "edge")}
+        nodes, _ = leader._nodes(PATIENCE_S, 0.0)
+    assert {name for name, one in nodes.items() if one.gone_at is not None} == gone
