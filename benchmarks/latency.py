@@ -10,15 +10,20 @@
 Both paths run at the same time, by default with topics that sync each write to the disk. Each record is due at its own
 millisecond and is timed from then, so a producer that has to wait makes the figures worse, not better. The upgrade is a
 new release, which replaces both handlers and the stage at once.
+
+Before that, the same records are appended to a plain file and synced, and timed in the same way. No durable path can be
+faster than that. The direct path waits for the disk once, the path through the stage five times.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
 import struct
 import sys
 import threading
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import machine
@@ -39,6 +44,7 @@ from support.consumer_upgrades import Shop
 from support.waiting import wait_for
 
 RATE, KEYS, WARM_UP = 1000, 100, 2000
+VALUE = b'{"n": %d, "due": %d, "celsius": 21.5}'
 TIMING = struct.Struct("qq")  # the number of a record, and the nanoseconds that it took
 HANDLER = f"""
 import os, struct, sys, time
@@ -67,17 +73,38 @@ def deploy(shop: Shop, number: int, like: TopicSpec) -> None:
     assert shop.over(shop.client.call("POST", "/v1/apps/shop/releases", release)["request"]) == "done"
 
 
+def when_due(numbers: range) -> Iterator[list[tuple[int, int]]]:
+    """Each number with its time when it is due, together with those that became due while the last ones were used."""
+    done, began_ns = 0, time.monotonic_ns()
+    while done < len(numbers):
+        time.sleep(max(0, began_ns + done * 10**9 // RATE - time.monotonic_ns()) / 1e9)
+        due = min(len(numbers), (time.monotonic_ns() - began_ns) * RATE // 10**9 + 1)
+        yield [(numbers[one], began_ns + one * 10**9 // RATE) for one in range(done, due)]
+        done = due
+
+
 def write(address: str, numbers: range) -> None:
-    """Each record when it is due, together with those that became due while the last ones were written."""
+    """Write these records to the first topic."""
     with connect(address) as client:
-        writer, done, began_ns = client.producer(), 0, time.monotonic_ns()
-        while done < len(numbers):
-            time.sleep(max(0, began_ns + done * 10**9 // RATE - time.monotonic_ns()) / 1e9)
-            due = min(len(numbers), (time.monotonic_ns() - began_ns) * RATE // 10**9 + 1)
-            times = [(numbers[one], began_ns + one * 10**9 // RATE) for one in range(done, due)]
-            values = [(n, b'{"n": %d, "due": %d, "celsius": 21.5}' % (n, at)) for n, at in times]
-            writer.append("raw", [Record(b"%d" % (n % KEYS), value) for n, value in values])
-            done = due
+        writer = client.producer()
+        for times in when_due(numbers):
+            writer.append("raw", [Record(b"%d" % (n % KEYS), VALUE % (n, at)) for n, at in times])
+
+
+def disk_alone(seconds: int) -> list[float]:
+    """The milliseconds until each record is synced to a file, sorted."""
+    ms = list[float]()
+    with site() as here, (here.root / "file").open("wb", buffering=0) as file:
+        for times in when_due(range(seconds * RATE)):
+            file.write(b"".join(VALUE % one for one in times))
+            os.fdatasync(file.fileno())
+            ms += [(time.monotonic_ns() - at) / 1e6 for _, at in times]
+    return sorted(ms)
+
+
+def figures(phase: str, ms: list[float]) -> dict[str, float]:
+    """Of sorted times."""
+    return {f"{phase} p50": ms[len(ms) // 2], f"{phase} p99": ms[len(ms) * 99 // 100], f"{phase} max": ms[-1]}
 
 
 def timings(here: Site, topic: str, numbers: range) -> list[float]:
@@ -111,9 +138,7 @@ def measure(phases: list[str], seconds: int, like: TopicSpec) -> list[Found]:
                 kept = {one["pid"] for one in before} & {one["pid"] for one in shop.client.units()["units"]}
                 assert len(kept) == len(before) - len(PATHS) - 1, "the upgrade has not replaced all"
             for topic, path in found.items():
-                ms = timings(here, topic, numbers)
-                figures = {"p50": ms[len(ms) // 2], "p99": ms[len(ms) * 99 // 100], "max": ms[-1]}
-                path.add({f"{phase} {name}": value for name, value in figures.items()})
+                path.add(figures(phase, timings(here, topic, numbers)))
     return list(found.values())
 
 
@@ -128,14 +153,15 @@ def main() -> None:
     print(f"{machine.describe()}, {options.partitions} partitions\n", flush=True)
     phases = [options.only] if options.only else list(PHASES)
     like = TopicSpec("", partitions=options.partitions, durability=options.durability)
-    paths, rows, ours = measure(phases, options.seconds, like), list[Row](), Found("Headworks")
-    for phase in phases:
-        words, target = PHASES[phase]
-        for path in paths:
-            title = f"{path.title}, {options.seconds} s{words}: median"
-            for name, told in (("p50", title), ("p99", "… p99"), ("max", "… the slowest record")):
-                rows.append(Row(f"{title} {name}", told, "{:.1f} ms", target if name == "p99" else None))
-                ours.add({rows[-1].key: path.values[f"{phase} {name}"][0]})
+    disk, rows, ours = Found("the disk alone"), list[Row](), Found("Headworks")
+    disk.add(figures("steady", disk_alone(options.seconds)))
+    paths = measure(phases, options.seconds, like)
+    for phase, path in [("steady", disk), *((phase, path) for phase in phases for path in paths)]:
+        words, target = ("", None) if path is disk else PHASES[phase]
+        title = f"{path.title}, {options.seconds} s{words}: median"
+        for name, told in (("p50", title), ("p99", "… p99"), ("max", "… the slowest record")):
+            rows.append(Row(f"{title} {name}", told, "{:.1f} ms", target if name == "p99" else None))
+            ours.add({rows[-1].key: path.values[f"{phase} {name}"][0]})
     print(table(rows, [ours]))
 
 

@@ -72,7 +72,7 @@ class Inside:
         self._loop.close()
 
     def _run(self) -> None:
-        with Log.open(self._folder, wake=self._loop.wake, soon=self._loop.soon) as log:
+        with Log.open(self._folder, wake=self._loop.wake, soon=self._loop.last) as log:
             broker = Broker(log, self._loop, "inside")
             self._loop.on_wake += [log.advance, lambda: self._serve(broker)]
             self._ready.set()
@@ -106,8 +106,8 @@ class InsideConnection(BrokerConnection):
         self.address, self._inside, self._number = ADDRESS, inside, 0
         self._ranges = self._look_around()
 
-    def _exchange(self, frame: bytes | bytearray, wait_s: float) -> bytes:
-        return self._inside.exchange(bytes(frame))
+    def _exchange(self, frames: Sequence[bytes], wait_s: float) -> list[bytes]:
+        return [self._inside.exchange(frame) for frame in frames]
 
     def close(self) -> None:
         """There is nothing to hang up."""

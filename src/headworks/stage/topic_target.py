@@ -134,6 +134,7 @@ class TopicTarget:
         texts = {(self._positions_in, number): f"{notes.HERE} {one.note}{first}" for number, one in places.items()}
         try:
             if records:
+                writer.announce(self._group, offsets, texts)
                 firsts = writer.append(self._topic, [self._signed(record) for record in records])
                 if self._way.receipts is not None:
                     self._way.receipts.note(self._source, self.written, places, Written(self._id, *min(firsts.items())))

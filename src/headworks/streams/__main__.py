@@ -7,6 +7,7 @@ continue; the system process tries again. `--host` and `--port` are remembered. 
 from __future__ import annotations
 
 import argparse
+import gc
 import signal
 import sys
 from contextlib import suppress
@@ -48,7 +49,7 @@ def serve(home: Path, host: str | None, port: int, partitions: int = 1) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: loop.stop())
     allow_many_descriptors()
-    with Log.open(home, wake=loop.wake, soon=loop.soon) as log:
+    with Log.open(home, wake=loop.wake, soon=loop.last) as log:
         log.partitions_default = partitions
         loop.on_wake.append(log.advance)
         listener, address = listen(home, host, port)
@@ -73,6 +74,7 @@ def serve(home: Path, host: str | None, port: int, partitions: int = 1) -> None:
         print(f"listening on {address}", flush=True)
         notify.send("READY=1")
         notify.pulse(lambda wait_s, call: loop.at(loop.now_ms() + int(wait_s * 1000), call))
+        gc.freeze()  # a full collection would otherwise hold up all clients while it visits the modules
         loop.run()
         notify.send("STOPPING=1")
         log.flush()  # so that producers get their responses

@@ -41,7 +41,7 @@ class Tool:
 @pytest.fixture
 def tool(tmp_path: Path) -> Iterator[Tool]:
     loop = EventLoop()
-    with Log.open(tmp_path, wake=loop.wake, soon=loop.soon) as log:
+    with Log.open(tmp_path, wake=loop.wake, soon=loop.last) as log:
         log.create("t")
         yield Tool(log, loop)
     loop.close()

@@ -25,7 +25,7 @@ class Inside:
 
     def __init__(self, home: Path) -> None:
         self.loop = EventLoop()
-        self.log = Log.open(home, wake=self.loop.wake, soon=self.loop.soon)
+        self.log = Log.open(home, wake=self.loop.wake, soon=self.loop.last)
         self.loop.on_wake.append(self.log.advance)
         listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{listener.getsockname()[1]}"

@@ -60,7 +60,7 @@ def broker(tmp_path: Path, loop: EventLoop, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(response_memory, "ANSWERS_BYTES_MAX", 5 * RECORD_BYTES)
     (tmp_path / "runtime/broker").mkdir(parents=True)
     (tmp_path / "runtime/broker/shared").write_text(json.dumps({"topics": [], "users": []}))
-    with Log.open(tmp_path, wake=loop.wake, soon=loop.soon) as log:
+    with Log.open(tmp_path, wake=loop.wake, soon=loop.last) as log:
         log.create("t")
         for _ in range(RECORDS):
             log.partition("t").write([Record(None, os.urandom(RECORD_BYTES))], now_ms=NOW_MS)

@@ -42,7 +42,7 @@ class Broker:
     def __init__(self, log: Log, loop: EventLoop, cluster: str) -> None:
         groups = GroupCoordinator(log, loop)
         transactions = TransactionCoordinator(log, loop, groups)
-        groups.unstable = transactions.unstable
+        groups.unstable, groups.when_synced = transactions.unstable, transactions.when_synced
         self._produce = ProduceHandler(log, loop, transactions.check)
         journals = JournalTopics(log)
         self._log, self._authorizer = log, Authorizer(log.home)

@@ -61,11 +61,14 @@ Positions = dict[tuple[str, int], CommittedOffset]
 
 
 class GroupCoordinator:
-    """`unstable(group, topic, partition)`: whether an open transaction is about to change that position."""
+    """`unstable(group, topic, partition)`: whether an open transaction is about to change that position.
+    `when_synced(then)`: continues when no restart can repeat a transaction that has ended, and so overwrite a position.
+    """
 
     def __init__(self, log: Log, loop: EventLoop) -> None:
         self._log, self._loop = log, loop
         self.unstable: Unstable = lambda _group, _topic, _partition: False
+        self.when_synced: Callable[[Callable[[], None]], None] = lambda then: then()
         self._groups: dict[str, ConsumerGroup] = {}
         self._positions: dict[str, Positions] = {}
         self._coming: dict[
@@ -124,7 +127,7 @@ class GroupCoordinator:
         written = partition.write(
             [Record(key, value, (), now_ms) for key, value in records], now_ms=now_ms, coordinator=True
         )
-        partition.when(written.last_offset + 1, then)
+        partition.when(written.last_offset + 1, lambda: self.when_synced(then))
 
     def _group(self, name: str) -> ConsumerGroup:
         """The group; one without any member so far is not remembered."""

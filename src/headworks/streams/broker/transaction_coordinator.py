@@ -6,6 +6,9 @@ done:
     end → the decision is on the disk → markers into all partitions, positions into `__consumer_offsets`
         → all of that is on the disk → "complete" is written, and the client hears of it
 
+"Complete" shares the next sync, mostly that of the next transaction. Until then a power failure would repeat the steps,
+so no later offset of a group is confirmed before it: `when_synced`.
+
 A broker that dies between any two steps finds the decision when it starts, and takes all steps again; a second marker
 does no harm. When the newest record of a transaction is damaged, its producer must start again; the others do not
 notice. What is open in partitions and belongs to no transaction is ended.
@@ -45,6 +48,7 @@ CONFIGS = {"cleanup.policy": "compact", "segment.bytes": str(16 * 1024 * 1024)}
 COORDINATOR_EPOCH = 0
 RETRY_MS = 1000
 LOOK_EVERY_MS = 1000
+SYNC_LATE_MS = 100  # so long "complete" waits for a sync to share
 KEPT_MS = 7 * 24 * 3600 * 1000
 
 
@@ -69,7 +73,8 @@ class TransactionCoordinator:
     def __init__(self, log: Log, loop: EventLoop, groups: GroupCoordinator) -> None:
         self._log, self._loop, self._groups = log, loop, groups
         self.known: dict[str, Transaction] = {}
-        self._looking = False
+        self._partition: Partition | None = None  # of `TOPIC`, once something was written
+        self._looking = self._will_sync = False
 
     # --- memory -----------------------------------------------------------------------------------------------------
 
@@ -100,15 +105,35 @@ class TransactionCoordinator:
             del self.known[name]
             print(f"the transaction {name!r} was damaged: its producer starts again", file=sys.stderr, flush=True)
 
-    def _write(self, transaction: Transaction, then: Callable[[], None], *, forget: bool = False) -> None:
+    def _write(self, transaction: Transaction, then: Callable[[], None] | None, *, forget: bool = False) -> None:
+        """Without `then` nothing waits for it, and it needs no sync of its own."""
         if TOPIC not in self._log.topics:
             self._log.create(TOPIC, configs=CONFIGS, internal=True, now_ms=self._loop.wall_ms())
         now_ms = self._loop.wall_ms()
         value = None if forget else stored_records.transaction_value(transaction)
         partition = self._log.partition(TOPIC)
+        assert isinstance(partition, Partition)
+        self._partition = partition
         record = Record(stored_records.transaction_key(transaction.name), value, (), now_ms)
-        written = partition.write([record], now_ms=now_ms, coordinator=True)
-        partition.when(written.last_offset + 1, then)
+        written = partition.write([record], now_ms=now_ms, coordinator=True, sync=then is not None)
+        if then is not None:
+            partition.when(written.last_offset + 1, then)
+        elif not self._will_sync:
+            self._will_sync = True
+            self._loop.at(self._loop.now_ms() + SYNC_LATE_MS, self._sync_late)
+
+    def _sync_late(self) -> None:
+        self._will_sync = False
+        self.when_synced(lambda: None)
+
+    def when_synced(self, then: Callable[[], None]) -> None:
+        """Continue when all that was written about transactions is on the disk."""
+        partition = self._partition
+        if partition is None or partition.closed or partition.high_watermark == partition.end:
+            then()
+        else:
+            partition.when(partition.end, then)
+            partition.request_sync()
 
     # --- identities -------------------------------------------------------------------------------------------------
 
@@ -296,7 +321,7 @@ class TransactionCoordinator:
     def _finish(self, transaction: Transaction, then: Callable[[], None]) -> None:
         transaction.finish(self._loop.wall_ms())
         try:
-            self._write(transaction, lambda: None)
+            self._write(transaction, None)
         except Error:  # after a restart the markers are written once more
             pass
         then()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import socket
 import struct
+from collections.abc import Sequence
 from typing import Any
 
 from headworks.errors import Refused, Unavailable
@@ -17,6 +18,8 @@ from headworks.streams.protocol.fields import decode, encode, malformed, read_uv
 
 CONNECT_S, ANSWER_S = 5.0, 60.0
 ANSWER_BYTES_MAX = 256 * 1024 * 1024
+NUMBERS = 2**31  # of requests; then they begin again
+RECEIVE_BYTES = 16 * 1024
 CLIENT = b"headworks"
 _HEAD = struct.Struct(">hhih")
 _SIZE = struct.Struct(">i")
@@ -28,11 +31,10 @@ class BrokerConnection:
 
     def __init__(self, address: tuple[str, int]) -> None:
         self.address = address
-        self._number = 0
+        self._number, self._ahead = 0, b""  # `_ahead`: received, and not asked for yet
         try:
             self._socket = socket.create_connection(address, CONNECT_S)
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            self._socket.settimeout(ANSWER_S)
         except OSError as error:
             raise self._away(error) from error
         self._ranges = self._look_around()
@@ -43,7 +45,7 @@ class BrokerConnection:
 
     def _look_around(self) -> dict[int, tuple[int, int]]:
         """The first and last version of each kind of request that the node takes."""
-        answer = self._exchange(_HEAD.pack(ApiVersions.key, 0, 0, len(CLIENT)) + CLIENT, 0.0)
+        (answer,) = self._exchange([_HEAD.pack(ApiVersions.key, 0, 0, len(CLIENT)) + CLIENT], 0.0)
         error, count = struct.unpack_from(">hi", answer, 4)
         if error:
             raise self._away(f"it does not say what it understands (error {error})")
@@ -60,34 +62,44 @@ class BrokerConnection:
 
     def ask(self, kind: type[Api], request: Any, wait_s: float = 0.0) -> Any:
         """The answer to a request; `wait_s` is how long the node may take on purpose."""
-        version = self.version_of(kind, for_several=bool(getattr(request, "groups", ())))
-        flexible = version >= kind.flexible
-        self._number += 1
-        head = _HEAD.pack(kind.key, version, self._number, len(CLIENT)) + CLIENT + (b"\0" if flexible else b"")
-        answer = self._exchange(head + encode(request, version, flexible=flexible), wait_s)
-        at = 4
-        if flexible:
-            tags, at = read_uvarint(answer, at)
-            if tags:
-                raise malformed("an answer with tags in its header")
-        return decode(kind.Response, answer, at, version, flexible=flexible)
+        return self.ask_all([(kind, request)], wait_s)[0]
 
-    def _exchange(self, frame: bytes | bytearray, wait_s: float) -> bytes:
+    def ask_all(self, requests: Sequence[tuple[type[Api], Any]], wait_s: float = 0.0) -> list[Any]:
+        """The answers to requests that are sent together."""
+        frames, forms = [], []
+        for kind, request in requests:
+            version = self.version_of(kind, for_several=bool(getattr(request, "groups", ())))
+            flexible = version >= kind.flexible
+            self._number = (self._number + 1) % NUMBERS
+            head = _HEAD.pack(kind.key, version, self._number, len(CLIENT)) + CLIENT + (b"\0" if flexible else b"")
+            frames.append(head + encode(request, version, flexible=flexible))
+            forms.append((kind, version))
+        return [_decoded(answer, *form) for answer, form in zip(self._exchange(frames, wait_s), forms, strict=True)]
+
+    def _exchange(self, frames: Sequence[bytes], wait_s: float) -> list[bytes]:
         try:
             self._socket.settimeout(ANSWER_S + wait_s)
-            self._socket.sendall(_SIZE.pack(len(frame)) + frame)
-            size = _SIZE.unpack(self._receive(4))[0]
-            if not 4 <= size <= ANSWER_BYTES_MAX:
-                raise OSError(f"an answer of {size} bytes")
-            answer = self._receive(size)
+            self._socket.sendall(b"".join([part for frame in frames for part in (_SIZE.pack(len(frame)), frame)]))
+            return [self._next_answer() for _ in frames]
         except OSError as error:
             self.close()
             raise self._away(error) from error
-        return answer
+
+    def _next_answer(self) -> bytes:
+        size = _SIZE.unpack(self._receive(4))[0]
+        if not 4 <= size <= ANSWER_BYTES_MAX:
+            raise OSError(f"an answer of {size} bytes")
+        return self._receive(size)
 
     def _receive(self, size: int) -> bytes:
-        data = bytearray(size)
-        view, have = memoryview(data), 0
+        """A small answer comes with its size, in one system call."""
+        ahead = self._ahead or self._socket.recv(RECEIVE_BYTES)
+        self._ahead = ahead[size:]
+        if len(ahead) >= size:
+            return ahead[:size]
+        data, have = bytearray(size), len(ahead)
+        data[:have] = ahead
+        view = memoryview(data)
         while have < size:
             count = self._socket.recv_into(view[have:])
             if not count:
@@ -98,3 +110,12 @@ class BrokerConnection:
     def close(self) -> None:
         """Hang up."""
         self._socket.close()
+
+
+def _decoded(answer: bytes, kind: type[Api], version: int) -> Any:
+    at, flexible = 4, version >= kind.flexible
+    if flexible:
+        tags, at = read_uvarint(answer, at)
+        if tags:
+            raise malformed("an answer with tags in its header")
+    return decode(kind.Response, answer, at, version, flexible=flexible)

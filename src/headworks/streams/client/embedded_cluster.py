@@ -9,7 +9,7 @@ Not for several threads at once. Read next: `records.py`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
@@ -78,6 +78,12 @@ class Cluster:
         if self._connection is None:
             self._connection = self._connect()
         return self._connection.ask(kind, request, wait_s)
+
+    def ask_all(self, requests: Sequence[tuple[type[Api], Any]]) -> list[Any]:
+        """The answers to a few small requests, with one round trip. Each is carried out, also if one before fails."""
+        if self._connection is None:
+            self._connection = self._connect()
+        return self._connection.ask_all(requests)
 
     def topics(
         self, names: Iterable[str] | None = None, *, may_create: bool = False

@@ -94,6 +94,13 @@ class RecordProducer(Protocol):
 class Transactions(RecordProducer, Protocol):
     """Appends records that count when `commit` returns. When an append fails the transaction is to be aborted."""
 
+    def announce(
+        self, group: str, places: Mapping[TopicPartition, int], metadata: Mapping[TopicPartition, str]
+    ) -> None:
+        """`commit` will be called with exactly these. Optional: before the first append it can save a round trip and a
+        wait for the disk.
+        """
+
     def commit(
         self,
         group: str,

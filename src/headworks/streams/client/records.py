@@ -13,11 +13,13 @@ Read next: `messages.py`; for groups `consumer.py`.
 from __future__ import annotations
 
 import time
+from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
+from itertools import islice
 from typing import Any
 
-from headworks.errors import Conflict, Corrupt, Error, Unavailable
+from headworks.errors import Conflict, Corrupt, Error, Refused, Unavailable
 from headworks.streams.client.embedded_cluster import Cluster
 from headworks.streams.client.errors import check
 from headworks.streams.client.interface import END, StoredBatch, TopicPartition
@@ -41,6 +43,7 @@ from headworks.streams.protocol.transactions import InitProducerId
 FETCH_BYTES_MAX = 8 * 1024 * 1024
 PARTITION_BYTES_MAX = 1024 * 1024
 BATCH_BYTES_MAX = 512 * 1024
+BATCHES_MAX = 16  # in one request
 LOOK_S = 10.0  # how often a producer asks how many partitions a topic has
 SEQUENCES = 2**31  # then sequence numbers begin again at 0
 Batch = tuple[BatchHeader, bytes, bool]  # with its bytes, and whether it counts
@@ -195,7 +198,13 @@ class Producer:
         return self._append_shares(topic, shares)
 
     def _append_shares(self, topic: str, shares: Mapping[int, Sequence[Record]]) -> dict[int, int]:
-        return {number: self._append((topic, number), share) for number, share in shares.items()}
+        """One request carries a batch of each partition, so the caller waits for the disk once."""
+        firsts = dict[int, int]()
+        queues = {number: deque(map(pack, cut(share))) for number, share in shares.items()}
+        while waiting := {number: queue.popleft() for number, queue in islice(queues.items(), BATCHES_MAX)}:
+            self._write(topic, waiting, firsts)
+            queues = {number: queue for number, queue in queues.items() if queue}
+        return firsts
 
     def _count(self, topic: str) -> int:
         """The partitions of a topic. It may get more of them while this producer lives."""
@@ -205,25 +214,49 @@ class Producer:
             self._partitions[topic] = (count, time.monotonic())
         return count
 
-    def _append(self, place: TopicPartition, records: Sequence[Record]) -> int:
-        first = -1
-        for some in cut(records):
-            packed = pack(some)
-            offset = self._cluster.persist(partial(self._send, place, packed))
-            self._next[place] = (self._next.get(place, 0) + packed.records) % SEQUENCES
-            first = offset if first < 0 else first
-        return first
+    def _write(self, topic: str, waiting: dict[int, PackedRecords], firsts: dict[int, int]) -> None:
+        try:
+            self._cluster.persist(partial(self._send, topic, waiting, firsts))
+        except Refused:
+            raise
+        except BaseException:  # the batches may be there, and others with their numbers would count as repeated
+            self._producer = (-1, -1)
+            raise
 
-    def _send(self, place: TopicPartition, packed: PackedRecords) -> int:
+    def _send(self, topic: str, waiting: dict[int, PackedRecords], firsts: dict[int, int]) -> None:
         if self._producer[0] < 0:
             answer = self._cluster.ask(InitProducerId, InitProducerId.Request(transaction=None, timeout_ms=60_000))
             check(answer.error, "get a producer id")
             self._producer, self._next = (answer.producer_id, answer.producer_epoch), {}
         try:
-            return append_batch(self._cluster, place, seal(packed, 0, (*self._producer, self._next.get(place, 0))))
+            self._send_batches(topic, waiting, firsts)
         except Conflict as error:  # the broker has forgotten this producer: begin as a new one
             self._producer = (-1, -1)
             raise Unavailable(error.message) from error
+
+    def _send_batches(
+        self, topic: str, waiting: dict[int, PackedRecords], firsts: dict[int, int], transaction: str | None = None
+    ) -> None:
+        """Batches that were written are taken out of `waiting`, also when others fail. Unavailable if one of the rest
+        may have been written.
+        """
+        attributes = 0 if transaction is None else TRANSACTIONAL
+        data = {
+            number: seal(packed, 0, (*self._producer, self._next.get((topic, number), 0)), attributes)
+            for number, packed in waiting.items()
+        }
+        errors = list[Error]()
+        for number, answer in append_batches(self._cluster, topic, data, transaction).items():
+            try:
+                check(answer.error, f"write to {topic}", answer.message)
+            except Error as error:
+                errors.append(error)
+                continue
+            place = (topic, number)
+            self._next[place] = (self._next.get(place, 0) + waiting.pop(number).records) % SEQUENCES
+            firsts.setdefault(number, answer.offset)
+        if errors:
+            raise min(errors, key=lambda error: not isinstance(error, Unavailable))
 
 
 def append_batch(cluster: Cluster, place: TopicPartition, data: bytes, transaction: str | None = None) -> int:

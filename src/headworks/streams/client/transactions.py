@@ -10,20 +10,17 @@ A transaction that is not ended is aborted: by the next one with the same id, or
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
 
 from headworks.errors import Conflict
 from headworks.streams.client.embedded_cluster import Cluster
 from headworks.streams.client.errors import check
 from headworks.streams.client.groups import NO_MEMBER, MemberIdentity
 from headworks.streams.client.interface import TopicPartition
-from headworks.streams.client.records import SEQUENCES, Producer, append_batches, cut
-from headworks.streams.log.producer_state import TRANSACTIONAL
-from headworks.streams.log.record_batch import PackedRecords, Record, pack, seal
+from headworks.streams.client.records import Producer
+from headworks.streams.log.record_batch import PackedRecords, Record
 from headworks.streams.protocol import error_codes
 from headworks.streams.protocol.api import TopicPartitions
 from headworks.streams.protocol.transactions import (
@@ -35,7 +32,15 @@ from headworks.streams.protocol.transactions import (
 )
 
 TIMEOUT_MS = 60_000
-BATCHES_MAX = 16  # in one request
+
+
+class Move(NamedTuple):
+    """Where a group goes on when a transaction is committed, and who says so."""
+
+    group: str
+    places: dict[TopicPartition, int]
+    member: MemberIdentity
+    metadata: dict[TopicPartition, str]
 
 
 class TransactionalProducer(Producer):
@@ -50,6 +55,8 @@ class TransactionalProducer(Producer):
         self._id = id
         self._open: set[TopicPartition] = set()
         self._is_begun = False
+        self._announced: Move | None = None  # not sent yet
+        self._moved: Move | None = None  # the broker has it
         self._producer = cluster.persist(self._identify)
 
     def _identify(self) -> tuple[int, int]:
@@ -63,41 +70,31 @@ class TransactionalProducer(Producer):
     def _own(self) -> dict[str, Any]:
         return {"transaction": self._id, "producer_id": self._producer[0], "producer_epoch": self._producer[1]}
 
+    def announce(
+        self, group: str, places: Mapping[TopicPartition, int], metadata: Mapping[TopicPartition, str]
+    ) -> None:
+        """See `Transactions`."""
+        self._announced = Move(group, dict(places), NO_MEMBER, dict(metadata))
+
     def _append_shares(self, topic: str, shares: Mapping[int, Sequence[Record]]) -> dict[int, int]:
-        """One request carries a batch of each partition: the broker syncs them at the same time."""
         self._cluster.persist(lambda: self._add(topic, shares))
-        firsts = dict[int, int]()
-        queues = {number: deque(map(pack, cut(share))) for number, share in shares.items()}
-        while waiting := {number: queue.popleft() for number, queue in islice(queues.items(), BATCHES_MAX)}:
-            self._cluster.persist(partial(self._send_all, topic, waiting, firsts))
-            queues = {number: queue for number, queue in queues.items() if queue}
-        return firsts
+        return super()._append_shares(topic, shares)
 
     def _add(self, topic: str, numbers: Iterable[int]) -> None:
-        """Make partitions a part of the transaction."""
+        """Make partitions a part of the transaction. Announced offsets travel along, and share the sync."""
         if new := [number for number in numbers if (topic, number) not in self._open]:
-            self._is_begun = True
-            asked = TopicPartitions(name=topic, partitions=new)
-            answer = self._ask(AddPartitionsToTxn, AddPartitionsToTxn.Request(**self._own(), topics=[asked]))
+            self._is_begun, move = True, self._announced
+            request = AddPartitionsToTxn.Request(**self._own(), topics=[TopicPartitions(name=topic, partitions=new)])
+            answer, *others = self._cluster.ask_all([(AddPartitionsToTxn, request), *self._requests(move)])
             errors = [part.error for part in answer.topics[0].partitions]
             for error in sorted(errors, key=lambda one: one == error_codes.NOT_ATTEMPTED):
                 check(error, f"write to {topic} in a transaction")
+            if move is not None:
+                self._check_move(move, *others)
             self._open.update((topic, number) for number in new)
 
-    def _send_all(self, topic: str, waiting: dict[int, PackedRecords], firsts: dict[int, int]) -> None:
-        """Batches that were written are taken out of `waiting`, also when others fail."""
-        data = {
-            number: seal(packed, 0, (*self._producer, self._next.get((topic, number), 0)), TRANSACTIONAL)
-            for number, packed in waiting.items()
-        }
-        answers = append_batches(self._cluster, topic, data, self._id)
-        for number, answer in answers.items():
-            if not answer.error:
-                place = (topic, number)
-                self._next[place] = (self._next.get(place, 0) + waiting.pop(number).records) % SEQUENCES
-                firsts.setdefault(number, answer.offset)
-        for answer in answers.values():
-            check(answer.error, f"write to {topic}", answer.message)
+    def _write(self, topic: str, waiting: dict[int, PackedRecords], firsts: dict[int, int]) -> None:
+        self._cluster.persist(partial(self._send_batches, topic, waiting, firsts, self._id))
 
     def commit(
         self,
@@ -107,47 +104,44 @@ class TransactionalProducer(Producer):
         metadata: Mapping[TopicPartition, str] | None = None,
     ) -> None:
         """See `Transactions`."""
-        self._is_begun = True
-        self._cluster.persist(lambda: self._move(group, places, member or NO_MEMBER, metadata or {}))
+        self._is_begun, move = True, Move(group, dict(places), member or NO_MEMBER, dict(metadata or {}))
+        if move != self._moved:
+            self._cluster.persist(lambda: self._check_move(move, *self._cluster.ask_all(self._requests(move))))
         self._end(commit=True)
 
     def abort(self) -> None:
         """Nothing that was appended since the last commit counts."""
+        self._announced = None
         if self._is_begun:
             self._end(commit=False)
 
-    def _move(
-        self,
-        group: str,
-        places: Mapping[TopicPartition, int],
-        member: MemberIdentity,
-        metadata: Mapping[TopicPartition, str],
-    ) -> None:
-        answer = self._ask(AddOffsetsToTxn, AddOffsetsToTxn.Request(**self._own(), group=group))
-        check(answer.error, f"move the group {group} in a transaction")
-        kind = TxnOffsetCommit.Request.Topic
-        asked = [
-            kind(
-                name=place[0],
-                partitions=[kind.Partition(number=place[1], offset=offset, metadata=metadata.get(place, ""))],
-            )
-            for place, offset in places.items()
-        ]
-        generation, id, instance = member
-        request = TxnOffsetCommit.Request(
-            **self._own(), group=group, generation=generation, member=id, instance=instance, topics=asked
-        )
-        for topic in self._cluster.ask(TxnOffsetCommit, request).topics:
+    def _requests(self, move: Move | None) -> list[tuple[Any, Any]]:
+        if move is None:
+            return []
+        kind, topics = TxnOffsetCommit.Request.Topic, dict[str, list[Any]]()
+        for place, offset in move.places.items():
+            part = kind.Partition(number=place[1], offset=offset, metadata=move.metadata.get(place, ""))
+            topics.setdefault(place[0], []).append(part)
+        asked = [kind(name=name, partitions=partitions) for name, partitions in topics.items()]
+        own, (generation, id, instance) = {**self._own(), "group": move.group}, move.member
+        request = TxnOffsetCommit.Request(**own, generation=generation, member=id, instance=instance, topics=asked)
+        return [(AddOffsetsToTxn, AddOffsetsToTxn.Request(**own)), (TxnOffsetCommit, request)]
+
+    def _check_move(self, move: Move, added: AddOffsetsToTxn.Response, moved: TxnOffsetCommit.Response) -> None:
+        check(added.error, f"move the group {move.group} in a transaction")
+        for topic in moved.topics:
             for part in topic.partitions:
-                what = f"move the group {group} in {topic.name}-{part.number}"
+                what = f"move the group {move.group} in {topic.name}-{part.number}"
                 if part.error == error_codes.REBALANCE_IN_PROGRESS:
                     raise Conflict(f"cannot {what}: its members are sharing their topics again")
                 check(part.error, what)
+        self._announced, self._moved = None, move
 
     def _end(self, *, commit: bool) -> None:
         def end() -> None:
             answer = self._ask(EndTxn, EndTxn.Request(**self._own(), commit=commit))
             check(answer.error, "end a transaction")
 
+        self._announced = self._moved = None
         self._cluster.persist(end)
         self._open, self._is_begun = set(), False

@@ -134,6 +134,11 @@ class ClusterTransactions(ClusterProducer):
         self._begin()
         return super().append(topic, records, partition)
 
+    def announce(
+        self, group: str, places: Mapping[TopicPartition, int], metadata: Mapping[TopicPartition, str]
+    ) -> None:
+        """See `Transactions`. librdkafka decides itself when it sends what."""
+
     def _begin(self) -> None:
         if not self._is_open:
             self._do("begin a transaction", lambda _: self._producer.begin_transaction(), 0.0)

@@ -146,11 +146,11 @@ class JournalPartition:
         """None: journals have no transactions."""
         return []
 
-    def append(self, batches: object, *, now_ms: int, coordinator: bool = False) -> AppendResult:
+    def append(self, batches: object, *, now_ms: int) -> AppendResult:
         """Refused."""
         self._refuse()
 
-    def validate(self, batches: object, *, now_ms: int, coordinator: bool = False) -> ValidatedBatches:
+    def validate(self, batches: object, *, now_ms: int) -> ValidatedBatches:
         """Refused."""
         self._refuse()
 

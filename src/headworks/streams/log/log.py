@@ -119,13 +119,12 @@ class Log:
 
     def _sync(self) -> None:
         partitions, self._unsynced = self._unsynced, []
-        if len(partitions) == 1 and partitions[0].waits_alone and self._sync_threads.quick:
-            if not self._sync_threads.sync(partitions[0]):
-                self._sync_threads.request_sync(partitions[0])
+        is_calm = all(partition.is_calm for partition in partitions)
+        left = self._sync_threads.sync_quickly(partitions) if is_calm else partitions
+        for partition in left:
+            self._sync_threads.request_sync(partition)
+        if len(left) < len(partitions):
             self.advance()
-        else:
-            for partition in partitions:
-                self._sync_threads.request_sync(partition)
 
     def advance(self) -> None:
         """Take the results of syncs: raise high watermarks, run callbacks. `Unavailable` "broken" when one failed."""

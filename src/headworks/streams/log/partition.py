@@ -155,18 +155,19 @@ class Partition:
 
     # --- writing ----------------------------------------------------------------------------------------------------
 
-    def append(self, batches: Buffer, *, now_ms: int, coordinator: bool = False) -> AppendResult:
+    def append(self, batches: Buffer, *, now_ms: int) -> AppendResult:
         """Write whole record batches as a producer sent them; a writable buffer is patched in place."""
-        (outcome,) = self.append_all([self.validate(batches, now_ms=now_ms, coordinator=coordinator)], now_ms=now_ms)
+        return self._append_one(self.validate(batches, now_ms=now_ms), now_ms, sync=True)
+
+    def _append_one(self, batches: ValidatedBatches, now_ms: int, *, sync: bool) -> AppendResult:
+        (outcome,) = self._append([batches], now_ms, sync=sync)
         if isinstance(outcome, Error):
             raise outcome
         return outcome
 
-    def validate(self, batches: Buffer, *, now_ms: int, coordinator: bool = False) -> ValidatedBatches:
-        """What `append_all` takes; `Refused` when these batches may not be written. `coordinator`: the broker itself
-        writes, as only it may in internal topics.
-        """
-        if self.internal and not coordinator:
+    def validate(self, batches: Buffer, *, now_ms: int) -> ValidatedBatches:
+        """What `append_all` takes; `Refused` when these batches may not be written."""
+        if self.internal:
             raise Refused(f"cannot write to {self.folder.name}: only the broker itself does", code="read_only")
         data = memoryview(batches)
         return ValidatedBatches(
@@ -178,7 +179,7 @@ class Partition:
         bytes_max = 0 if self.settings.durability == "each" else min(WRITE_BYTES_MAX, self.settings.segment_bytes)
         return [outcome for group in group_batches(writes, bytes_max) for outcome in self._append(group, now_ms)]
 
-    def _append(self, group: list[ValidatedBatches], now_ms: int) -> list[AppendResult | Error]:
+    def _append(self, group: list[ValidatedBatches], now_ms: int, *, sync: bool = True) -> list[AppendResult | Error]:
         time_ms = now_ms if self.settings.append_time else -1
         try:
             self._check_writable()
@@ -190,14 +191,24 @@ class Partition:
                 for header in headers:
                     self.state.add(header, place, now_ms)
                     place = LogPosition(place.base, place.position + header.size)
-                self._after_write()
+                if sync:
+                    self.request_sync()
         except Unavailable as error:
             return [error] * len(group)
         return outcomes
 
-    def write(self, records: Sequence[Record], *, now_ms: int, coordinator: bool = False) -> AppendResult:
-        """Write records as one batch."""
-        return self.append(bytearray(seal(pack(records), 0)), now_ms=now_ms, coordinator=coordinator)
+    def write(
+        self, records: Sequence[Record], *, now_ms: int, coordinator: bool = False, sync: bool = True
+    ) -> AppendResult:
+        """Write records as one batch. `coordinator`: the broker itself writes, as only it may in internal topics. Only
+        the size is checked then, and without `sync` they wait for the next write, or for `request_sync`.
+        """
+        data = memoryview(bytearray(seal(pack(records), 0)))
+        if not coordinator:
+            return self.append(data, now_ms=now_ms)
+        header = read_header(data) if len(data) <= self.settings.max_message_bytes else None
+        headers = [header] if header else validate(data, self.settings, now_ms)
+        return self._append_one(ValidatedBatches(data, headers), now_ms, sync=sync)
 
     def end_transaction(
         self, producer_id: int, producer_epoch: int, *, commit: bool, coordinator_epoch: int, now_ms: int
@@ -213,7 +224,7 @@ class Partition:
         header = set_offset(data, 0, header, self._written.end, -1)
         self._write(data, [header])
         self.state.end(header, commit=commit, coordinator_epoch=coordinator_epoch, now_ms=now_ms)
-        self._after_write()
+        self.request_sync()
         return AppendResult(header.base_offset, header.base_offset, -1, self.log_start, False)
 
     def _check_writable(self) -> None:
@@ -245,7 +256,7 @@ class Partition:
         self.rolled = True
         self._written = LogEnd(self._written.end, self.segments.end_place, self.segments.active)
         self.snapshot()
-        self._after_write()
+        self.request_sync()
         self.request_late_sync()
 
     def _write(self, data: memoryview, headers: list[BatchHeader]) -> None:
@@ -268,7 +279,8 @@ class Partition:
             file=str(self.folder),
         )
 
-    def _after_write(self) -> None:
+    def request_sync(self) -> None:
+        """Make what was written durable, as the topic's `durability` says."""
         durability = self.settings.durability
         if durability == "group":
             if not self.sync_requested:
@@ -297,9 +309,9 @@ class Partition:
     # --- becoming durable -------------------------------------------------------------------------------------------
 
     @property
-    def waits_alone(self) -> bool:
-        """Whether at most one write waits for the disk, and no sync runs."""
-        return len(self._waiting) <= 1 and not self.disk.lock.locked()
+    def is_calm(self) -> bool:
+        """Whether only a client or two wait for the disk, and no sync runs."""
+        return len(self._waiting) <= 2 and not self.disk.lock.locked()
 
     def sync(self) -> LogEnd:
         """Bring everything written so far to the disk; in any thread. OSError: the content of the disk is unknown."""
@@ -420,8 +432,7 @@ class Partition:
         newest_ms = max((self.segments.newest_ms(base) for base in self.segments.bases), default=-1)
         return self.offset_at(newest_ms) if newest_ms >= 0 else None
 
-    # --- maintenance
-    # -------------------------------------------------------------------------------------------------------
+    # --- maintenance ------------------------------------------------------------------------------------------------
 
     def delete_records(self, before: int) -> int:
         """Forget the records below `before` (-1 = the last stable offset); the new start of the log."""

@@ -2,8 +2,8 @@
 
 Each partition with new records requests a sync once. While its sync runs, all later appends to it gather for the next
 one, so a slow disk means larger groups and not longer queues. A few threads let the disk merge the syncs of several
-partitions. The owner is woken once for all results that it has not taken yet. When only one write waits and the disk is
-quick, the owner syncs it by itself: two changes of threads would take as long as the disk.
+partitions. The owner is woken once for all results that it has not taken yet. When few writes wait and the disk is
+quick, the owner syncs them by itself: two changes of threads would take as long as the disk.
 
 A sync that fails ends everything: the content of the disk is unknown then, and a second try may lie.
 """
@@ -22,7 +22,7 @@ from headworks.streams.log.partition import Partition
 from headworks.streams.log.partition_sync import LogEnd
 
 THREADS = 4
-QUICK_S = 0.002  # for so long all others may wait for the sync of one
+QUICK_S = 0.002  # for so long all others may wait while the owner syncs
 AGAIN_S = 0.1  # between two tries to open files that are closed
 
 
@@ -40,7 +40,7 @@ class SyncThreads:
     def __init__(self, wake: Callable[[], None]) -> None:
         self._wake = wake
         self._woken = False
-        self.quick = False  # the last sync was
+        self._took_s = QUICK_S  # the last sync
         self._ending = threading.Event()
         self._done: deque[SyncResult] = deque()
         self._requested: SimpleQueue[Partition | None] = SimpleQueue()
@@ -51,6 +51,14 @@ class SyncThreads:
     def request_sync(self, partition: Partition) -> None:
         """Sync this partition soon. `partition.sync_requested` is set until that begins."""
         self._requested.put(partition)
+
+    def sync_quickly(self, partitions: list[Partition]) -> list[Partition]:
+        """Sync in this thread, as long as all will probably be done within `QUICK_S`; those that are left."""
+        until = time.perf_counter() + QUICK_S
+        for done, partition in enumerate(partitions):
+            if time.perf_counter() + (len(partitions) - done) * self._took_s >= until or not self.sync(partition):
+                return partitions[done:]
+        return []
 
     def take(self) -> list[SyncResult]:
         """What was finished since the last time."""
@@ -77,7 +85,7 @@ class SyncThreads:
             self._done.append(SyncResult(partition, None, error))
         except Unavailable:
             return False
-        self.quick = time.perf_counter() - began_at < QUICK_S
+        self._took_s = time.perf_counter() - began_at
         return True
 
     def close(self) -> None:

@@ -19,6 +19,8 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable
 from functools import cache
+from itertools import groupby
+from operator import itemgetter
 from typing import Any, ClassVar, NamedTuple, dataclass_transform
 from uuid import UUID
 
@@ -61,7 +63,8 @@ def _number(form: str) -> Codec:
     return read, write
 
 
-_BOOLEAN, _INT8, _INT16, _INT32, _INT64 = (_number(form) for form in (">?", ">b", ">h", ">i", ">q"))
+_FORMS = {_number(f">{form}"): form for form in "?bhiq"}
+_BOOLEAN, _INT8, _INT16, _INT32, _INT64 = _FORMS
 
 
 def read_uvarint(data: bytes | memoryview, at: int) -> tuple[int, int]:
@@ -98,11 +101,16 @@ def _length(flexible: bool, plain: Codec) -> Codec:
         return plain
 
     def read(data: bytes, at: int) -> tuple[int, int]:
+        if (value := data[at]) < 0x80:
+            return value - 1, at + 1
         value, at = read_uvarint(data, at)
         return value - 1, at
 
     def write(out: bytearray, value: int) -> None:
-        write_uvarint(out, value + 1)
+        if value < 0x7F:
+            out.append(value + 1)
+        else:
+            write_uvarint(out, value + 1)
 
     return read, write
 
@@ -259,8 +267,7 @@ class Message:
             delattr(cls, name)
 
     def __init__(self, **values: Any) -> None:
-        self.__dict__.update(self._defaults)
-        self.__dict__.update(values)
+        self.__dict__ = self._defaults | values
         assert len(self.__dict__) == len(self._defaults), f"{type(self).__qualname__} has no such field"
 
     def __eq__(self, other: object) -> bool:
@@ -281,26 +288,61 @@ class Message:
             for name, field in cls.fields.items()
             if field.since <= version <= field.until
         ]
-        plain = [(name, read, write) for name, tag, read, write in present if tag < 0]
-        tagged = {tag: (name, read, write) for name, tag, read, write in present if tag >= 0}
+        plain = _joined([(name, read, write) for name, tag, read, write in present if tag < 0])
+        tagged = dict(sorted((tag, (name, read, write)) for name, tag, read, write in present if tag >= 0))
         defaults = cls._defaults
 
         def read(data: bytes, at: int) -> tuple[Message, int]:
             message = cls.__new__(cls)
-            values = message.__dict__
-            values.update(defaults)
-            for name, read_field, _ in plain:
-                values[name], at = read_field(data, at)
-            return message, _read_tags(data, at, tagged, values) if flexible else at
+            values = message.__dict__ = defaults.copy()
+            for name, _, read_field, _ in plain:
+                if name:
+                    values[name], at = read_field(data, at)
+                else:
+                    pairs, at = read_field(data, at)
+                    values.update(pairs)
+            if not flexible:
+                return message, at
+            return message, _read_tags(data, at, tagged, values) if data[at] else at + 1
 
         def write(out: bytearray, message: Message) -> None:
             values = message.__dict__
-            for name, _, write_field in plain:
-                write_field(out, values[name])
-            if flexible:
+            for _, take, _, write_field in plain:
+                write_field(out, take(values))
+            if tagged and flexible:
                 _write_tags(out, tagged, values, defaults)
+            elif flexible:
+                out.append(0)
 
         return read, write
+
+
+def _joined(fields: list[tuple[str, Read, Write]]) -> list[tuple[str, Callable[[Any], Any], Read, Write]]:
+    """Each field with what takes its value from a message. Numbers that follow each other become one field without a
+    name: a single call reads or writes them all.
+    """
+    joined: list[tuple[str, Callable[[Any], Any], Read, Write]] = []
+    for is_number, group in groupby(fields, lambda field: field[1:] in _FORMS):
+        run = list(group)
+        if is_number and len(run) > 1:
+            names = [name for name, _, _ in run]
+            joined.append(("", itemgetter(*names), *_numbers(names, "".join(_FORMS[one[1:]] for one in run))))
+        else:
+            joined += [(name, itemgetter(name), read, write) for name, read, write in run]
+    return joined
+
+
+def _numbers(names: list[str], form: str) -> Codec:
+    packer = struct.Struct(f">{form}")
+    unpack_from, pack, size = packer.unpack_from, packer.pack, packer.size
+
+    def read(data: bytes, at: int) -> tuple[Any, int]:
+        return zip(names, unpack_from(data, at)), at + size  # noqa: B905 (a keyword doubles its time)
+
+    def write(out: bytearray, values: Any) -> None:
+        out += pack(*values)
+
+    return read, write
 
 
 def _read_tags(data: bytes, at: int, known: dict[int, tuple[str, Read, Write]], values: dict[str, Any]) -> int:
@@ -320,7 +362,7 @@ def _read_tags(data: bytes, at: int, known: dict[int, tuple[str, Read, Write]], 
 def _write_tags(
     out: bytearray, known: dict[int, tuple[str, Read, Write]], values: dict[str, Any], defaults: dict[str, Any]
 ) -> None:
-    present = [tag for tag, (name, _, _) in sorted(known.items()) if values[name] != defaults[name]]
+    present = [tag for tag, (name, _, _) in known.items() if values[name] != defaults[name]]
     write_uvarint(out, len(present))
     for tag in present:
         name, _, write = known[tag]

@@ -6,6 +6,7 @@ cost 8 MB and half of the requests per second, and the broker needs neither task
     loop.watch(fd, READ, call)      call(events) whenever the socket is ready, until `forget`
     loop.at(due_ms, call)           call() once at that time of `now_ms`; the result's `cancel()` prevents it
     loop.soon(call)                 call() once at the end of this turn
+    loop.last(call)                 the same, but after all of those: for what blocks, so that answers leave before
     loop.wake()                     from any thread: the calls of `on_wake` follow at once
     loop.call(call)                 from any thread: call() once in the loop's own thread
 
@@ -48,6 +49,7 @@ class EventLoop:
         self._timers: list[tuple[int, int, Timer]] = []
         self._tickets = itertools.count()
         self._soon: list[Call] = []
+        self._last: deque[Call] = deque()
         self._called: deque[Call] = deque()  # by other threads
         self._bell = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         self.on_wake: list[Call] = []
@@ -84,6 +86,9 @@ class EventLoop:
     def soon(self, call: Call) -> None:
         self._soon.append(call)
 
+    def last(self, call: Call) -> None:
+        self._last.append(call)
+
     def wake(self) -> None:
         os.eventfd_write(self._bell, 1)
 
@@ -116,7 +121,9 @@ class EventLoop:
             if call:
                 call(events)
         self._ring_timers()
-        while self._soon:
+        while self._soon or self._last:
+            if not self._soon:
+                self._last.popleft()()
             soon, self._soon = self._soon, []
             for later in soon:
                 later()
@@ -127,7 +134,7 @@ class EventLoop:
         self.turn()
 
     def _patience_s(self) -> float | None:
-        if self._soon:
+        if self._soon or self._last:
             return 0
         while self._timers and self._timers[0][2].call is None:
             heapq.heappop(self._timers)
