@@ -1,10 +1,12 @@
 """Values on Redis: readings of simulated PLCs at a fixed rate, from a unit through the platform to a reader of Redis.
 
-    python benchmarks/values_redis.py [--seconds 60] [--rate 100000]
+    python benchmarks/values_redis.py [--seconds 60] [--rate 100000] [--stall 2]
 
 The unit calculates a hundred pumping stations with the model behind the example's PLC, and sends their registers with
 `unit.values`. This program reads the stream in Redis, and compares the number and the sum of what has arrived with
-what was sent. Target: 100,000 readings a second for a minute, none lost, memory bounded. Ends with 1 if one is missing.
+what was sent. In the middle the system process is stopped for a while, as on a busy machine.
+
+Target: 100,000 readings a second for a minute, none lost, memory bounded. Ends with 1 if one is missing.
 """
 
 from __future__ import annotations
@@ -21,7 +23,6 @@ import psutil
 from redis import Redis
 
 from headworks import unit
-from headworks.unit.outbox import VALUES_MAX
 from headworks.values.redis import READINGS
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -51,15 +52,13 @@ def send(seconds: float, rate: int) -> None:
         registers = [register for plant in plants for register in to_registers(plant)]
         unit.values(dict(zip(names, registers, strict=True)))
         total += sum(registers)
-        if number % (VALUES_MAX // len(names)) == 0:  # the client drops readings when more wait
-            unit.flush(END_S)
     unit.flush(END_S)
     Path("sent.new").write_text(json.dumps([rounds * len(names), total, time.monotonic() - began, time.process_time()]))
     Path("sent.new").rename("sent")
     time.sleep(3600)
 
 
-def measure(seconds: float, rate: int) -> bool:
+def measure(seconds: float, rate: int, stall_s: float) -> bool:
     """Print the figures; whether all has arrived."""
     from support.cli import site
     from support.redis import PASSWORD, redis_server
@@ -78,6 +77,13 @@ def measure(seconds: float, rate: int) -> bool:
                 readings = [one for _, fields in entries for one in msgspec.json.decode(fields[b"readings"])]
                 place, last_at = entries[-1][0], time.monotonic()
                 count, total = count + len(readings), total + sum(one[1] for one in readings)
+            if stall_s and count >= seconds * rate / 2:
+                system.suspend()
+                try:
+                    time.sleep(stall_s)
+                finally:
+                    system.resume()
+                stall_s = 0.0
             if time.monotonic() - began >= len(memory):
                 memory.append((system.memory_info().rss, redis.info("memory")["used_memory"]))
         wanted, wanted_total, took_s, unit_s = json.loads(sent.read_text())
@@ -96,11 +102,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=float, default=60.0)
     parser.add_argument("--rate", type=int, default=100_000)
+    parser.add_argument("--stall", type=float, default=2.0, help="seconds for which the system process is stopped")
     parser.add_argument("--send", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.send:
         send(options.seconds, options.rate)
-    elif not measure(options.seconds, options.rate):
+    elif not measure(options.seconds, options.rate, options.stall):
         sys.exit(1)
 
 

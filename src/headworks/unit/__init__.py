@@ -117,8 +117,8 @@ class Unit:
         return self.talker.flush(timeout_s)
 
     def lost(self) -> int:
-        """Readings and reports that never arrived: there was no room for them while the platform was away, or it has
-        refused them since. Each reason of that is logged once, as a warning of the logger `headworks`.
+        """Readings and reports that never arrived: there was no room for them while the platform was away or slow, or
+        it has refused them. Both are logged as warnings of the logger `headworks`.
         """
         return self.talker.outbox.lost
 

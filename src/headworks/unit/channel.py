@@ -3,7 +3,7 @@
 It starts with the first call and ends with the process, and it never raises an error into the program. If the platform
 is away, breaks the connection or does not know this run, it tries again: at first at once, after a minute twice a
 second. Meanwhile the program continues, and its messages wait in the outbox. It counts what the platform refuses as
-lost, and logs each reason once.
+lost, and logs each reason once. It also logs what the outbox had no room for, and what is left when the process ends.
 
 Protocol: docs/reference/channel.md. Frames: `websocket.py`.
 """
@@ -35,6 +35,7 @@ STRANGER_S = 5.0  # until the next try when the platform says that this run is o
 SEND_S_MAX = 10.0  # a platform that takes nothing for so long is left, and tried again
 PUSHES_MAX = 1000
 COMPLAINTS_MAX = 20
+OVERFLOW_S = 60.0  # between two warnings about a full outbox
 STEADY_S = 1.0  # a connection that lasted so long forgives the failures before it
 LAST_WORDS_S = 1.0  # so long the end of the process waits for the platform to take what was said
 
@@ -77,6 +78,7 @@ class Channel:
         self._asked = self._answered = 0  # by `flush`
         self._over = threading.Event()
         self._complaints: set[str] = set()  # reasons of refusals that were logged
+        self._warned, self._warned_at = 0, -OVERFLOW_S  # of how much overflow, and when
 
     # --- for the unit's threads
 
@@ -127,7 +129,18 @@ class Channel:
 
     def _last_words(self, pid: int) -> None:
         if pid == os.getpid() and not self._over.is_set():
-            self.flush(LAST_WORDS_S)
+            is_sent = self.flush(LAST_WORDS_S)
+            self._warn_of_overflow(0.0)
+            with self._changed:
+                left = self.outbox.waiting
+            if left and not is_sent:
+                _warn(f"{left:,} readings and reports are lost: this program ends before the platform has taken them")
+
+    def _warn_of_overflow(self, pause_s: float = OVERFLOW_S) -> None:
+        count = self.outbox.overflowed - self._warned
+        if count and time.monotonic() - self._warned_at >= pause_s:
+            self._warned, self._warned_at = self._warned + count, time.monotonic()
+            _warn(f"{count:,} readings and reports are lost: the platform did not take them in time; see unit.flush()")
 
     # --- the thread
 
@@ -142,6 +155,9 @@ class Channel:
                 self.trouble, wait_s = error.message, STRANGER_S
             except (OSError, ConnectionClosed, Error, ValueError) as error:
                 self.trouble = str(error) or type(error).__name__
+            with self._changed:
+                self.outbox.end()
+            self._warn_of_overflow()
             tries = 0 if time.monotonic() - began_at > STEADY_S else tries + 1
             self._over.wait(wait_s)
 
@@ -177,6 +193,7 @@ class Channel:
                 messages, reports = self.outbox.take(), list(self.outbox.reports)[:1]
                 is_last = self.outbox.is_empty and len(self.outbox.reports) == len(reports)
                 wanted = self._asked if is_last else asked
+            self._warn_of_overflow()
             if messages:
                 line.sendall(b"".join(frame(TEXT, message) for message in messages))
             for report in reports:
@@ -247,12 +264,17 @@ class Channel:
                 self._complain(error.message, str(error.detail.get("why", error.message)))
 
     def _complain(self, text: str, reason: str) -> None:
-        """Log what the platform refused, once for each reason. Whatever the program's logging does stays here."""
+        """Log what the platform refused, once for each reason."""
         self.trouble = text
         if reason in self._complaints or len(self._complaints) >= COMPLAINTS_MAX:
             return
         self._complaints.add(reason)
-        with suppress(Exception):
-            import logging  # rarely needed, and programs are to start quickly
+        _warn(f"the platform refused what this program said: {text}")
 
-            logging.getLogger("headworks").warning("the platform refused what this program said: %s", text)
+
+def _warn(text: str) -> None:
+    """Whatever the program's logging does stays here."""
+    with suppress(Exception):
+        import logging  # rarely needed, and programs are to start quickly
+
+        logging.getLogger("headworks").warning("%s", text)

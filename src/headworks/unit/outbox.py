@@ -1,7 +1,8 @@
 """The outbox: messages of a unit that are not sent yet. Pure, and never larger than its limits.
 
 *States* (ready, status, health) are not queued: the newest one counts, and each new connection hears it again.
-*Values* are queued in order; when there is no room the oldest go, and how many is said as well. A platform that has
+*Values* are queued in order; when there is no room the oldest go, and how many is said as well. A connected platform
+that is busy for a few seconds loses none: the oldest wait as finished messages, which are smaller. A platform that has
 just come back hears the newest reading of each name, also one that it may have forgotten, and none that is out of date.
 *Reports* wait until the platform has confirmed them.
 
@@ -21,6 +22,7 @@ from headworks.errors import Refused
 from headworks.model.report_limits import KINDS, value_fault
 
 VALUES_MAX = 100_000
+BACKLOG_BYTES_MAX = 32 << 20  # besides, for a platform that is connected and slow: about 700,000 readings
 NAMES_MAX = 10_000  # whose newest reading is kept
 REPORTS_MAX = 1000
 REPORTS_BYTES_MAX = 16 << 20
@@ -51,7 +53,10 @@ class Outbox:
         self.reports: deque[Report] = deque()
         self._report_bytes = 0
         self._untold = 0
-        self._was_heard = False
+        self._was_heard = self._is_heard = False
+        self._backlog: deque[tuple[list[bytes], int]] = deque()  # older than `_values`: see `_oldest`
+        self._backlog_bytes = 0
+        self.overflowed = 0  # the part of `lost` that there was no room for
         self.lost = 0  # readings and reports that there was no room for, or that were refused, since the beginning
 
     def state(self, kind: str, **said: Any) -> None:
@@ -66,9 +71,23 @@ class Outbox:
         if name in self._newest or len(self._newest) < NAMES_MAX:
             self._newest[name] = reading
         if len(self._values) >= VALUES_MAX:
+            self._make_room()
+        self._values.append(reading)
+
+    def _make_room(self) -> None:
+        if not self._is_heard:
             self._values.popleft()
             self._lose()
-        self._values.append(reading)
+            return
+        self._backlog.append(self._oldest())
+        self._backlog_bytes += sum(map(len, self._backlog[-1][0]))
+        while self._backlog_bytes > BACKLOG_BYTES_MAX:
+            self._drop_oldest_messages()
+
+    def _drop_oldest_messages(self) -> None:
+        some, count = self._backlog.popleft()
+        self._backlog_bytes -= sum(map(len, some))
+        self._lose(count)
 
     def report(self, report: Report) -> None:
         """A report."""
@@ -88,24 +107,37 @@ class Outbox:
         if self.reports and self.reports[0].id == id:
             self._report_bytes -= len(self.reports.popleft().data)
 
-    def _lose(self) -> None:
-        self.lost += 1
-        self._untold += 1
+    def _lose(self, count: int = 1) -> None:
+        self.lost += count
+        self.overflowed += count
+        self._untold += count
 
     def begin(self) -> None:
         """A new listener may know nothing: say the states and the newest readings again. What was measured without
-        a listener is out of date, and would only keep the newest ones waiting.
+        a listener is out of date, and would only keep the newest ones waiting; the listener is told how many.
         """
         self._unsaid = dict.fromkeys(self._states)
         if self._was_heard:
             newest = {reading[0]: reading for reading in self._values}
+            self._untold += len(self._values) - len(newest)
             self._values = deque({**self._newest, **newest}.values())
-        self._was_heard = True
+        self._was_heard = self._is_heard = True
+
+    def end(self) -> None:
+        """The listener has gone."""
+        self._is_heard = False
+        while self._backlog:
+            self._drop_oldest_messages()
+
+    @property
+    def waiting(self) -> int:
+        """The number of readings and reports."""
+        return len(self._values) + sum(count for _, count in self._backlog) + len(self.reports)
 
     @property
     def is_empty(self) -> bool:
         """Whether there is nothing to say; reports have a way of their own."""
-        return not (self._unsaid or self._values or self._untold)
+        return not (self._unsaid or self._values or self._backlog or self._untold)
 
     def take(self) -> list[bytes]:
         """The next messages, none of them too long; they count as said."""
@@ -114,10 +146,18 @@ class Outbox:
         if self._untold:
             messages.append(_json({"type": "dropped", "count": self._untold}))
             self._untold = 0
-        if self._values:
-            some = [self._values.popleft() for _ in range(min(AT_ONCE, len(self._values)))]
-            messages += _messages(some)
+        if self._backlog:
+            some, _ = self._backlog.popleft()
+            self._backlog_bytes -= sum(map(len, some))
+            messages += some
+        elif self._values:
+            messages += self._oldest()[0]
         return messages
+
+    def _oldest(self) -> tuple[list[bytes], int]:
+        """Take the oldest readings out of the queue: their messages, and how many they are."""
+        count = min(AT_ONCE, len(self._values))
+        return _messages([self._values.popleft() for _ in range(count)]), count
 
 
 def reading(name: str, value: Any, at: float, quality: str) -> Reading:

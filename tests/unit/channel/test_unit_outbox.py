@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import json
+import re
+import subprocess
+import sys
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -45,7 +49,34 @@ def test_a_new_listener_hears_the_newest_reading_of_each_name_once() -> None:
     for number in range(90, 100):  # out of date when the next one comes
         box.value(("n0", number, 2.0, "good"))
     box.begin()
-    assert sorted(readings(said(box))) == [["n0", 99], ["n1", 7], ["n2", 8]]
+    messages = said(box)
+    assert sorted(readings(messages)) == [["n0", 99], ["n1", 7], ["n2", 8]]
+    assert {"type": "dropped", "count": 9} in messages
+
+
+def test_a_slow_listener_loses_nothing_until_the_backlog_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(outbox, "VALUES_MAX", 1000)
+    monkeypatch.setattr(outbox, "BACKLOG_BYTES_MAX", 200_000)
+    box = Outbox()
+    box.begin()
+    for count, is_all in ((5000, True), (20_000, False)):
+        for number in range(count):
+            box.value(("n", number, 1.0, "good"))
+        assert (box.lost == 0) == is_all and box.waiting == count - box.lost
+        assert [value for _, value in readings(said(box))] == list(range(box.lost, count))
+    before = box.lost
+    for number in range(5000):
+        box.value(("n", number, 1.0, "good"))
+    box.end()
+    assert (box.waiting, box.lost - before) == (1000, 4000)
+
+
+def test_a_program_logs_what_it_loses(tmp_path: Path) -> None:
+    program = "from headworks import unit\nfor n in range(100_250): unit.value('n', n)"
+    env = {"HEADWORKS_SOCKET": str(tmp_path / "away"), "HEADWORKS_TOKEN": "any"}
+    told = subprocess.run([sys.executable, "-c", program], env=env, capture_output=True, text=True, check=True).stderr
+    counts = re.findall(r"^([\d,]+) readings and reports are lost", told, re.MULTILINE)
+    assert sum(int(one.replace(",", "")) for one in counts) == 100_250 and counts[-1] == "100,000", told
 
 
 def test_without_room_the_oldest_go_and_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:

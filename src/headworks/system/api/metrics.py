@@ -39,6 +39,7 @@ METRICS = {
     "headworks_unit_cpu_ratio": ("gauge", "Processors in use"),
     "headworks_unit_memory_bytes": ("gauge", "Resident memory of all processes of the run"),
     "headworks_log_dropped_bytes_total": ("counter", "Output that was lost, since the system process began"),
+    "headworks_values_dropped_total": ("counter", "Readings that were dropped in a unit, or on the way to Redis"),
     "headworks_units": ("gauge", "Instances by state"),
     "headworks_pool_slots": ("gauge", "Runs that a pool allows at a time"),
     "headworks_pool_used_slots": ("gauge", "Runs that have a slot of a pool"),
@@ -86,6 +87,8 @@ async def metrics(context: ApiContext, http: Http) -> PlainTextResponse:
     health = samples(await context.health.measure(), context.health.machine)
     more = [*await _of_topics(context.broker, context.topics), *health, *_of_versions(versions)]
     more += stages.samples(context)
+    for where, count in context.unit_data.dropped_values().items():
+        more.append(("headworks_values_dropped_total", {"where": where}, count))
     if context.broker.state == "up":
         more += _of_usage(read_usage(Path(context.home)))
     found = text(await context.snapshot(usage=True), totals, more)

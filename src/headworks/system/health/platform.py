@@ -55,7 +55,9 @@ class StoreHealth:
         if self.unit_data is not None and self.unit_data.shares_values:
             trouble = self.unit_data.values_trouble()
             state = HealthState.DEGRADED if trouble else HealthState.OK
-            parts.append(part(STORE, "values", state, trouble or "Redis has all values"))
+            dropped = self.unit_data.dropped_values().get("redis")
+            reason = "Redis has all values" + (f"; {dropped:,} earlier readings were dropped" if dropped else "")
+            parts.append(part(STORE, "values", state, trouble or reason))
         if (away := self.shared_trouble()) is not None:
             state = HealthState.DEGRADED if away else HealthState.OK
             parts.append(part(STORE, "shared", state, away or "the store of all nodes answers"))

@@ -172,6 +172,10 @@ class UnitData:
         lost = f", and {self.redis.lost} were dropped" if self.redis.lost else ""
         return f"{self.redis.trouble}; {self.redis.waiting} readings wait{lost}"
 
+    def dropped_values(self) -> dict[str, int]:
+        """Readings that were dropped on their way, by the place where they waited."""
+        return {"unit": self.dropped} | ({} if self.redis is None else {"redis": self.redis.lost})
+
     def _update(self, state: State, names: Iterable[str]) -> None:
         names = list(names)
         self.tokens.update(state, names)
