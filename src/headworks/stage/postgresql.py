@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
@@ -19,10 +20,17 @@ from headworks.streams.record_sql import seconds_of
 
 CONNECT_S = 5
 ANSWER_MS = 30_000  # after so long without a sign of the server the connection counts as broken
+LOCK_MS = 5000  # so long a new process waits for a transaction of its predecessor
 NUMBERS = ("smallint", "integer", "bigint", "numeric", "real", "double precision")
 
 OF_A_RECORD = (psycopg.DataError, psycopg.IntegrityError, errors.DatatypeMismatch, errors.ProgramLimitExceeded)
 NOT_LET_IN = (errors.InvalidPassword, errors.InvalidAuthorizationSpecification, errors.InsufficientPrivilege)
+_LOCK = "select pg_advisory_xact_lock(%s::integer, number) from unnest(%s::integer[]) number"
+_END_HOLDERS = """
+select pg_terminate_backend(pid) from pg_locks join pg_stat_activity using (pid)
+where locktype = 'advisory' and granted and objsubid = 2 and classid::bigint = %s and objid::bigint = any(%s::bigint[])
+and datname = current_database() and usename = session_user and application_name = 'headworks'
+"""
 
 
 class PostgresqlDatabase:
@@ -58,6 +66,27 @@ class PostgresqlDatabase:
         if self._made is None:
             raise Unavailable(f"cannot use {self._name}: it is closed")
         return self._made
+
+    def lock(self, group: str, partitions: Iterable[int], *, take_over: bool = False) -> None:
+        """See `Database`. Each transaction of a stage holds advisory locks, by which a successor finds its session."""
+        keys = (zlib.crc32(group.encode()) >> 1, sorted(partitions))
+        with self._told():
+            if not take_over:
+                self._open.execute(_LOCK, keys)
+            elif not self._lock_in_time(keys):
+                self._open.execute(_END_HOLDERS, keys)
+                if not self._lock_in_time(keys):
+                    told = f"cannot write to {self._name}: another process of this stage has a transaction open"
+                    raise Unavailable(told, hint="end that process, or its session in the database")
+
+    def _lock_in_time(self, keys: tuple[int, list[int]]) -> bool:
+        self._open.execute(f"set local lock_timeout = {LOCK_MS}".encode())
+        try:
+            self._open.execute(_LOCK, keys)
+        except errors.LockNotAvailable:
+            self._open.rollback()
+            return False
+        return True
 
     def execute(self, statement: str, values: Sequence[Any] = ()) -> int:
         """See `Database`."""

@@ -59,6 +59,9 @@ class SqliteDatabase:
             self._made.execute("begin immediate")
         return self._made
 
+    def lock(self, group: str, partitions: Iterable[int], *, take_over: bool = False) -> None:
+        """See `Database`. The first statement locks the whole file, and only the end of a process takes that away."""
+
     def execute(self, statement: str, values: Sequence[Any] = ()) -> int:
         """See `Database`."""
         with self._told():
@@ -128,5 +131,7 @@ def _plain(value: Any) -> Any:
 
 
 def _ours(told: str, error: sqlite3.Error) -> Error:
+    if str(error) == "database is locked":
+        return Unavailable(told, hint="another process has a transaction open; if it is paused, continue or end it")
     wrong = isinstance(error, sqlite3.ProgrammingError) or "no such" in str(error) or "has no column" in str(error)
     return Conflict(told) if wrong else Unavailable(told)

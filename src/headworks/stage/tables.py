@@ -7,7 +7,8 @@ the rows and the position, a row of the table `headworks_positions`:
     stage · partition · position · note · epoch
 
 Each process of the stage raises the epoch when it begins, and writes only while it is still the same. So a process that
-was paused for an hour cannot write over what its successor has done.
+was paused for an hour cannot write over what its successor has done. If it was paused inside a transaction,
+the successor ends that, where the database allows it: `Database.lock`.
 
 Read next: `columns.py` for the names of columns; `postgresql.py` and `sqlite.py`, which know the differences.
 """
@@ -68,6 +69,11 @@ class Database(Protocol):
     def connect(self) -> None:
         """Connect, if that was not done yet."""
 
+    def lock(self, group: str, partitions: Iterable[int], *, take_over: bool = False) -> None:
+        """Begin a transaction for these partitions of a stage. `take_over`: end one that another process has left open
+        for them, or say that it is in the way.
+        """
+
     def execute(self, statement: str, values: Sequence[Any] = ()) -> int:
         """Run a statement in the open transaction, or begin one; the number of rows that it has changed."""
 
@@ -114,6 +120,7 @@ class TableTarget:
         database.connect()
         if not database.columns(POSITIONS):
             self._create_positions()
+        database.lock(self._group, partitions, take_over=True)
         where, found = f"where stage = {mark} and partition = {mark}", dict[int, Position]()
         for number in partitions:
             place = (self._group, number)
@@ -134,6 +141,7 @@ class TableTarget:
         """See `Target`."""
         database, mark = self._database, self._database.mark
         try:
+            database.lock(self._group, places)
             filled = [fields for record in records if (fields := self._fields(record))]
             for names, rows in groupby(filled, tuple):  # only neighbours, so that the order stays
                 told, values = ", ".join(map(database.name, names)), ", ".join(mark for _ in names)

@@ -10,7 +10,7 @@ import sqlite3
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -18,13 +18,19 @@ import psycopg
 import pyarrow.parquet as pq
 import pytest
 
-from headworks.errors import Conflict
+from headworks.errors import Conflict, Unavailable
 from headworks.model.stages import StageSpec
+from headworks.stage import postgresql as postgresql_driver
+from headworks.stage import sqlite as sqlite_driver
+from headworks.stage.interface import Position
+from headworks.stage.tables import TableTarget
 from headworks.streams.client.connect import connect
+from headworks.streams.log.record_batch import Record
 from support.arrivals import KEYS, Arrivals
 from support.broker_server import Running, running
+from support.pgbouncer import pgbouncer
 from support.ports import own_folder
-from support.postgresql import Server, postgresql
+from support.postgresql import USER, Server, postgresql
 from support.sizes import size
 from support.stages import consume, produce, running_stage
 from support.waiting import wait_for
@@ -111,11 +117,11 @@ def test_records_arrive_once(kind: str, arena: Arena, tmp_path: Path) -> None:
     target, read = arena.target(kind, f"good-{kind}", tmp_path)
     with running_stage(tmp_path, arena.broker.address, StageSpec(source, (target,), sql=QUERY)) as stage:
         wanted = feed(arena.broker, source, range(RECORDS))
-        for _ in range(KILLS):
+        for kill in range(KILLS):
             goal = min(count(read) + 1, len(wanted))
             wait_for(lambda goal=goal: count(read) >= goal, f"progress; {stage.log()}")
             time.sleep(chance.uniform(0, 0.1))  # where in its work the stage is killed
-            stage.end(signal.SIGKILL)
+            stage.end(signal.SIGSEGV if kind == "kafka" and kill % 2 else signal.SIGKILL)  # as librdkafka may crash
             stage.start()
         wait_for(lambda: count(read) >= len(wanted), f"the records; {stage.log()}")
         stage.end()
@@ -147,6 +153,54 @@ def test_a_process_that_was_paused_writes_nothing_when_it_continues(kind: str, a
             wait_for(lambda: count(read) >= len(wanted), f"the records; {new.log()}")
             old.end()
     assert not Arrivals(read()).faults(wanted), old.log()
+
+
+@pytest.mark.parametrize("is_pooled", [False, True])
+def test_a_successor_ends_the_transaction_of_a_paused_process(
+    is_pooled: bool, arena: Arena, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The open transaction has the row of the position, and a unique key that the successor writes too."""
+    monkeypatch.setattr(postgresql_driver, "LOCK_MS", 300)
+    name = f"held{is_pooled:d}"
+    url, read = arena.database.url(name), numbers_in_postgresql(arena.database.url(name))
+    with psycopg.connect(url) as connection:
+        connection.execute("create table good (n integer primary key)")
+    with ExitStack() as stack:
+        if is_pooled:
+            url = (
+                f"postgresql://{USER}@127.0.0.1:{stack.enter_context(pgbouncer(arena.database, connections=3))}/{name}"
+            )
+        databases = [stack.enter_context(closing(postgresql_driver.PostgresqlDatabase(url))) for _ in range(3)]
+        old, other, new = (TableTarget(one, "good", group) for one, group in zip(databases, "aba", strict=True))
+        for n, (target, database) in enumerate(zip((old, other), databases, strict=False)):
+            target.open("raw", [0, 1])
+            with monkeypatch.context() as paused:
+                paused.setattr(database, "commit", lambda: None)
+                target.write([Record(None, b'{"n": %d}' % n)], {1: Position(1)})
+        assert new.open("raw", [0, 1]) == {}
+        new.write([Record(None, b'{"n": 0}')], {1: Position(1)})
+        with pytest.raises(Unavailable):
+            databases[0].commit()
+        databases[1].commit()  # that of another stage goes on
+    assert sorted(read()) == [0, 1]
+
+
+def test_a_successor_says_that_a_paused_process_has_locked_the_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sqlite_driver, "BUSY_S", 0.0)
+    databases = [sqlite_driver.SqliteDatabase(f"{tmp_path}/good.db") for _ in range(2)]
+    old, new = (TableTarget(one, "good", "a") for one in databases)
+    with closing(old), closing(new):
+        old.open("raw", [0])
+        with monkeypatch.context() as paused:
+            paused.setattr(databases[0], "commit", lambda: None)
+            old.write([Record(None, b'{"n": 0}')], {0: Position(1)})
+        with pytest.raises(Unavailable, match="locked") as refused:
+            new.open("raw", [0])
+        assert "paused" in refused.value.hint
+        databases[0].commit()
+        assert new.open("raw", [0]) == {0: Position(1)}
 
 
 @pytest.mark.parametrize("kind", ["postgresql", "sqlite"])

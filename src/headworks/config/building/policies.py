@@ -16,6 +16,7 @@ from headworks.config.building.addresses import address_problem
 from headworks.config.building.declared import Declared
 from headworks.config.reading.layers import MAIN
 from headworks.config.reading.suggestions import did_you_mean
+from headworks.config.schema.stages import Stage
 from headworks.config.schema.units import Task
 from headworks.config.schema.upgrade import SmokeTest
 from headworks.durations import duration_text
@@ -91,10 +92,11 @@ def one_kind(declared: Declared, settings: Any, kinds: tuple[str, ...], path: tu
 
 
 def build_ready(declared: Declared) -> Ready:
-    """What makes a run ready; `alive: 1s` by default."""
+    """What makes a run ready; `alive: 1s` by default. A stage says so itself: it may fail later than that."""
     settings = declared.settings.ready
     named = named_kinds(settings, READY_KINDS)
-    kind: Any = one_kind(declared, settings, READY_KINDS, ("ready",)) if named else "alive"
+    usual = "notify" if isinstance(declared.settings, Stage) else "alive"
+    kind: Any = one_kind(declared, settings, READY_KINDS, ("ready",)) if named else usual
     if kind is None:
         return Ready()
     within_s = (

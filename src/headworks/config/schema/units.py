@@ -100,7 +100,7 @@ class Ready(Section):
 
     spawned: Boolean | None = Field(default=None, description="Ready as soon as the process exists.")
     alive: Duration | None = Field(
-        default=None, description="Ready when it has run for this time. The default, with `1s`."
+        default=None, description="Ready when it has run for this time. The default, with `1s`; a stage has `notify`."
     )
     notify: Duration | None = Field(
         default=None, description="Ready when it sends READY=1 to NOTIFY_SOCKET, within this time."

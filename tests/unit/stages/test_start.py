@@ -1,0 +1,36 @@
+"""What a stage needs before it counts as ready."""
+
+from __future__ import annotations
+
+import sys
+import threading
+from pathlib import Path
+
+import pytest
+
+from headworks.config.building.host_checks import Checks
+from headworks.config.loading import load
+from headworks.errors import Refused
+from headworks.model.stages import StageSpec
+from headworks.stage.places import deliveries_of
+
+
+def test_a_stage_is_ready_when_it_says_so(tmp_path: Path) -> None:
+    """Not after a second: on a busy machine it finds out later than that that its plugin is missing."""
+    stages = "{copy: {from: a, to: b}, other: {from: a, to: c, ready: spawned}}"
+    (tmp_path / "platform.yaml").write_text(f"version: 1\nplatform: p\ntopics: {{a: {{}}}}\nstages: {stages}\n")
+    units = load(str(tmp_path), checks=Checks.here(str(tmp_path))).spec.units
+    assert {name: one.ready.kind for name, one in units.items()} == {"main/copy": "notify", "main/other": "spawned"}
+
+
+@pytest.mark.parametrize(
+    ("extra", "package", "target"),
+    [("postgresql", "psycopg", "postgresql://127.0.0.1/plant?table=copy"), ("parquet", "pyarrow", "parquet:files/")],
+)
+def test_a_missing_extra_is_named(extra: str, package: str, target: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HEADWORKS_BOOTSTRAP", "127.0.0.1:1")  # it does not get as far as to connect
+    monkeypatch.setitem(sys.modules, package, None)
+    monkeypatch.delitem(sys.modules, f"headworks.stage.{extra}", raising=False)
+    with pytest.raises(Refused, match=f"the package {package} is not installed") as refused:
+        deliveries_of(StageSpec("raw", (target,)), 1, threading.Event())
+    assert refused.value.hint == f"pip install 'headworks[{extra}]'"
