@@ -20,7 +20,7 @@ Scripts outlive units. So for what changes something, the name of a unit that wa
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cached_property
 
 from headworks.errors import NotFound, Refused
@@ -138,6 +138,8 @@ def resolve(
     word: str, instances: Iterable[str], was_unit: Callable[[str], bool] = never, here: str = ""
 ) -> tuple[str, ...]:
     """The instances that a short form means. Raises NotFound, or Refused when several units fit."""
+    if isinstance(instances, Mapping) and word in instances and "@" not in word:  # a whole name needs no index of all
+        instances = [name for name in instances if name.startswith(word)]
     return Names(instances, was_unit, here).resolve(word)
 
 

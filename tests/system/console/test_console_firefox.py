@@ -24,7 +24,7 @@ def test_every_page_works_in_firefox() -> None:
         browser.until("document.querySelector('#clock').textContent")
         for place, title in PLACES.items():
             browser.run(f"location.hash = '#/{place}', 1")
-            browser.until(f"document.querySelector('main:not([inert]) h1')?.textContent.startsWith('{title}')")
+            browser.until(f"document.querySelector('main:not([aria-busy]) h1')?.textContent.startsWith('{title}')")
             browser.until("document.querySelector('main .panel')")
 
         browser.run("location.hash = '#/unit/main%2Fpump', 1")

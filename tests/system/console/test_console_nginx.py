@@ -59,7 +59,7 @@ def test_every_page_and_live_output_work_behind_nginx(
         tab.page.goto(url.rstrip("/"))
         for place in PLACES:
             tab.open(place)
-            expect(tab.page.locator("main:not([inert]) .panel").first).to_be_visible()
+            expect(tab.page.locator("main:not([aria-busy]) .panel").first).to_be_visible()
         tab.open("unit/main%2Fpump")
         output = tab.page.get_by_role("log", name="Output of pump")
         expect(output).to_contain_text("It has printed nothing yet.")

@@ -9,6 +9,7 @@ import { PAGES } from "./pages.js";
 import { clock, command, h, span, time, zone } from "./parts.js";
 import { patch } from "./patch.js";
 import { about, loadPauses, pauseOfAll, resumeAll } from "./pauses.js";
+import { timeField } from "./times.js";
 import { View } from "./view.js";
 
 const YEAR_S = 365 * 86400;
@@ -68,15 +69,17 @@ async function route(event) {
   if (name === "main") return; // the link that skips the menu
   if (name === "login") { await enter(args[0]); return; }
   const page = PAGES.find((one) => one.name === name) ?? PAGES[0];
+  const wasScrolled = scrollY > 0;
   view?.end();
   const mine = new View(main, page.page, args, Object.fromEntries(new URLSearchParams(words)));
   mine.name = page;
   view = mine;
   drawMenu();
-  main.inert = true; // what is still there belongs to the last page
-  setTimeout(() => { if (view === mine && main.inert) main.replaceChildren(h("h1", {}, page.title ?? args[0]), h("p", { class: "soft" }, "Loading …")); }, SLOW_MS);
+  if (event) main.focus({ preventScroll: true });
+  main.setAttribute("aria-busy", "true"); // what is still there belongs to the last page, and takes no clicks
+  setTimeout(() => { if (view === mine && main.hasAttribute("aria-busy")) main.replaceChildren(h("h1", {}, page.title ?? args[0]), h("p", { class: "soft" }, "Loading …")); }, SLOW_MS);
   if (known.me) await mine.draw();
-  if (event) { scrollTo(0, 0); main.focus({ preventScroll: true }); }
+  if (event && wasScrolled) scrollTo(0, 0);
 }
 
 // --- login
@@ -236,7 +239,7 @@ async function open() {
 byId("unloaded").remove();
 addEventListener("hashchange", route);
 await open();
-setTimeout(() => remembered("log-wrap")); // the first use takes long: not when the user opens a unit
+setTimeout(() => { remembered("log-wrap"); timeField("", null); }); // the first use of each takes long: not when the user opens a unit
 if (known.me && !wasIn) drawPlatform();
 wasIn = Boolean(known.me);
 drawState();

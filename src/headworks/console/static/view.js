@@ -82,7 +82,7 @@ export class View {
     if (this.over) return;
     if (this.drawn) patch(this.main, nodes);
     else this.main.replaceChildren(...nodes);
-    this.main.inert = false;
+    this.main.removeAttribute("aria-busy");
   }
 
   async draw() {

@@ -14,6 +14,7 @@ from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.events import EventShape, event_shape
 from headworks.system.api.logs import run_output
 from headworks.system.api.output_hints import hint
+from headworks.system.api.request_body import is_set
 from headworks.system.api.units import unit_shape
 
 EVENTS_SHOWN = 10
@@ -43,11 +44,12 @@ class Why(NodeAnswer, frozen=True):
     schema: str = "hw.why/1"
 
 
-@endpoint("GET", "/v1/why/{name:path}", anywhere=True)
+@endpoint("GET", "/v1/why/{name:path}", query=("brief",), anywhere=True)
 async def why(context: ApiContext, http: Http) -> Why:
     """Why a unit is as it is.
 
-    Of several instances the one that is not as it should be is explained.
+    Of several instances the one that is not as it should be is explained. `brief=1`: without `events`, for which the
+    history may have to be searched; that answer is quicker.
     """
     snapshot = await context.snapshot()
     found = names.resolve(http.path_params["name"], snapshot.state.instances)
@@ -55,8 +57,9 @@ async def why(context: ApiContext, http: Http) -> Why:
     name = next((name for name, shape in shapes.items() if not shape.ok), found[0])
     full_name = snapshot.state.instances[name].unit
     about = {name, full_name}
+    shown = 0 if is_set(http, "brief") else EVENTS_SHOWN
     await context.history.wait_until_readable()
-    events = await context.history.latest(EVENTS_SHOWN, lambda note: note.about in about, about)
+    events = await context.history.latest(shown, lambda note: note.about in about, about)
     recent = [told.note for told in context.history.recent if told.note.about in found]
     shape, run = shapes[name], why_in_words.telling_run(snapshot, name)
     output = await run_output(http, context.home, run) if run else []
