@@ -1,11 +1,17 @@
-"""Homes that are nodes of one platform, made without any process of it."""
+"""Homes that are nodes of one platform, made without any process of it; and real nodes on the loopback."""
 
 from __future__ import annotations
 
+import os
+import signal
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from headworks.nodes import certificates
 from headworks.nodes.identity import Identity, KeyFiles, save
+from support.cli import Site, site
+from support.ports import free_port
 
 
 class Authority:
@@ -22,3 +28,31 @@ class Authority:
         keys = KeyFiles(signed["certificate"], asked["key"], self.own["certificate"])
         made = Identity(name, self.platform, address, address, "first", self.first_address, signed["serial"])
         return save(home, made, keys)
+
+
+@contextmanager
+def joined(names: Sequence[str], units: str) -> Iterator[dict[str, Site]]:
+    """Running nodes of one platform. Each has these units, in which `{0}` is its name."""
+    with ExitStack() as closing:
+        found = {name: closing.enter_context(site()) for name in names}
+        for name, machine in found.items():
+            place = "--node", name, "--address", f"127.0.0.1:{free_port()}"
+            if name == names[0]:
+                machine.up(units.format(name))
+                machine.hw("node", "invite", *place).good()
+            else:
+                word = found[names[0]].hw("node", "invite", "--json").good().json["word"]
+                machine.hw("node", "join", word, *place).good()
+                machine.up(units.format(name))
+        yield found
+
+
+@contextmanager
+def frozen(machine: Site) -> Iterator[None]:
+    """A node whose system process does nothing: it takes calls, and never answers."""
+    pid = machine.pid("system")
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)

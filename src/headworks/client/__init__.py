@@ -218,6 +218,7 @@ class Client:
 
         if "@" in instance:
             query = {"find": find or None, "stream": stream or None, "level": level or None, **place}
+            query["redacted"] = 1  # no other node gets secrets, so it must not find them either
             return self.call("GET", f"/v1/logs/{quote(instance, errors=ANY_BYTES)}", None, node=None, **query)
         if not is_instance(instance):
             raise NotFound(f"cannot find logs of {instance!r}", hint="`hw ps` lists the units")
@@ -265,7 +266,14 @@ class Client:
         from headworks.host.output.reader import ReadBudget, read_logs
 
         wanted = part_query(find, stream, level, redact)
-        for line in read_logs(self.home, [instance], replace(wanted, effort=ReadBudget(), unread=True)):
+        if "@" in instance:
+            from headworks.client.node_output import all_lines
+
+            addresses = {one["name"]: one["address"] for one in self.call("GET", "/v1/nodes", node=None)["nodes"]}
+            lines = all_lines(self.home, instance, addresses, find=find, stream=stream or None, level=level or None)
+        else:
+            lines = read_logs(self.home, [instance], replace(wanted, effort=ReadBudget(), unread=True))
+        for line in lines:
             yield line.at, wanted.shown(line).data
 
     # -- changing

@@ -10,26 +10,28 @@ Runs have names such as `main/api#7@edge-1` there. What is sent: `host/output/st
 from __future__ import annotations
 
 import json
+import re
 import select
 import ssl
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 from heapq import merge
 from operator import attrgetter
+from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
 from typing import Any, NamedTuple
 
 from headworks import http_client
-from headworks.errors import Error, Unavailable, from_dict
+from headworks.errors import Error, NotFound, Unavailable, from_dict
 from headworks.host.output.lines import Line
 from headworks.host.output.reader import Follower
 from headworks.host.output.stream import whole_frames
 from headworks.names import split_node
 from headworks.nodes.calls import call, context_of, open_tls, unreachable
-from headworks.nodes.identity import Identity, Peer
+from headworks.nodes.identity import Identity, Peer, load
 
 OPEN_S = 3.0  # until a node begins to answer
 SILENT_S = 15.0  # a node that says nothing for so long is asked whether it lives
@@ -139,6 +141,18 @@ def open_all(
         except Error as error:
             failed[source] = error
     return opened, failed
+
+
+def all_lines(home: Path, instance: str, addresses: Mapping[str, str], *, find: str, **wanted: Any) -> Iterator[Line]:
+    """All lines of an instance of another node that have the text `find`, in small or capital letters."""
+    (name, node), identity = split_node(instance), load(home)
+    if identity is None or node not in addresses:
+        raise NotFound(f"cannot find the node {node[:80]!r}", hint="`hw node ls` lists the nodes", code="no_such_node")
+    grep = f"(?i:{re.escape(find)})" if find else None
+    with closing(
+        NodeOutput(identity, Source(Peer(node, addresses[node]), (name,)), {**wanted, "grep": grep})
+    ) as output:
+        yield from output.past()
 
 
 def past_of_all(

@@ -5,6 +5,7 @@
 | `./`, `NAME.js` … | GET | the page; it says who is logged in, and holds no other data, so it needs no login |
 | `session` | GET, POST, DELETE | who is logged in; log in with a link or token; log out |
 | `api/v1/…` | GET, POST | calls of the platform's API (`platform_calls.py`) |
+| `names` | GET | the names of all units that fit `filter`, `show` and `node`, as the list of units has them |
 | `download/NAME` | GET | all output of a unit; `times=1`: each line with its time |
 | `zones` | GET | the time zones that a user can choose; the page keeps the choice in the cookie `zone` |
 | `status` | GET | the status page, which other pages may show in a frame (`status_page.py`) |
@@ -42,7 +43,10 @@ from headworks.console.settings import Settings, clocks, zone_of_machine, zones_
 from headworks.console.status_page import StatusPage
 from headworks.console.tab import Tab
 from headworks.errors import Denied, Error, NotFound
+from headworks.http_client import with_query
 from headworks.http_server import json_response
+from headworks.model.unit_list import UnitQuery, select
+from headworks.names import EVERY
 from headworks.redact import digest_of
 
 TABS_MAX = 200
@@ -76,6 +80,7 @@ class Application:
             Route("/api/{path:path}", _answering(self.read), methods=["GET"]),
             Route("/api/{path:path}", _answering(self.change), methods=["POST"]),
             Route("/download/{name:path}", _answering(self.download), methods=["GET"]),
+            Route("/names", _answering(self.names), methods=["GET"]),
             Route("/zones", _answering(self.zones), methods=["GET"]),
             Route("/status", _answering(self.status), methods=["GET"]),
             WebSocketRoute("/live", self.live),
@@ -129,6 +134,18 @@ class Application:
         """A question to the platform."""
         await self._visitors.who(http)
         return await platform_calls.read(self._answers, self._secrets, http)
+
+    async def names(self, http: Request) -> Response:
+        """The names of units, also of those whose node does not answer."""
+        await self._visitors.who(http)
+        given = http.query_params
+        query, node = UnitQuery(given.get("filter", ""), given.get("show", "all")), given.get("node", "")
+        query.check()
+        if self._changes.is_known:
+            return json_response({"names": [one.name for one in select(self._changes.units_on(node), query)[0]]})
+        asked = {"names": 1, "redacted": 1, "filter": query.filter, "show": query.show, "node": node or EVERY}
+        answer = await asyncio.to_thread(lambda: self._client.call("GET", with_query("/v1/units", asked)))
+        return json_response({"names": answer["names"]})
 
     async def download(self, http: Request) -> Response:
         """The output of a unit as a file."""

@@ -1,6 +1,7 @@
 """Which units have printed something: one connection to the system process for all tabs that follow a unit.
 
-Tabs are told only how far the output goes. They ask for the lines that they want to show (`output.py`).
+Tabs are told only how far the output goes. They ask for the lines that they want to show (`output.py`). Other
+nodes are asked for that twice a second.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from headworks.errors import Error, NotFound
 from headworks.names import instance_of
 
 AGAIN_S = 0.2
+OTHER_NODE_S = 0.5
 COMES_S = 2.0  # for a unit that is not known yet
 
 
@@ -51,7 +53,19 @@ class OutputChanges:
             self._task = asyncio.create_task(self._look(names)) if names else None
 
     async def _look(self, names: frozenset[str]) -> None:
+        elsewhere = {name for name in names if "@" in name}
+        await asyncio.gather(self._look_here(names - elsewhere), *map(self._look_elsewhere, elsewhere))
+
+    async def _look_elsewhere(self, name: str) -> None:
         while True:
+            with suppress(Error):  # the page tells of a node that does not answer
+                part = await asyncio.to_thread(self._client.log_part, name, limit=1)
+                if part["last"] != self._ends.get(name):
+                    self._put(name, part["last"])
+            await asyncio.sleep(OTHER_NODE_S)
+
+    async def _look_here(self, names: frozenset[str]) -> None:
+        while names:
             known = sorted(name for name in names if name in self._units)  # another one would end it for all
             with suppress(Error, TimeoutError):
                 async with asyncio.timeout(None if len(known) == len(names) else COMES_S):

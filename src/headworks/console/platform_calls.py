@@ -2,6 +2,8 @@
 
 Viewers get what is listed in `READ`; operators may also ask for what is in `CHANGE`. Everything else of the API is not
 there for browsers. A page that needs more adds it here.
+
+On a platform of several nodes, lists are those of all nodes, unless the call names units or a `node`.
 """
 
 from __future__ import annotations
@@ -20,13 +22,15 @@ from headworks.console.authentication import Visitor
 from headworks.console.secret_filter import SecretFilter
 from headworks.errors import Denied, NotFound, Refused
 from headworks.http_client import with_query
+from headworks.names import EVERY
 
 READ = re.compile(
     r"v1/(platform|apps|units|units/.+|why/.+|problems|events|requests|requests/[^/]+(/targets)?|next|pauses|health|schedule"
     r"|alerts|graph|logs|logs/.+|search|topics|records|records/.+|groups|groups/.+/offsets|console|apps/[^/]+/releases)"
 )
 FILE = re.compile(r"v1/records/[^/]+/\d+/\d+")  # bytes, as they are but for secrets
-SEARCHED = re.compile(r"v1/(units|logs|records/.+)")  # here the platform takes secrets out, before it searches
+SEARCHED = re.compile(r"v1/(units|logs|search|records/.+)")  # the platform takes secrets out, before it searches
+OF_ALL_NODES = re.compile(r"v1/(units|problems|events|requests|next|pauses|schedule|logs)")
 CHANGE = re.compile(r"v1/(requests|groups/.+/offsets|alerts/.+|apps/[^/]+/(upgrade|rollback))")
 BODY_BYTES_MAX = 1 << 20
 WAIT_S_MAX = 60.0
@@ -72,7 +76,7 @@ async def read(answers: SharedAnswers, secrets: SecretFilter, http: Request) -> 
     path = http.path_params["path"]
     if not READ.fullmatch(path):
         raise NotFound(f"cannot show {path[:200]}: browsers have no such call", code="no_such_call")
-    if path == "v1/search":
+    if path == "v1/search" and "node" not in http.query_params:
         return await output.search(answers.client, secrets, http)
     if path.startswith("v1/logs/"):
         return await output.part(answers.client, secrets, http, path.removeprefix("v1/logs/"))
@@ -99,7 +103,8 @@ async def change(client: Client, secrets: SecretFilter, http: Request, visitor: 
         raise Denied(f"cannot do this: {visitor.name} may look, but not change anything", hint=hint, code="viewer")
     body = await body_of(http)
     asked = {**body, "by": f"{visitor.name} (console)"}
-    answer = await asyncio.to_thread(client.call, "POST", f"/{_quoted(path)}", asked)
+    node = http.query_params.get("node") if path == "v1/requests" else None
+    answer = await asyncio.to_thread(client.call, "POST", f"/{_quoted(path)}", asked, node=node)
     _leave_out_values(answer)
     await secrets.refresh()
     return Response(secrets.body(msgspec.json.encode(answer)), 202, media_type="application/json")
@@ -137,6 +142,8 @@ def _target(http: Request, path: str) -> str:
             raise Refused("cannot use `wait`: it must be a number of seconds") from None
     if SEARCHED.fullmatch(path):
         query["redacted"] = ["1"]
+    if OF_ALL_NODES.fullmatch(path) and query.keys().isdisjoint(("node", "name", "about", "after")):
+        query["node"] = [EVERY]
     raw = http.scope["path"].partition("/api/")[2]
     return with_query("/" + _quoted(raw), query)
 

@@ -18,7 +18,7 @@ from starlette.responses import Response
 
 from headworks.client import Client
 from headworks.errors import Error
-from headworks.names import short
+from headworks.names import EVERY, short
 
 REFRESH_S = 10
 FRESH_S = 5.0  # however many displays there are, the platform is asked only so often
@@ -64,16 +64,18 @@ class StatusPage:
 
     def _build(self) -> str:
         try:
-            platform = self._client.call("GET", "/v1/platform")
-            found = self._client.call("GET", "/v1/problems")
+            platform = self._client.call("GET", "/v1/platform", node=EVERY)
+            found = self._client.call("GET", "/v1/problems", node=EVERY)
         except Error:
             return self._page("The platform does not answer", [("Its programs run on.", "")], "Headworks")
-        units, wrong, own = sum(platform["counts"].values()), found["unmet"], len(found["platform"])
+        own = [(one["node"], "does not answer") for one in found.get("unreachable", ())]
+        own += [(one["text"], "") for one in found["platform"]]
+        units, wrong = sum(platform["counts"].values()), found["unmet"]
         name = f"{platform['platform'] or 'Headworks'} on {platform['host']}"
         if not wrong and not own:
             return self._page(f"All {units} units run as configured" if units else "No units yet", [], name)
         title = f"{wrong} of {units} units with problems" if wrong else "A problem with the platform"
-        rows = [(one["text"], "") for one in found["platform"]] + [_row(one) for one in found["problems"]]
+        rows = own + [_row(one) for one in found["problems"]]
         return self._page(title, rows, name)
 
     def _page(self, title: str, rows: Iterable[tuple[str, str]], platform: str) -> str:

@@ -1,7 +1,7 @@
 """One open tab, on its own WebSocket.
 
     {"type": "hello", …}                             who is logged in, and which console this is
-    {"type": "units", "counts": {…}, "names": […]}   units have changed: these, or many without `names`
+    {"type": "units", "counts": {…}, "names": […]}   units have changed: these, or many without `names`; with `nodes`
     {"type": "rows", …}                              what has changed of the rows that it shows (`shown_rows.py`)
     {"type": "events", "events": […], "lost": n}     what happened; n were dropped since the tab was too slow
     {"type": "output", "name": "…", "end": n}        the unit that it follows has printed something
@@ -65,6 +65,11 @@ class Tab:
             self._units = names | (self._units or set())
         if names or self._units is not None or self.shows_rows:
             self.wake.set()
+
+    def put_nodes(self) -> None:
+        """A node has come or gone, or answers no longer or again."""
+        self._units = self._units or set()
+        self.wake.set()
 
     def put_event(self, event: msgspec.Raw) -> None:
         """This has happened."""
@@ -138,8 +143,9 @@ class Tab:
         told: list[dict[str, Any]] = []
         if names is not None:
             some = {"names": sorted(names)} if 0 < len(names) <= NAMES_MAX else {}
-            told.append({"type": "units", "counts": self._changes.counts, "roster": self._changes.roster, **some})
-        if self._rows is not None and (rows := self._rows.changes(self._changes.units.values())) is not None:
+            totals = {"counts": self._changes.counts, "roster": self._changes.roster, "nodes": self._changes.nodes}
+            told.append({"type": "units", **totals, **some})
+        if self._rows is not None and (rows := self._rows.changes(self._changes)) is not None:
             told.append(rows)
         return told
 

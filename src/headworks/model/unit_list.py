@@ -90,6 +90,7 @@ KINDS: dict[str, Callable[[UnitShape], Any]] = {
     "services": lambda unit: unit.kind == "service",
     "tasks": lambda unit: unit.kind == "task",
     "restarted": lambda unit: unit.restarts,
+    "held": lambda unit: unit.wanted == "held",
     "waiting": lambda unit: not unit.ok and unit.found in ("waiting", "skipped"),
 }
 

@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import Browser, expect
 
 from headworks.model.triggers import Every
-from support.browser import Tab, browsing
+from support.browser import Tab, agree, browsing
 from support.console import hourly_later
 from support.platform import Platform, running, service, task
 
@@ -58,10 +58,10 @@ def test_one_switch_pauses_all_schedules_and_all_pages_say_why(platform: Platfor
 
 
 def test_an_action_on_all_filtered_units_has_one_result_for_each(platform: Platform, tab: Tab) -> None:
-    platform.ask("hold", "main/pump-1")
     tab.open("units?filter=pump")
     tab.page.get_by_role("checkbox", name="Select all rows").check()
     tab.page.get_by_role("group", name="Selected units").get_by_role("button", name="Restart", exact=True).click()
+    platform.ask("hold", "main/pump-1")  # by another user, while the question is open
     tab.page.get_by_role("dialog").get_by_role("button", name="Restart", exact=True).click()
     results = tab.page.get_by_role("log", name="Results of actions")
     expect(results).to_contain_text("Restart 3 units: 2 done, 1 failed")
@@ -69,6 +69,26 @@ def test_an_action_on_all_filtered_units_has_one_result_for_each(platform: Platf
     expect(results.get_by_role("listitem").first).to_contain_text("is held")
     expect(results.get_by_role("button", name="Try again")).to_be_enabled()
     platform.ask("unhold", "main/pump-1")
+
+
+def test_a_selection_is_offered_only_what_its_units_take(platform: Platform, tab: Tab) -> None:
+    tab.open("units?filter=pump")
+    tab.page.get_by_role("checkbox", name="Select all rows").check()
+    bulk = tab.page.get_by_role("group", name="Selected units")
+    expect(bulk.get_by_role("button", name="Unhold")).to_have_attribute("title", "None of them is held.")
+    tab.page.get_by_role("searchbox").fill("pump-0")  # the others stay chosen, outside of the page
+    expect(tab.page.get_by_role("link", name="pump-1")).to_have_count(0)
+    platform.ask("hold", "main/pump-1")
+    expect(bulk).to_contain_text("3 selected (1 held)")
+    bulk.get_by_role("button", name="Restart 2").click()
+    assert agree(tab) == "hw restart pump-0 pump-2"
+    expect(tab.page.get_by_role("log", name="Results of actions")).to_contain_text("all 2 done")
+    platform.ask("hold", "main/pump-0", "main/pump-2")
+    for verb in ("Start", "Restart"):
+        expect(bulk.get_by_role("button", name=verb, exact=True)).to_be_disabled()
+    bulk.get_by_role("button", name="Unhold", exact=True).click()
+    agree(tab)
+    expect(bulk.get_by_role("button", name="Restart", exact=True)).to_be_enabled()
 
 
 def test_the_title_counts_problems(platform: Platform, tab: Tab) -> None:

@@ -7,14 +7,13 @@ import re
 import signal
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
 from subprocess import PIPE
 
 import pytest
 
 from headworks.client import Client
-from support.cli import HW, Done, Site, site
-from support.ports import free_port
+from support.cli import HW, Done, Site
+from support.nodes import frozen, joined
 from support.processes import started
 from support.terminal import Terminal
 from support.waiting import wait_for
@@ -38,29 +37,8 @@ AWAY = re.compile("cannot reach the node edge-2 at .*: there was no answer in ti
 
 @pytest.fixture(scope="module")
 def nodes() -> Iterator[Nodes]:
-    with ExitStack() as closing:
-        found = {name: closing.enter_context(site()) for name in NAMES}
-        for name, machine in found.items():
-            place = "--node", name, "--address", f"127.0.0.1:{free_port()}"
-            if name == "main":
-                machine.up(UNITS.format(name))
-                machine.hw("node", "invite", *place).good()
-            else:
-                word = found["main"].hw("node", "invite", "--json").good().json["word"]
-                machine.hw("node", "join", word, *place).good()
-                machine.up(UNITS.format(name))
+    with joined(NAMES, UNITS) as found:
         yield found
-
-
-@contextmanager
-def frozen(machine: Site) -> Iterator[None]:
-    """A node whose system process does nothing: it takes calls, and never answers."""
-    pid = machine.pid("system")
-    os.kill(pid, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        os.kill(pid, signal.SIGCONT)
 
 
 def listed(done: Done) -> list[str]:

@@ -108,10 +108,32 @@ def test_many_groups_need_few_requests(platform: Platform) -> None:
     assert min(reader["lag"] for reader in busy["readers"]) == 2  # 300 groups are 1 to 5 behind: these are the slowest
 
 
-def test_a_page_of_topics_asks_only_for_their_readers_and_for_new_groups(platform: Platform) -> None:
+def test_a_page_of_topics_never_asks_for_the_offsets_of_other_groups(platform: Platform) -> None:
     asked: list[str] = []
 
     class NotingClient(EmbeddedClient):
+        def offsets_of_groups(self, names: Sequence[str]) -> dict[str, dict[TopicPartition, int]]:
+            asked.extend(names)
+            return super().offsets_of_groups(names)
+
+    with NotingClient(platform.get("/v1/topics")["bootstrap"]) as client:
+        for topic in ("shown", "hidden"):
+            client.create_topic(topic, 1, {})
+            client.commit_offsets(f"of-{topic}", {(topic, 0): 0})
+        known = GroupTopics()
+        assert known.lags(client, set()) == []
+        assert [one.group for one in known.lags(client, {"shown"})] == asked == ["of-shown"]
+        client.commit_offsets("of-hidden", {("shown", 0): 0})
+        assert {one.group for one in known.lags(client, {"shown"})} == {"of-shown", "of-hidden"}
+
+
+def test_a_broker_that_cannot_name_readers_is_asked_only_for_known_ones_and_new_groups(platform: Platform) -> None:
+    asked: list[str] = []
+
+    class NotingClient(EmbeddedClient):
+        def groups_of_topics(self, topics: Sequence[str]) -> None:
+            return None
+
         def offsets_of_groups(self, names: Sequence[str]) -> dict[str, dict[TopicPartition, int]]:
             asked[:] = names
             return super().offsets_of_groups(names)

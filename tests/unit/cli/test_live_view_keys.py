@@ -118,6 +118,12 @@ def test_the_menu_names_every_effect() -> None:
     assert after(scene, "z").choice.menu == ()
 
 
+def test_an_action_on_several_units_leaves_out_those_that_cannot_take_it() -> None:
+    marked = after(a_scene(a_unit("a", "inactive", wanted="held"), a_unit("b", "ready")), "down", " ", " ")
+    assert after(marked, "r").choice.question == UnitAction("restart", ("main/b",))
+    assert UnitAction("unhold", ("main/a",)) in after(marked, "a").choice.menu
+
+
 def test_several_units_at_once() -> None:
     scene = after(SCENE, "down", " ", " ", "x")
     assert scene.choice.question == UnitAction("stop", ("main/a", "main/b"))

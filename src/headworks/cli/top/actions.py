@@ -46,9 +46,15 @@ def targets(platform: PlatformState, selected: str, marked: frozenset[str]) -> t
 def possible(platform: PlatformState, names: Sequence[str]) -> tuple[UnitAction, ...]:
     """What can be done with these instances now."""
     if len(names) != 1:
-        return tuple(UnitAction(verb, tuple(names)) for verb in FOR_MANY) if names else ()
+        some = ((verb, tuple(name for name in names if _takes(verb, platform.units[name]))) for verb in FOR_MANY)
+        return tuple(UnitAction(verb, fitting) for verb, fitting in some if fitting)
     unit = platform.units[names[0]]
     return tuple(UnitAction(verb, tuple(names)) for verb in _verbs(platform, names[0], unit))
+
+
+def _takes(verb: str, unit: Answer) -> bool:
+    """Whether one of several units is meant: a held one takes only `unhold`, and no other needs that."""
+    return (unit.get("wanted") == "held") == (verb == "unhold")
 
 
 def _verbs(platform: PlatformState, name: str, unit: Answer) -> list[str]:

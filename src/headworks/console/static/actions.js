@@ -2,7 +2,7 @@
 // the same. Its result is a word at the button, and a message in the corner: done, or failed with the reason; for several
 // units, one result for each.
 
-import { Fault, get, isLost, known, on, post } from "./connection.js";
+import { Fault, exactly, get, isLost, known, nodeOf, on, post, withoutNode } from "./connection.js";
 import { capital, command, count, h, linkTo, many, say, short } from "./parts.js";
 
 // verb: [what it means, how it is told afterwards]
@@ -54,25 +54,29 @@ function obstacle() {
 
 /** After a change of the connection: all buttons that change something. */
 export function updateButtons() {
-  const reason = obstacle();
+  const common = obstacle();
   for (const button of document.querySelectorAll("button[data-action]")) {
+    const reason = common || button.dataset.refused;
     button.disabled = Boolean(reason);
     button.title = reason || button.dataset.action;
   }
 }
 
-/** A button that changes something; `line` is the command that does the same. */
-export function button(label, line, press, more = {}) {
-  const reason = obstacle();
+/** A button that changes something; `line` is the command that does the same. `refused`: why the platform would not do it. */
+export function button(label, line, press, { refused = "", ...more } = {}) {
+  const reason = obstacle() || refused;
   const { word, kind } = results.get(line) ?? {};
-  return h("button", { type: "button", "data-action": line, "data-result": word, "data-kind": kind, title: reason || line, disabled: Boolean(reason), ...more,
+  return h("button", { type: "button", "data-action": line, "data-result": word, "data-kind": kind, "data-refused": refused || null, title: reason || line, disabled: Boolean(reason), ...more,
     onclick: (event) => { pressed = line; press(event); } }, label);
 }
 
 /** A button for a verb: `action("restart", ["main/web"])`. */
-export const action = (verb, targets, { label = capital(verb), ...more } = {}) => button(label, commandOf(verb, targets), () => ask(verb, targets), more);
+export const action = (verb, targets, { label = capital(verb), ...more } = {}) => button(label, commandOf(verb, targets), () => ask(verb, targets), { refused: whyLost(targets[0]), ...more });
 
-export const commandOf = (verb, targets) => `hw ${verb} ${targets.map(short).join(" ")}`;
+/** Why nothing can be done with this unit; empty when its node answers. */
+const whyLost = (name = "") => (nodeOf(name)?.lost ? `The node ${nodeOf(name).name} does not answer.` : "");
+
+export const commandOf = (verb, targets) => `hw ${verb} ${targets.map(exactly).map(short).join(" ")}`;
 /** A word for a shell. */
 export const quoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 /** Words as one types them: in quotes where a shell needs that. */
@@ -85,7 +89,8 @@ function named(targets) {
 }
 
 /** Ask whether this is meant, and do it. */
-export function ask(verb, targets) {
+export function ask(verb, names) {
+  const targets = names.map(exactly);
   const what = nameOf(targets);
   if (verb === "run" && targets.length === 1) { askToRun(targets[0]); return; }
   const [title, label] = verb === "cancel" ? [`Cancel the starts of ${what}`, "Cancel the starts"] : [`${capital(verb)} ${what}`, capital(verb)]; // beside the button that closes the question
@@ -108,7 +113,8 @@ function askToRun(name) {
 }
 
 /** A button that gives the records, files or arguments of a failed run to a new one. */
-export function runAgain(name, run) {
+export function runAgain(unit, failed) {
+  const [name, run] = [exactly(unit), withoutNode(failed)];
   const line = `hw run ${short(name)} --again ${short(run)}`;
   return button("Again", line, () => confirm({ title: `Run ${short(name)} again`, label: "Run again", text: `It gets what ${short(run)} had: its records, files, arguments and planned time.`, line: command(line) },
     () => carryOut({ verb: "run", targets: [name], args: { again: run } }, short(name))), { class: "small", "aria-label": `Run ${short(run)} again` });
@@ -117,7 +123,7 @@ export function runAgain(name, run) {
 /** A question with what will happen: `body` may hold fields. `then` is called when the user agrees. Returns a
  *  function that says whether anything is still missing. */
 export function confirm({ title, label, text, body, line }, then) {
-  const place = [document.getElementById("platform").textContent, known.host].filter(Boolean).join(" on ");
+  const place = [document.getElementById("platform").textContent, !known.nodes.length && known.host].filter(Boolean).join(" on ");
   const yes = h("button", { class: "first", value: "yes", disabled: true }, label);
   let settled = false, missing = false;
   const asker = pressed;
@@ -155,19 +161,21 @@ async function patiently(call, told) {
   }
 }
 
-/** Have a request carried out, and tell what became of it: `{ verb, targets, args }`. */
+/** Have a request carried out, and tell what became of it: `{ verb, targets, args }`. Without targets it is for all nodes. */
 export async function carryOut(wanted, what) {
   const title = `${capital(wanted.verb)} ${what}`;
   const told = notice(`${title} …`);
   const body = { id: newId(), ...wanted }; // sent again with the same id, it is the same request
   try {
-    let request = await patiently(() => post("v1/requests", body), told);
+    let request = await patiently(() => post(`v1/requests${known.nodes.length && !wanted.targets.length ? "?node=every" : ""}`, body), told);
+    const missed = (request.unreachable ?? []).map((one) => one.reason).join("; ");
     const several = request.targets.length > 1;
     while (request.status === "open") {
       [request] = (await patiently(() => get(`v1/requests/${request.id}?wait=${several ? 2 : WAIT_S}`), told)).requests;
       if (several && request.status === "open") told.busy(`${title}: ${count((await resultsOf(request)).filter((one) => one.status !== "open").length)} done …`);
     }
-    if (several) tellEach(told, wanted.verb, title, await resultsOf(request), request);
+    if (missed) told.fail(`${title}: not on all nodes`, capital(missed));
+    else if (several) tellEach(told, wanted.verb, title, await resultsOf(request), request);
     else if (request.status === "failed") told.fail(`${title}: failed`, short(request.result));
     else told.done(`${capital(what)} ${VERBS[wanted.verb][1]}`, short(request.result));
   } catch (fault) {

@@ -1,7 +1,7 @@
 // Who takes care of a problem. People were told of it (`hw alert ls`), and are reminded until a person takes it over.
 
 import { button, confirm, notice, quoted, shellLine } from "./actions.js";
-import { Fault, post } from "./connection.js";
+import { Fault, nodeIn, post } from "./connection.js";
 import { badge, command, h, short, state, time } from "./parts.js";
 
 const NOTE_CHARS_MAX = 500;
@@ -22,6 +22,8 @@ export function stateAndCauses({ found, because }) {
 /** An alert in a sentence, with the button that takes it over or gives it back. `done` is called after a change. */
 export function care(alert, done) {
   const line = `hw alert ack ${shellLine([short(alert.about)])}`;
+  const node = nodeIn(alert.about); // alerts are taken over on their node
+  if (node) return h("span", {}, alert.taken_by ? [h("b", {}, alert.taken_by), " takes care of it"] : ["raised at ", time(alert.raised_at), `; take it over on ${node}`], alert.note && `: ${alert.note}`);
   if (alert.taken_by) {
     return [h("span", {}, h("b", {}, alert.taken_by), " takes care of it since ", time(alert.taken_at), alert.note && `: ${alert.note}`),
       button("Give back", `${line} --release`, () => send(alert, { release: true }, done), { class: "small" })];

@@ -5,10 +5,11 @@ import { connect, isLost, isRefused, known, loadMe, loadZones, logIn, logOut, no
 import { notice, updateButtons } from "./actions.js";
 import { remembered } from "./choices.js";
 import { showKeys } from "./keys.js";
+import { lastSeen, lostNodes } from "./nodes.js";
 import { PAGES } from "./pages.js";
 import { clock, command, h, span, time, zone } from "./parts.js";
 import { patch } from "./patch.js";
-import { about, loadPauses, pauseOfAll, resumeAll } from "./pauses.js";
+import { about, loadPauses, pauseOfAll, pausedOn, resumeAll } from "./pauses.js";
 import { timeField } from "./times.js";
 import { View } from "./view.js";
 
@@ -16,6 +17,7 @@ const YEAR_S = 365 * 86400;
 const main = document.getElementById("main");
 const byId = (id) => document.getElementById(id);
 const SLOW_MS = 500; // then a page says that it is coming
+const NODES_MAX = 5; // named in a banner
 const NOT_LIVE = "A reverse proxy must pass on WebSockets, and `console: {url: …}` must name this address. ";
 let view = null;
 let platform = "Headworks";
@@ -24,7 +26,7 @@ let platform = "Headworks";
 
 function drawMenu() {
   const current = view && (view.name.within ?? view.name.name);
-  const wrong = known.counts?.problems;
+  const wrong = known.counts && known.counts.problems + lostNodes().filter((one) => !one.units).length;
   const counts = { overview: wrong, units: known.counts?.all };
   patch(byId("nav"), PAGES.filter((page) => page.title).map(({ name, title }) =>
     h("a", { "data-key": name, href: `#/${name}`, "aria-current": name === current && "page" }, title,
@@ -119,21 +121,22 @@ function askToLogIn(message = "", hint = "") {
 // --- the state of the connection
 
 function drawState() {
-  const lost = isLost();
   const banner = byId("banner");
   const dialog = document.querySelector("dialog.login");
   if (known.me) dialog?.remove();
-  else if (!dialog && !lost) askToLogIn();
-  const text = lost
+  else if (!dialog && !isLost()) askToLogIn();
+  const text = isLost()
     ? [isRefused() ? "The console answers, but not with live updates. " : "The connection to the console is lost. ", `${isRefused() ? NOT_LIVE : ""}What you see is ${span((performance.now() - known.lost) / 1000)} old. The page connects again by itself.`]
     : known.away ? ["The platform does not answer. ", `Your programs run on. What you see may be old. (${known.away})`] : null;
   banner.hidden = !text;
   if (text) banner.replaceChildren(h("strong", {}, text[0]), text[1]);
   document.documentElement.toggleAttribute("data-old", Boolean(text));
-  const all = pauseOfAll();
+  const [all, lost] = [pauseOfAll(), lostNodes()];
   patch(byId("notes"), [
     known.stopped && h("div", { class: "banner note", "data-key": "stopped" }, h("strong", {}, "Live updates are paused. "), "What you see is from ", time(known.stopped), ". ", h("button", { type: "button", class: "small", onclick: () => setLive(true) }, "Continue")),
-    all && h("div", { class: "banner note", "data-key": "paused" }, h("strong", {}, "All schedules are paused"), about(all), " ", resumeAll()),
+    lost.length > 0 && h("div", { class: "banner note", "data-key": "nodes" }, h("strong", {}, lost.length > 1 ? `${lost.length} nodes do not answer` : `${lost[0].name} does not answer`),
+      lost.length > 1 ? `: ${lost.slice(0, NODES_MAX).map((one) => one.name).join(", ")}${lost.length > NODES_MAX ? " …" : ""}` : lastSeen(lost[0]), ". Lists lack what is there; the other nodes work as usual."),
+    all && h("div", { class: "banner note", "data-key": "paused" }, h("strong", {}, `All schedules are paused${pausedOn()}`), about(all), " ", resumeAll()),
   ].filter(Boolean));
   byId("live").replaceChildren(known.stopped ? "Continue" : "Pause", h("span", { class: "long" }, " updates"));
   byId("leave").hidden = !known.me;
@@ -151,6 +154,7 @@ on("state", () => {
   wasOld = old;
 });
 on("units", drawMenu);
+on("nodes", () => { drawState(); drawPauses(); view?.soon(0); });
 let asking = 0;
 on("events", (events) => {
   const has = (...kinds) => events.some((event) => kinds.includes(event.kind));

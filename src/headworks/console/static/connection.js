@@ -15,12 +15,21 @@ export class Fault extends Error {
 
 /** What is known now. `counts`: how many units there are of each kind; null until that is known. `names`: of all units, once
  *  a page has asked for them with `loadNames`. `lost`: since when nothing was heard, in ms. `stopped`: since when the user wants
- *  no live updates, in seconds. `paused`: units with paused schedules, with who paused them. */
-export const known = { counts: null, names: new Set(), me: null, zone: "UTC", away: "", lost: 0, heard: 0, stopped: 0, paused: new Map(), pauses: [] };
+ *  no live updates, in seconds. `paused`: units with paused schedules, with who paused them. `nodes`: all
+ *  nodes with `{ name, here, lost, seen_at, units, problems }`; none on a platform of one. */
+export const known = { counts: null, names: new Set(), me: null, zone: "UTC", away: "", lost: 0, heard: 0, stopped: 0, paused: new Map(), pauses: [], nodes: [] };
 
-const listeners = { units: new Set(), events: new Set(), output: new Set(), state: new Set() };
+/** `edge-1` for `main/web@edge-1`; empty for what is on this node. */
+export const nodeIn = (name) => name.split("@")[1] ?? "";
+export const withoutNode = (name) => name.split("@")[0];
+/** The node of a unit, as in `known.nodes`; undefined on a platform of one node. */
+export const nodeOf = (name) => known.nodes.find((one) => (nodeIn(name) ? one.name === nodeIn(name) : one.here));
+/** The name that means this one instance. Without its node, that of a deployed app would mean those on all nodes. */
+export const exactly = (name) => (known.nodes.length && !nodeIn(name) ? `${name}@${nodeOf(name).name}` : name);
+
+const listeners = { units: new Set(), events: new Set(), output: new Set(), state: new Set(), nodes: new Set() };
 /** Calls `listener` after changes of `units` (with their names, or null for many, and whether this is the first that is known), after new `events`, after new `output` of the
- *  unit that is followed, or when the `state` of the connection changes. */
+ *  unit that is followed, when the `state` of the connection changes, or when `nodes` come, go or are lost. */
 export function on(kind, listener) {
   listeners[kind].add(listener);
   return () => listeners[kind].delete(listener);
@@ -129,10 +138,13 @@ export function follow(name) {
 
 // --- units
 
+/** The names of all units that fit `{ filter, show, node }`. */
+export const namesOf = async (query) => (await call(`names?${new URLSearchParams(query)}`)).names;
+
 let named = null, roster = 0;
 /** Have the names of all units in `known.names`, for pages that link them. They are asked for again once units came or went. */
 export function loadNames() {
-  named ??= get("v1/units?names=1").then(({ names }) => { known.names = new Set(names); }, (fault) => { named = null; throw fault; });
+  named ??= namesOf({}).then((names) => { known.names = new Set(names); }, (fault) => { named = null; throw fault; });
   return named;
 }
 
@@ -150,7 +162,7 @@ let list = null, turn = 0;
 /** A hidden tab gets no rows, and costs neither the console nor the browser anything for them. */
 const askForRows = () => send({ rows: list && !document.hidden ? { ...list.query, turn } : null });
 document.addEventListener("visibilitychange", () => { if (list) askForRows(); });
-/** Show these rows of the list of units: `{ filter, show, sort, offset, limit }`. `take` gets them now and after each change:
+/** Show these rows of the list of units: `{ filter, show, sort, offset, limit, node }`. `take` gets them now and after each change:
  *  `{ rows, offset, count, counts }`. Without live updates it gets them once. */
 export async function showRows(query, take) {
   list = query && { query, take, rows: list?.rows ?? new Map() };
@@ -158,7 +170,7 @@ export async function showRows(query, take) {
   if (!known.stopped) { askForRows(); return; }
   if (!query) return;
   const answer = await get(`v1/units?${new URLSearchParams(query)}`);
-  const rows = answer.units.map((unit) => ({ ...unit, id: `${unit.app}/${unit.name}${unit.instance === null ? "" : `.${unit.instance}`}` }));
+  const rows = answer.units.map((unit) => ({ ...unit, id: `${unit.app}/${unit.name}${unit.instance === null ? "" : `.${unit.instance}`}${unit.here === false ? `@${unit.node}` : ""}` }));
   if (mine === turn) take({ ...answer, rows, offset: query.offset });
 }
 
@@ -198,7 +210,11 @@ function take(message) {
     known.counts = message.counts;
     if (roster !== message.roster) named = null;
     roster = message.roster;
+    const states = () => known.nodes.map((one) => `${one.name} ${Boolean(one.lost)}`).join();
+    const before = states();
+    known.nodes = message.nodes;
     tell("units", message.names ?? null, isFirst);
+    if (states() !== before) tell("nodes");
   } else if (message.type === "rows") {
     takeRows(message);
   } else if (message.type === "events") {

@@ -6,7 +6,7 @@
 import { coloured } from "./ansi.js";
 import { remember, remembered } from "./choices.js";
 import { follow, get, known, on } from "./connection.js";
-import { clock, command, count, h, nothing, short, time, when } from "./parts.js";
+import { clock, command, count, h, nothing, runNumber, short, time, when } from "./parts.js";
 import { timeField } from "./times.js";
 
 const PART = 300;
@@ -248,7 +248,7 @@ export class Log {
 
   between(run) {
     const end = this.ends.get(run);
-    return end ? [h("b", {}, `#${run.split("#")[1]} ${end.text}`), " ", time(end.at)] : [h("b", {}, `#${run.split("#")[1]} is over`)];
+    return end ? [h("b", {}, `${runNumber(run)} ${end.text}`), " ", time(end.at)] : [h("b", {}, `${runNumber(run)} is over`)];
   }
 
   rows(lines, next, previous = null) {

@@ -1,6 +1,6 @@
 // Elements of all pages, and numbers in words. Texts are always inserted as text, never as HTML.
 
-import { now } from "./connection.js";
+import { now, withoutNode } from "./connection.js";
 import { dispatch, standIn } from "./patch.js";
 import { local } from "./zone.js";
 
@@ -36,12 +36,14 @@ export const s = (tag, attributes, ...children) => fill(document.createElementNS
 export const short = (text) => text.replace(/(^|[^\w./-])main\//g, "$1");
 /** What an event says, without the name of the unit that stands before it. */
 export function eventText({ about, text }) {
-  const name = short(about);
-  const rest = short(text);
+  const name = withoutNode(short(about));
+  const rest = short(text).replace(/^([^\s@]+)@[\w-]+/, "$1");
   return rest.startsWith(name) && /[ #:]/.test(rest.charAt(name.length)) ? rest.slice(name.length).replace(/^:/, "").trim() : rest;
 }
 /** Such events are about the id of a request, which tells a reader nothing. */
 export const isRequest = ({ kind }) => kind.startsWith("Request");
+/** `#17` for `main/web#17@edge-1`. */
+export const runNumber = (run) => `#${withoutNode(run).split("#")[1]}`;
 export const linkTo = (name) => `#/unit/${encodeURIComponent(name)}`;
 /** `Intl.NumberFormat` takes a tenth of a second until it is there. */
 export const count = (number) => String(Math.round(number)).replace(/\B(?=(\d{3})+$)/g, ",");

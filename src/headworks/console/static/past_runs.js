@@ -1,7 +1,7 @@
 // Runs a task for past times of its schedule. The exact times are listed first.
 
 import { button, carryOut, confirm } from "./actions.js";
-import { Fault, get, now } from "./connection.js";
+import { Fault, exactly, get, now } from "./connection.js";
 import { command, h, many, short, time } from "./parts.js";
 import { instant, timeField, timeWord, typed } from "./times.js";
 
@@ -9,7 +9,7 @@ const MOST = 999; // in one request
 const LISTED_MAX = 100;
 
 /** A button for a task with a schedule. */
-export const runForPast = (name) => button("Past runs …", `hw backfill ${short(name)}`, () => ask(name));
+export const runForPast = (name) => button("Past runs …", `hw backfill ${short(exactly(name))}`, () => ask(exactly(name)));
 
 function ask(name) {
   const range = { first: instant(typed(now() - 86400)), last: instant(typed(now())) };

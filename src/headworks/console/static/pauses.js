@@ -1,41 +1,47 @@
 // All schedules at once: paused with a reason that all users see, and resumed.
 
 import { button, carryOut, confirm, quoted } from "./actions.js";
-import { get, known } from "./connection.js";
+import { get, known, nodeOf } from "./connection.js";
 import { command, h, time } from "./parts.js";
 
 const REASON_CHARS_MAX = 200;
+let everywhere = true; // whether no node has schedules that are not paused
+
+const forAll = (verb) => `hw ${verb} --all${known.nodes.length ? " --node every" : ""}`;
 
 /** Ask the platform which schedules are paused. */
 export async function loadPauses() {
-  const { pauses } = await get("v1/pauses");
+  const { pauses, scheduled } = await get("v1/pauses");
+  everywhere = pauses.reduce((sum, pause) => sum + pause.units.length, 0) >= scheduled;
   known.pauses = pauses;
   known.paused = new Map(pauses.flatMap((pause) => pause.units.map((name) => [name, pause])));
 }
 
 export const pauseOfAll = () => known.pauses.find((pause) => pause.everything);
+/** On which nodes all schedules are paused, unless that is so on all. */
+export const pausedOn = () => (everywhere || !known.nodes.length ? "" : ` on ${[...new Set(known.pauses.filter((pause) => pause.everything).map((pause) => nodeOf(pause.units[0])?.name))].join(", ")}`);
 /** The pause of a unit or of one of its instances. */
-export const pauseOf = (name) => known.paused.get(name.replace(/\.\d+$/, ""));
+export const pauseOf = (name) => known.paused.get(name.replace(/\.\d+(?=@|$)/, ""));
 
 /** Who paused something, since when and why: text and elements. */
 export const about = ({ by, at, until, reason }) => [by && ` by ${by}`, at > 0 && [" since ", time(at)], until && [" until ", time(until)], reason && `: ${reason}`].flat().filter(Boolean);
 
 function askToPause() {
   let reason = "";
-  const line = h("div", {}, command("hw pause --all"));
+  const line = h("div", {}, command(forAll("pause")));
   const field = h("label", {}, "Reason, for all who open the console", h("input", { maxlength: REASON_CHARS_MAX, oninput: (event) => {
     reason = event.currentTarget.value.trim();
-    line.replaceChildren(command(`hw pause --all${reason && ` --reason ${quoted(reason)}`}`));
+    line.replaceChildren(command(`${forAll("pause")}${reason && ` --reason ${quoted(reason)}`}`));
   } }));
   confirm({ title: "Pause all schedules", label: "Pause", text: "Schedules and triggers start nothing until you resume them. What runs, runs on, and you can still start everything yourself.", body: field, line },
     () => carryOut({ verb: "pause", targets: [], args: { everything: true, ...(reason && { reason }) } }, "all schedules"));
 }
 
 function askToResume() {
-  confirm({ title: "Resume all schedules", label: "Resume", text: "Schedules and triggers start their units again. Times that have passed are not made up for.", line: command("hw resume --all") },
+  confirm({ title: "Resume all schedules", label: "Resume", text: "Schedules and triggers start their units again. Times that have passed are not made up for.", line: command(forAll("resume")) },
     () => carryOut({ verb: "resume", targets: [], args: { everything: true } }, "all schedules"));
 }
 
-export const resumeAll = () => button("Resume all", "hw resume --all", askToResume);
+export const resumeAll = () => button("Resume all", forAll("resume"), askToResume);
 /** Missing while they are paused: then the banner has the button that resumes them. */
-export const pauseAll = () => !pauseOfAll() && button("Pause all", "hw pause --all", askToPause);
+export const pauseAll = () => (!pauseOfAll() || pausedOn()) && button("Pause all", forAll("pause"), askToPause);

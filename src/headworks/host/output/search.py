@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from bisect import bisect_left
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from msgspec import Struct
@@ -16,6 +16,7 @@ from msgspec import Struct
 from headworks.errors import Refused
 from headworks.host.output.pages import LogLine, page_before, shape
 from headworks.host.output.reader import LogQuery
+from headworks.model.joined_answer import JoinedAnswer
 
 ANSWER_S = 0.5  # after this no other instance is begun
 LINES_MAX = 100  # of one instance
@@ -29,7 +30,7 @@ class LogHits(Struct, frozen=True):
     more: bool
 
 
-class LogSearch(Struct, frozen=True):
+class LogSearch(JoinedAnswer, frozen=True):
     """Answer of GET /v1/search. `searched`: so many of `count` instances are done. `cursor`: give it back to continue;
     empty at the end. An instance with much output may have hits in several parts, the newest first.
     """
@@ -39,6 +40,14 @@ class LogSearch(Struct, frozen=True):
     count: int
     cursor: str
     schema: str = "hw.log_search/1"
+
+    @classmethod
+    def joined(cls, answers: Mapping[str, LogSearch], here: str, query: Mapping[str, str]) -> LogSearch:
+        """See `JoinedAnswer`. A cursor may be the name of an instance, and then comes with that of its node."""
+        (node, one), *others = answers.items()
+        if others:
+            raise Refused("cannot search several nodes at once: each has its own cursor", hint="ask each with `node`")
+        return cls(one.hits, one.searched, one.count, one.cursor.removesuffix(f"@{node}"))
 
 
 def search(home: Path, names: Iterable[str], wanted: LogQuery, *, cursor: str = "", limit: int = 5) -> LogSearch:

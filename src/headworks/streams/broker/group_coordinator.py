@@ -384,8 +384,10 @@ class GroupCoordinator:
     def list(self, pending: PendingRequest) -> ListGroups.Response:
         request: ListGroups.Request = pending.request
         states = {state.lower() for state in request.states}
-        found = []
+        found, topics = [], set(request.topics)
         for name in self._names():
+            if topics and topics.isdisjoint(topic for topic, _ in self._positions.get(name, ())):
+                continue
             group = self._groups.get(name) or ConsumerGroup(name)
             wanted = not states or group.state.value.lower() in states
             if wanted and (not request.types or "classic" in {kind.lower() for kind in request.types}):

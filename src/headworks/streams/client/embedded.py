@@ -87,6 +87,10 @@ class EmbeddedClient(Cluster):
         """See `KafkaClient`."""
         return groups.list_groups(self)
 
+    def groups_of_topics(self, topics: Sequence[str]) -> list[str] | None:
+        """See `KafkaClient`."""
+        return groups.list_groups(self, topics) if topics else []
+
     def count_members(self, group: str) -> int:
         """See `KafkaClient`."""
         return groups.count_members(self, [group])[group]

@@ -21,9 +21,9 @@ NO_MEMBER: MemberIdentity = (-1, "", None)
 GROUPS_AT_ONCE = 1000  # in one request
 
 
-def list_groups(cluster: Cluster) -> list[str]:
-    """All groups."""
-    answer = cluster.ask(ListGroups, ListGroups.Request())
+def list_groups(cluster: Cluster, topics: Sequence[str] = ()) -> list[str]:
+    """All groups, or those that have offsets in one of these topics."""
+    answer = cluster.ask(ListGroups, ListGroups.Request(topics=list(topics)))
     check(answer.error, "list groups")
     return sorted({one.group for one in answer.groups})
 

@@ -244,6 +244,9 @@ class KafkaClient(Protocol):
     def list_groups(self) -> list[str]:
         """All groups."""
 
+    def groups_of_topics(self, topics: Sequence[str]) -> list[str] | None:
+        """The groups that have offsets in one of these topics, and perhaps others; None if the broker cannot tell."""
+
     def count_members(self, group: str) -> int:
         """How many members a group has now."""
 

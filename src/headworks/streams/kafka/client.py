@@ -327,6 +327,10 @@ class ClusterClient:
             raise ours(problem.args[0], "list groups", self._reports.away)
         return sorted({one.group_id for one in found.valid})
 
+    def groups_of_topics(self, topics: Sequence[str]) -> list[str] | None:
+        """See `KafkaClient`. Kafka has no such request."""
+        return None
+
     def count_members(self, group: str) -> int:
         """See `KafkaClient`."""
         return len(self.list_members(group))

@@ -279,11 +279,15 @@ class OffsetDelete(Api, key=47, versions=(0, 0)):
 
 
 class ListGroups(Api, key=16, versions=(0, 5), flexible=3):
-    """All groups, if wanted only those in some states or of some types. All are "classic"."""
+    """All groups, if wanted only those in some states or of some types. All are "classic".
+
+    `topics` is not part of Kafka, which skips unknown tags: only groups that have offsets in one of these.
+    """
 
     class Request(Message):
         states: list[str] = many(text(), since=4, default=())
         types: list[str] = many(text(), since=5, default=())
+        topics: list[str] = many(text(), since=3, default=(), tag=10_000)
 
     class Response(Message):
         class Group(Message):

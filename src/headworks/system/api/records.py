@@ -46,7 +46,7 @@ RECORDS_MAX = 500
 READERS_MAX = 200  # listed for each topic
 SHOWN_BYTES = 4096  # of a value; the call for one record has all of it
 TIME_MAX = 4e9
-ALL_ASKED_MAX = 200  # groups; of more it is remembered which topics they read …
+ALL_ASKED_MAX = 200  # groups of an external cluster; of more it is remembered which topics they read …
 REMEMBERED_S = 30.0  # … for so long
 
 
@@ -98,8 +98,8 @@ class RecordPage(msgspec.Struct, frozen=True):
 
 
 class GroupTopics:
-    """Which topics each group reads. A broker tells that only with the offsets of all groups, so with many groups a
-    page with some topics asks only for their readers, and for groups that are new.
+    """Which groups read the topics of a page. The embedded broker says so. Kafka tells it only with the offsets of all
+    groups, so with many groups that is remembered: a page asks only for its readers, and for groups that are new.
     """
 
     def __init__(self) -> None:
@@ -110,6 +110,8 @@ class GroupTopics:
         """Of all groups that read one of these topics, and perhaps of others. In any thread."""
         from headworks.streams.client import group_offsets
 
+        if (exact := client.groups_of_topics(sorted(topics))) is not None:
+            return group_offsets.lags(client, [name for name in exact if name != group_offsets.REDRIVE_GROUP])
         names, now = group_offsets.readers(client), time.monotonic()
         asks_all = len(names) <= ALL_ASKED_MAX or now - self._asked_all_at > REMEMBERED_S
         known = {} if asks_all else self._topics

@@ -8,13 +8,14 @@ counted together.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 
 import msgspec
 
 from headworks.errors import Refused
 from headworks.model.events import HistoryEvent
+from headworks.model.joined_answer import JoinedAnswer
 from headworks.model.specs import UnitSpec
 from headworks.model.state import State
 from headworks.model.triggers import Manual, OnStart
@@ -67,7 +68,7 @@ class UnitSchedule(msgspec.Struct, frozen=True):
     more_at: float | None = None
 
 
-class Schedule(msgspec.Struct, frozen=True):
+class Schedule(JoinedAnswer, frozen=True):
     """Answer of GET /v1/schedule. `count`: all units with schedules that fit; at most 200 are listed.
 
     `known_since`: the history is complete from then on.
@@ -80,8 +81,16 @@ class Schedule(msgspec.Struct, frozen=True):
     known_since: float
     schema: str = "hw.schedule/1"
 
+    @classmethod
+    def joined(cls, answers: Mapping[str, Schedule], here: str, query: Mapping[str, str]) -> Schedule:
+        """See `JoinedAnswer`."""
+        parts = list(answers.values())
+        units = sorted((row for one in parts for row in one.units), key=lambda row: row.unit)[:UNITS_MAX]
+        count, known_since = sum(one.count for one in parts), max(one.known_since for one in parts)
+        return cls(parts[0].since, parts[0].until, units, count, known_since)
 
-@endpoint("GET", "/v1/schedule", query=("filter",), numbers=("since", "until"))
+
+@endpoint("GET", "/v1/schedule", query=("filter",), numbers=("since", "until"), anywhere=True)
 async def schedule(context: ApiContext, http: Http) -> Schedule:
     """What ran, what did not run as planned and why, and what comes, for each unit with a trigger.
 

@@ -15,7 +15,13 @@ from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import number
 
 
-@endpoint("GET", "/v1/search", query=("find", "stream", "level", "filter", "cursor", "redacted"), numbers=("limit",))
+@endpoint(
+    "GET",
+    "/v1/search",
+    query=("find", "stream", "level", "filter", "cursor", "redacted"),
+    numbers=("limit",),
+    anywhere=True,
+)
 async def search(context: ApiContext, http: Http) -> LogSearch:
     """Instances whose output has a text, with the newest lines of each.
 

@@ -17,7 +17,7 @@ const SHOWN = { all: "All events", problems: "Problems", changes: "Changes", req
 const unitLink = (name, words) => (known.names.has(name) ? h("a", { href: linkTo(name) }, marked(short(name), words)) : marked(short(name), words));
 
 const EVENT_COLUMNS = (words) => [
-  { name: "time", title: "Time", width: "148px", sort: (event) => event.seq, cell: (event) => time(event.at) },
+  { name: "time", title: "Time", width: "148px", sort: (event) => (event.node ? event.at : event.seq), cell: (event) => time(event.at) },
   { name: "about", title: "About", width: "20%", cell: (event) => (isRequest(event) ? h("span", { class: "soft" }, "request ", marked(event.about, words())) : unitLink(event.about, words())) },
   { name: "kind", title: "Kind", width: "150px", wide: true, cell: (event) => h("span", { class: BAD.has(event.kind) && "bad" }, event.kind) },
   { name: "text", title: "What happened", wide: true, cell: (event) => h("span", { title: event.text }, marked(eventText(event), words())) },
@@ -55,7 +55,7 @@ export async function page(view) {
     oninput: (event) => { view.set({ filter: event.currentTarget.value }); view.draw(); } }));
   const list = shown === "requests"
     ? view.keep("requests", () => table(view, "Requests", REQUEST_COLUMNS(words), (request) => request.id, (request) => `${request.by}: ${result(request)}`))
-    : view.keep("events", () => table(view, "Events", EVENT_COLUMNS(words), (event) => String(event.seq), eventText));
+    : view.keep("events", () => table(view, "Events", EVENT_COLUMNS(words), (event) => `${String(event.seq).padStart(12, "0")}${event.node ?? ""}`, eventText));
   const [[rows, line, more]] = await Promise.all([load(view, shown), loadNames()]);
   const word = words().trim().toLowerCase();
   const found = rows.filter((row) => !word || [row.about, row.kind, row.text, row.by, row.verb, row.result, ...(row.targets ?? [])].some((text) => text?.toLowerCase().includes(word)));

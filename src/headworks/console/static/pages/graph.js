@@ -125,7 +125,7 @@ export async function page(view) {
   const [found] = await Promise.all([view.get(`v1/graph?around=${encodeURIComponent(around)}`), loadNames()]);
   const choose = view.keep("choose", () => h("select", { "aria-label": "Around", onchange: (event) => { view.set({ around: event.currentTarget.value }); view.draw(); } },
     h("option", { value: "" }, "Everything"), [...new Set([...known.names].map((id) => id.replace(/\.\d+$/, "")))].sort().map((id) => h("option", { value: id, selected: id === around }, short(id)))));
-  const title = head("Graph", found.around ? `Around ${short(nameOf(found.around))}: ${found.nodes.length} of ${count(found.count)} units and topics` : "", choose, command("hw graph"));
+  const title = head("Graph", found.around ? `Around ${short(nameOf(found.around))}: ${found.nodes.length} of ${count(found.count)} units and topics` : known.nodes.length ? `The units of ${known.nodes.find((one) => one.here).name}` : "", choose, command("hw graph"));
   if (!found.nodes.length) return [title, h("section", { class: "panel" }, nothing("Nothing is connected.", "Units appear here once they need or start each other, or share a topic."))];
   const nodes = found.nodes.map((id) => nodeOf(id, found));
   return [title,

@@ -1,7 +1,8 @@
 // How well the machine and the platform work, now or at any minute of the last day.
 
-import { Fault, now } from "../connection.js";
+import { Fault, known, now, withoutNode } from "../connection.js";
 import { badge, bytes, capital, clock, command, count, h, head, linkTo, many, nothing, panel, short, span, time } from "../parts.js";
+import { nodeChoice } from "../nodes.js";
 import { timeWord } from "../times.js";
 
 const LOOKS = { ok: "fine", degraded: "held", failed: "trouble", unknown: "idle" };
@@ -33,11 +34,13 @@ function part(one) {
 }
 
 /** Parts that are left out of the answer: the worst are listed. */
-const others = ({ id, more, parts }) => more > 0 && parts.length > 0 && h("p", { class: "soft small others" }, id === "units" ? ["and ", h("a", { href: "#/units" }, many(more, "other unit"))] : `and ${count(more)} more`);
+const others = ({ id, more, parts }) => more > 0 && parts.length > 0 && h("p", { class: "soft small others" }, withoutNode(id) === "units" ? ["and ", h("a", { href: "#/units" }, many(more, "other unit"))] : `and ${count(more)} more`);
+
+const titleOf = (one) => TITLES[withoutNode(one.id)] ?? capital(one.name);
 
 function group(one) {
-  return h("section", { class: "panel health", "data-key": one.id, "aria-label": TITLES[one.id] ?? capital(one.name) },
-    h("header", {}, h("h2", {}, TITLES[one.id] ?? capital(one.name)), shape(one.state)),
+  return h("section", { class: "panel health", "data-key": one.id, "aria-label": titleOf(one) },
+    h("header", {}, h("h2", {}, titleOf(one)), shape(one.state)),
     h("div", { class: "in" }, !one.parts.length && h("p", {}, capital(short(one.reason))), one.parts.length > 0 && h("ul", { class: "plain parts" }, one.parts.map(part)), others(one)));
 }
 
@@ -55,15 +58,17 @@ function slider(view) {
 
 export async function page(view) {
   view.refresh({ every_s: 1.2 }); // a fault is on its row within 5 s, also one that takes two seconds to measure
-  const choose = view.keep("time", () => slider(view));
-  const { at = "" } = view.query;
-  const line = `hw health${at && ` --at ${timeWord(Number(at))}`}`;
+  const { at = "", node = "" } = view.query; // without a node: this one, which is known also while the platform does not answer
+  const here = known.nodes.find((one) => one.here)?.name ?? "";
+  const choose = [nodeChoice(node || here, (name) => { view.set({ node: name === here ? "" : name }); view.draw(); }), view.keep("time", () => slider(view))];
+  const line = `hw health${(node || here) && ` --node ${node || here}`}${at && ` --at ${timeWord(Number(at))}`}`;
+  const query = String(new URLSearchParams({ ...(at && { at }), ...(node && { node }) }));
   const seen = view.keep("seen", () => ({}));
-  if (!at || seen.at !== at || seen.found instanceof Fault) Object.assign(seen, { at, found: await view.get(`v1/health${at && `?at=${at}`}`).catch((fault) => { if (at && fault.status) return fault; throw fault; }) }); // the past does not change
+  if (!at || seen.query !== query || seen.found instanceof Fault) Object.assign(seen, { query, found: await view.get(`v1/health${query && `?${query}`}`).catch((fault) => { if (query && fault.status) return fault; throw fault; }) }); // the past does not change
   const { found } = seen;
-  if (found instanceof Fault) return [head("Health", "", choose, command(line)), h("section", { class: "panel" }, nothing(found.message, capital(found.hint)))];
-  if (!found.enabled) return [head("Health"), h("section", { class: "panel" }, nothing("Health is switched off.", "Remove health: off from platform.yaml to switch it on.", "hw apply"))];
-  const wrong = found.parts.filter((one) => !["ok", "unknown"].includes(one.state) && !one.transient).map((one) => (TITLES[one.id] ?? one.name).toLowerCase());
+  if (found instanceof Fault) return [head("Health", "", choose, command(line)), h("section", { class: "panel" }, nothing(capital(found.message), capital(found.hint)))];
+  if (!found.enabled) return [head("Health", "", choose[0]), h("section", { class: "panel" }, nothing("Health is switched off.", "Remove health: off from platform.yaml to switch it on.", "hw apply"))];
+  const wrong = found.parts.filter((one) => !["ok", "unknown"].includes(one.state) && !one.transient).map((one) => titleOf(one).toLowerCase());
   return [
     head("Health", [at && ["As it was at ", time(found.at), ". "], wrong.length ? `Problems: ${wrong.join(", ")}` : found.parts.some((one) => one.transient) ? "No problems, but the processors are busy." : "No problems."], choose, command(line)),
     h("div", { class: "groups" }, found.parts.map(group)),

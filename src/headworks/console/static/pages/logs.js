@@ -1,7 +1,7 @@
 // The output of all units: the newest lines, or a search through everything that is stored. Each line leads to its place
 // in the output of its unit.
 
-import { Fault } from "../connection.js";
+import { Fault, known, loadCounts } from "../connection.js";
 import { coloured } from "../ansi.js";
 import { quoted } from "../actions.js";
 import { command, count, h, head, linkTo, many, nothing, say, short, time } from "../parts.js";
@@ -14,15 +14,26 @@ const AGAIN_MS = 1000;
 const TOGETHER_S = 1;
 const KINDS = { "": "All output", stderr: "Standard error", warning: "Warnings and errors", error: "Errors" };
 
-const instanceOf = (run) => run.split("#")[0];
+const instanceOf = (run) => run.replace(/#\d+/, "");
 const filters = ({ find = "", kind = "" }) => ({ find, ...(kind === "stderr" ? { stream: kind } : kind && { level: kind }) });
 
 /** Search everything that is stored. The server answers in parts, so that a long search can be seen and ended. */
 async function search(view, seen) {
   const turn = ++seen.turn;
-  Object.assign(seen, { found: new Map(), searched: 0, count: 0, cursor: "", over: false, fault: null });
+  Object.assign(seen, { found: new Map(), searched: 0, count: 0, over: false, fault: null, missing: [] });
+  await Promise.resolve(loadCounts()).catch(() => {}); // the nodes come with them
+  await Promise.all(["", ...known.nodes.filter((one) => !one.here).map((one) => one.name)].map((node) => searchNode(view, seen, turn, node)));
+  if (turn !== seen.turn || view.over) return;
+  seen.over = true;
+  view.soon();
+  say(`${many(seen.found.size, "unit")} with hits`);
+}
+
+/** Each node searches its own output; an empty name is this one. */
+async function searchNode(view, seen, turn, node) {
+  let last = { searched: 0, count: 0, cursor: "" }, over = false;
   do {
-    const query = { ...filters(view.query), filter: view.query.filter ?? "", limit: HITS, cursor: seen.cursor };
+    const query = { ...filters(view.query), filter: view.query.filter ?? "", limit: HITS, cursor: last.cursor, ...(node && { node }) };
     try {
       const part = await view.get(`v1/search?${new URLSearchParams(query)}`);
       if (turn !== seen.turn || view.over) return;
@@ -31,16 +42,19 @@ async function search(view, seen) {
         const lines = [...one.lines, ...(newer?.lines ?? [])];
         seen.found.set(one.name, { name: one.name, lines: lines.slice(-HITS), more: one.more || lines.length > HITS });
       }
-      Object.assign(seen, { searched: part.searched, count: part.count, cursor: part.cursor, over: !part.cursor });
+      seen.searched += part.searched - last.searched;
+      seen.count += part.count - last.count;
+      [last, over] = [part, !part.cursor];
     } catch (fault) {
       if (!(fault instanceof Fault)) throw fault;
       if (turn !== seen.turn || view.over) return;
-      if (fault.code !== "no_answer") Object.assign(seen, { fault, over: true });
-      else await new Promise((done) => setTimeout(done, AGAIN_MS)); // the banner tells why
+      over = fault.code !== "no_answer";
+      if (!over) await new Promise((done) => setTimeout(done, AGAIN_MS)); // the banner tells why
+      else if (node) seen.missing.push(node);
+      else seen.fault = fault;
     }
     view.soon();
-  } while (!seen.over);
-  say(`${many(seen.found.size, "unit")} with hits`);
+  } while (!over);
 }
 
 const row = (name, line, words, withName) => h("div", { class: `line ${line.stream === "stderr" ? "err" : ""}`, "data-key": `${name}:${line.offset}` },
@@ -62,17 +76,17 @@ function tools(view, seen) {
 }
 
 /** What was found, unit by unit. */
-function hits({ found, searched, count: all, over, fault }, { find = "", kind = "" }) {
+function hits({ found, searched, count: all, over, fault, missing }, { find = "", kind = "" }) {
   if (fault) return h("section", { class: "panel", role: "alert" }, nothing(fault.message, fault.hint));
   const more = new URLSearchParams({ ...(find && { find }), ...(kind && { kind }) });
   const told = over ? `Searched ${many(all, "unit")}: ${found.size ? `hits in ${count(found.size)}` : "no hits"}` : all ? `Searched ${count(searched)} of ${many(all, "unit")} …` : "Searching …";
   const newest = [...found.values()].sort((a, b) => b.lines.at(-1).at - a.lines.at(-1).at);
   return [
-    h("p", { class: "small soft", role: "status" }, told, found.size > UNITS_MAX && `. Shown are the ${UNITS_MAX} with the newest lines.`),
+    h("p", { class: "small soft", role: "status" }, told, missing.length > 0 && `. Not searched: ${missing.join(", ")}`, found.size > UNITS_MAX && `. Shown are the ${UNITS_MAX} with the newest lines.`),
     newest.slice(0, UNITS_MAX).map((one) => h("section", { class: "panel", "data-key": one.name, "aria-label": `Hits in ${short(one.name)}` },
       h("header", {}, h("h2", {}, h("a", { href: linkTo(one.name) }, short(one.name))), one.more && h("a", { class: "small", href: `${linkTo(one.name)}?${more}` }, "All hits")),
       h("div", { class: "lines wrap" }, one.lines.map((line) => row(one.name, line, find))))),
-    !found.size && over && h("section", { class: "panel" }, nothing("No line fits.", "Everything that is stored was searched.")),
+    !found.size && over && h("section", { class: "panel" }, nothing("No line fits.", missing.length ? "" : "Everything that is stored was searched.")),
   ];
 }
 

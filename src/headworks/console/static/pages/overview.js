@@ -3,6 +3,7 @@
 import { action } from "../actions.js";
 import { Fault, known, loadCounts, now, on } from "../connection.js";
 import { capital, command, count, eventText, h, isRequest, linkTo, many, nothing, panel, short, since, span, state, time, when } from "../parts.js";
+import { lastSeen, lostNodes, nodesPanel } from "../nodes.js";
 import { pauseOfAll } from "../pauses.js";
 import { care, coded, stateAndCauses } from "../alerts.js";
 
@@ -72,6 +73,8 @@ const behind = (view) => view.keep("behind", () => {
 }).found;
 
 function title({ problems, platform }, counts) {
+  const lost = lostNodes();
+  if (lost.length) return `${lost.length > 1 ? `${lost.length} nodes do` : `${lost[0].name} does`} not answer${problems.length ? `, and ${many(problems.length, "other problem")}` : ""}`;
   if (problems.length === 1) {
     const [one] = problems;
     return `${short(one.instance)} ${one.kind === "task" ? "failed" : one.found === "inactive" ? "is stopped" : "does not run"}`;
@@ -120,16 +123,18 @@ export async function page(view) {
   view.refresh({ units: true, events: true, every_s: 4 }); // a fault of the machine is there within 5 s
   const [found, [{ events }, { firings }, apps]] = await Promise.all([view.get("v1/problems"), sidePanels(view), loadCounts()]);
   const { counts } = known;
-  if (!counts.all) {
+  if (!counts.all && !known.nodes.length) {
     return [h("h1", {}, "No units yet"), h("section", { class: "panel" },
       nothing("This platform has no units.", "Describe them in platform.yaml and apply it. They appear here by themselves.", "hw apply"))];
   }
-  const late = behind(view);
+  const [late, lost] = [behind(view), lostNodes()];
   const waiting = found.problems.reduce((sum, one) => sum + one.waiting_count, 0);
   return [
     h("div", { class: "head" }, h("div", {}, h("h1", {}, title(found, counts)),
       found.count > 0 && h("p", {}, waiting > 0 && [h("a", { href: "#/units?show=waiting" }, many(waiting, "unit waits", "units wait")), " for this. "], counts.ok === 1 ? "The other unit runs as configured." : `The other ${many(counts.ok, "unit")} run as configured.`))),
-    found.platform.length + late.length > 0 && h("section", { class: "panel", "aria-label": "Problems with the platform" },
+    lost.length + found.platform.length + late.length > 0 && h("section", { class: "panel", "aria-label": "Problems with the platform" },
+      lost.map((one) => h("article", { class: "problem", "data-key": `@${one.name}` }, h("p", { class: "cause bad" }, `The node ${one.name} does not answer`, lastSeen(one)),
+        h("p", {}, `${capital(one.lost)}. Nothing is known of its units; if only the network is cut, they run on.`), command("hw node ls"))),
       found.platform.map((one) => h("article", { class: "problem" }, h("p", { class: "cause bad" }, capital(one.text)), one.fix && h("p", {}, one.fix), command(one.try))),
       late.map((one) => h("article", { class: "problem", "data-key": `${one.topic} ${one.group}` }, h("p", { class: "cause warn" }, `${one.group} is ${many(one.lag, "record")} behind in `, h("a", { href: `#/topics/${encodeURIComponent(one.topic)}` }, one.topic),
         one.rate > 0 && `: as many as come in ${span(one.lag / one.rate)}`), command(`hw topic lag --topic ${one.topic}`)))),
@@ -143,11 +148,12 @@ export async function page(view) {
       h("div", { class: "stack" },
         found.problems.length > GLANCE && glance(found.problems),
         found.problems.length > 0 ? h("section", { class: "panel", "aria-label": "Problems" }, found.problems.map(problem))
-          : h("section", { class: "panel" }, nothing("No problems.", "When a unit fails, the reason and its last output appear here."))),
+          : h("section", { class: "panel" }, nothing(lost.length ? "No problems on the nodes that answer." : "No problems.", "When a unit fails, the reason and its last output appear here."))),
       h("div", { class: "stack" },
+        nodesPanel(),
         appsPanel(apps),
         panel("Recent events", command("hw events"), events.length ? h("ol", { class: "list" }, [...events].reverse().map((event) =>
-          h("li", { "data-key": event.seq }, time(event.at), h("span", {}, h("b", {}, isRequest(event) ? "request" : short(event.about)), ` ${eventText(event)}`)))) : nothing("Nothing has happened yet.")),
+          h("li", { "data-key": `${event.seq} ${event.node}` }, time(event.at), h("span", {}, h("b", {}, isRequest(event) ? "request" : short(event.about)), ` ${eventText(event)}`)))) : nothing("Nothing has happened yet.")),
         panel("Upcoming runs", command("hw next"), firings.length ? h("ol", { class: "list" }, firings.map((one) =>
           h("li", { "data-key": one.unit }, time(one.at, when(one.at).replace(/:\d\d$/, "")), h("span", {}, h("a", { href: linkTo(one.unit) }, short(one.unit)), ` in ${span(Math.max(0, one.at - now()))}`)))) : nothing(pauseOfAll() ? "All schedules are paused." : "No schedules.")))),
     h("p", { class: "soft small" }, `Headworks ${found.version}`),

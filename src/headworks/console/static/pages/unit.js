@@ -3,10 +3,12 @@
 import { action, runAgain, shellLine } from "../actions.js";
 import { care, coded } from "../alerts.js";
 import { remembered } from "../choices.js";
-import { now } from "../connection.js";
+import { Fault, nodeIn, nodeOf, now, withoutNode } from "../connection.js";
 import { Log } from "../log.js";
-import { capital, command, eventText, h, linkTo, look, many, nothing, panel, short, since, span, state, time } from "../parts.js";
+import { capital, command, eventText, h, linkTo, look, many, nothing, panel, runNumber, short, since, span, state, time } from "../parts.js";
+import { lastSeen } from "../nodes.js";
 import { runForPast } from "../past_runs.js";
+import { patch } from "../patch.js";
 import { about, pauseOf } from "../pauses.js";
 
 const ENDS = ["RunEnded", "RunFailed", "RunStopped"];
@@ -14,6 +16,9 @@ const KINDS = [...ENDS, "RunStarted"].map((kind) => `kind=${kind}`).join("&");
 const RUNS = 12;
 const INSTANCES_MAX = 100;
 const BY_HAND = new Set(["manual", "on-start"]); // triggers that a pause does not hold back
+
+/** The name of the unit of an instance; `number`: that of the instance itself. */
+const nameOf = (unit, node, number = false) => `${unit.app}/${unit.name}${number && unit.instance ? `.${unit.instance}` : ""}${node ? `@${node}` : ""}`;
 
 function buttons({ unit }, { spec }, name) {
   const verbs = unit.kind === "task" ? ["run", ...(unit.pid ? ["stop"] : [])] : unit.wanted === "up" ? ["restart", ...(spec?.reload_signal ? ["reload"] : []), "stop"] : ["start"];
@@ -23,13 +28,16 @@ function buttons({ unit }, { spec }, name) {
     unit.kind === "task" && triggers.some((trigger) => ["cron", "every"].includes(trigger.type)) && runForPast(name)];
 }
 
-/** Links to the other instances of the same unit. */
+/** Links to the other instances of the same unit. Those of a deployed app may be on any node. */
 async function instances(view, name) {
-  const [, unit, number] = name.match(/^(.*)\.(\d+)$/) ?? [];
+  const [, unit] = withoutNode(name).match(/^(.*)\.\d+$/) ?? [];
   if (!unit) return null;
-  const { units } = await view.get(`v1/units?name=${encodeURIComponent(unit)}&brief=1&limit=${INSTANCES_MAX}`);
-  return units.length > 1 && h("nav", { class: "instances", "aria-label": "Instances" }, units.map((one) =>
-    h("a", { "data-key": one.instance, href: linkTo(`${unit}.${one.instance}`), "aria-current": one.instance === Number(number) && "page", class: look(one.found) }, `.${one.instance}`)));
+  const node = unit.startsWith("main/") ? nodeIn(name) : "every";
+  const { units } = await view.get(`v1/units?name=${encodeURIComponent(unit)}&brief=1&limit=${INSTANCES_MAX}${node && `&node=${node}`}`);
+  return units.length > 1 && h("nav", { class: "instances", "aria-label": "Instances" }, units.map((one) => {
+    const id = nameOf(one, one.here === false && one.node, true);
+    return h("a", { "data-key": id, href: linkTo(id), title: short(id), "aria-current": id === name && "page", class: look(one.found) }, `.${one.instance}`);
+  }));
 }
 
 /** While the user reads in the output below it, this panel keeps its height: else the lines would move with each restart. */
@@ -52,19 +60,19 @@ function reasons(view, why, unit) {
 }
 
 /** The newest runs, each with who or what started it. */
-function runs({ unit, run, waiting }, events) {
+function runs({ unit, run, waiting }, events, node) {
   const causes = new Map(events.filter((event) => event.kind === "RunStarted").map((event) => [event.data.run, short(event.text.replace(/^.*? with pid \d+: /, ""))]));
   const ended = events.filter((event) => ENDS.includes(event.kind) && event.data.run).reverse().slice(0, RUNS);
   const repeated = new Set(events.map((event) => event.data.again)); // another run has done their work
-  const again = ({ data }) => data.input && !repeated.has(data.run) && runAgain(`${unit.app}/${unit.name}`, data.run);
+  const again = ({ data }) => data.input && !repeated.has(data.run) && runAgain(nameOf(unit, node), data.run);
   const cause = (id) => causes.has(id) && h("div", { class: "soft" }, capital(causes.get(id)));
   const waits = waiting.length > 0 && h("footer", { class: "head" }, h("span", { class: "small" }, waiting.length === 1 ? `Waits to start: ${short(waiting[0])}` : `${many(waiting.length, "start")} wait`),
-    unit.kind === "task" && action("cancel", [`${unit.app}/${unit.name}${unit.instance ? `.${unit.instance}` : ""}`], { class: "small" }));
+    unit.kind === "task" && action("cancel", [nameOf(unit, node, true)], { class: "small" }));
   if (!run && !ended.length) return panel("Runs", null, nothing("It has never run."), waits);
   return panel("Runs", h("span", { class: "soft small" }, unit.restarts ? many(unit.restarts, "restart") : "no restarts"),
     h("table", { class: "small" }, h("thead", {}, h("tr", {}, h("th", {}, "Run"), h("th", {}, "Time"), h("th", {}, "End"))), h("tbody", {},
-      run && h("tr", { "data-key": run.id }, h("td", {}, `#${run.id.split("#")[1]}`), h("td", {}, run.started_at ? time(run.started_at) : ""), h("td", {}, "runs", cause(run.id))),
-      ended.map((event) => h("tr", { "data-key": event.seq }, h("td", {}, `#${event.data.run.split("#")[1]}`), h("td", {}, time(event.at)),
+      run && h("tr", { "data-key": run.id }, h("td", {}, runNumber(run.id)), h("td", {}, run.started_at ? time(run.started_at) : ""), h("td", {}, "runs", cause(run.id))),
+      ended.map((event) => h("tr", { "data-key": event.seq }, h("td", {}, runNumber(event.data.run)), h("td", {}, time(event.at)),
         h("td", { class: event.kind === "RunFailed" && "bad" }, capital(eventText(event).replace(/^#\d+ /, "")), " ", again(event), cause(event.data.run)))))), waits);
 }
 
@@ -80,14 +88,34 @@ function settings({ name, spec, needs, next }, { version }) {
     .map(([name, value]) => [h("dt", {}, name), h("dd", { class: "mono" }, value)])));
 }
 
+/** In place of the page, while the node of the unit gives no answer. */
+const unknown = (name, node, reason) => [
+  h("div", {}, h("p", { class: "small" }, h("a", { href: "#/units" }, "Units")), h("h1", {}, short(name))),
+  panel("Why", command("hw node ls"), h("dl", { class: "in pairs" }, h("dt", {}, "state"), h("dd", {}, state("unknown"), lastSeen(node)), h("dt", {}, "because"), h("dd", {}, reason))),
+];
+
 export async function page(view) {
   const name = view.args[0] ?? "";
   const at = encodeURIComponent(name).replaceAll("%2F", "/");
   view.refresh({ units: name, every_s: 5 });
-  const [detail, why, events] = await Promise.all([view.get(`v1/units/${at}?brief=1`), view.get(`v1/why/${at}`), view.get(`v1/events?about=${encodeURIComponent(name)}&${KINDS}&limit=${4 * RUNS}`)]);
-  const shown = detail.instances.find((one) => one.unit.name && why.instance.endsWith(`/${one.unit.name}${one.unit.instance ? `.${one.unit.instance}` : ""}`)) ?? detail.instances[0];
+  if (nodeOf(name)?.lost) return unknown(name, nodeOf(name), nodeOf(name).lost);
+  let detail, why;
+  try {
+    [detail, why] = await Promise.all([view.get(`v1/units/${at}?brief=1`), view.get(`v1/why/${at}?brief=1`)]);
+  } catch (fault) {
+    if (fault.code === "node_away") return unknown(name, {}, fault.message);
+    throw fault;
+  }
+  const node = nodeIn(why.instance);
+  const shown = detail.instances.find((one) => nameOf(one.unit, node, true) === why.instance) ?? detail.instances[0];
   const log = view.keep(`log ${why.instance}`, () => new Log(view, why.instance));
-  log.setEnds(new Map(events.events.filter((event) => ENDS.includes(event.kind)).map((event) => [event.data.run, { at: event.at, text: eventText(event).replace(/^#\d+ /, "") }])));
+  const side = view.keep("side", () => h("div", { class: "stack" }));
+  const history = view.get(`v1/events?about=${encodeURIComponent(name)}&${KINDS}&limit=${4 * RUNS}`).then(({ events }) => {
+    log.setEnds(new Map(events.filter((event) => ENDS.includes(event.kind)).map((event) => [event.data.run, { at: event.at, text: eventText(event).replace(/^#\d+ /, "") }])));
+    patch(side, [runs(shown, events, node), settings(detail, shown.unit)].filter(Boolean));
+  });
+  if (view.drawn) await history; // the first time the page does not wait: the last run of a quiet unit is far back in the history
+  else history.catch((fault) => { if (!(fault instanceof Fault)) throw fault; view.soon(); });
   return [
     h("div", { class: "head" },
       h("div", {}, h("p", { class: "small" }, h("a", { href: "#/units" }, "Units"), ` / ${capital(shown.unit.kind)}`), h("h1", {}, short(name)), shown.unit.description && h("p", {}, shown.unit.description)),
@@ -95,6 +123,6 @@ export async function page(view) {
     await instances(view, why.instance),
     h("div", { class: remembered("log-large") ? "two large" : "two" },
       h("div", { class: "stack" }, steady(reasons(view, why, shown.unit), view, log), log.node),
-      h("div", { class: "stack" }, runs(shown, events.events), settings(detail, shown.unit))),
+      side),
   ];
 }

@@ -2,20 +2,24 @@
 // some more.
 
 import { action } from "../actions.js";
-import { Fault, known, now, showRows } from "../connection.js";
-import { bytes, chips, command, count, h, head, linkTo, many, marked, nothing, say, short, since, span, state } from "../parts.js";
+import { Fault, exactly, known, loadNames, namesOf, nodeOf, now, on, showRows } from "../connection.js";
+import { bytes, capital, chips, command, count, h, head, linkTo, many, marked, nothing, say, short, since, span, state, when } from "../parts.js";
+import { nodeChoice } from "../nodes.js";
 import { pauseOf } from "../pauses.js";
+import { patch } from "../patch.js";
 import { Table } from "../table.js";
 
 const FIRST = 60; // rows that are asked for at once …
 const SPARE = 40; // … and beyond those that are visible after scrolling
 const FILTER_CHARS_MAX = 200;
 const RUNS_MS = 30_000; // upcoming runs are asked for so often
-const SHOWN = { all: "All", problems: "Problems", ok: "As configured", running: "Running", services: "Services", tasks: "Tasks", restarted: "Restarted", waiting: "Waiting" };
-const RARE = new Set(["restarted", "waiting"]); // only links lead there
+const HELD_MS = 250; // after a change, until it is asked which of the chosen units are held
+const SHOWN = { all: "All", problems: "Problems", ok: "As configured", running: "Running", services: "Services", tasks: "Tasks", restarted: "Restarted", waiting: "Waiting", held: "Held" };
+const RARE = new Set(["restarted", "waiting", "held"]); // only links lead there
 
 /** What there is to say about a unit, as `hw ps` does, and when it runs next. */
 function info(unit, next) {
+  if (unit.found === "unknown" && nodeOf(unit.id)?.lost) return `last seen ${when(unit.since_at)}: ${unit.reason}`;
   const reason = unit.found === "ready" || unit.found === "done" ? "" : unit.reason;
   const at = next.get(unit.id);
   return [
@@ -41,12 +45,13 @@ const columns = (words, next) => [
 ];
 
 const shownIn = ({ query }) => (SHOWN[query.show] ? query.show : "all");
+const wantedIn = (view) => ({ filter: view.query.filter ?? "", show: shownIn(view), ...(view.query.node && { node: view.query.node }) });
 
 /** Ask for these rows in the order and with the filter that the address has. `again`: these have changed. */
 function ask(view, one, offset = 0, limit = FIRST, again = true) {
   if (!again && one.offset === offset && one.limit === limit) return;
   Object.assign(one, { offset, limit, again: one.again || again });
-  showRows({ filter: view.query.filter ?? "", show: shownIn(view), sort: one.table.sort, offset, limit }, (list) => {
+  showRows({ ...wantedIn(view), sort: one.table.sort, offset, limit }, (list) => {
     one.list = list;
     one.table.showPart(list);
     if (one.again) say(many(list.count, "unit"));
@@ -57,7 +62,7 @@ function ask(view, one, offset = 0, limit = FIRST, again = true) {
 }
 
 function prepare(view) {
-  const one = { next: new Map(), list: null, bulk: h("div", { class: "bulk", hidden: true, role: "group", "aria-label": "Selected units" }) };
+  const one = { next: new Map(), list: null, held: new Set(), turn: 0, timer: 0, bulk: h("div", { class: "bulk", hidden: true, role: "group", "aria-label": "Selected units" }) };
   const words = () => view.query.filter ?? "";
   const shown = columns(words, one.next);
   one.table = new Table(view, {
@@ -65,17 +70,18 @@ function prepare(view) {
     columns: shown,
     keyOf: (unit) => unit.id,
     under: (unit) => info(unit, one.next),
-    changing: (unit) => `${since(unit.since_at)} ${words()} ${info(unit, one.next)}`,
+    changing: (unit) => `${since(unit.since_at)} ${known.nodes.length} ${words()} ${info(unit, one.next)}`,
     sort: shown.some(({ name, sort }) => sort && name === view.query.sort?.replace("-", "")) ? view.query.sort : "state",
     onsort: (sort) => { one.table.sort = sort; view.set({ sort: sort === "state" ? "" : sort }); ask(view, one); },
     onrange: (offset, limit) => ask(view, one, Math.max(0, offset - SPARE), limit + 2 * SPARE, false),
-    select: (chosen) => drawBulk(one, chosen),
+    select: () => lookAtChosen(one),
     keysOfAll: () => namesThatFit(view),
   });
   one.search = h("input", { type: "search", value: words(), maxlength: FILTER_CHARS_MAX, placeholder: "Name, state or reason", "aria-label": "Filter units",
     oninput: (event) => { view.set({ filter: event.currentTarget.value.trim() }); ask(view, one); },
     onkeydown: (event) => { if (["ArrowDown", "Enter"].includes(event.key)) { event.preventDefault(); one.table.focus(0); } } });
-  view.leave(() => showRows(null));
+  view.leave(on("units", () => { if (one.table.chosen.size) one.timer ||= setTimeout(() => { one.timer = 0; lookAtChosen(one); }, HELD_MS); }));
+  view.leave(() => { showRows(null); clearTimeout(one.timer); });
   ask(view, one);
   return one;
 }
@@ -83,17 +89,43 @@ function prepare(view) {
 /** The names of all units that fit, also of those that are not in the page. */
 async function namesThatFit(view) {
   try {
-    return (await view.get(`v1/units?${new URLSearchParams({ names: 1, filter: view.query.filter ?? "", show: shownIn(view) })}`)).names;
+    return await namesOf(wantedIn(view));
   } catch (fault) {
     if (!(fault instanceof Fault)) throw fault;
     return []; // the banner tells why
   }
 }
 
-function drawBulk({ bulk, table }, chosen) {
+/** Find out which of the chosen units are held or gone: most of them may be outside of the page. */
+async function lookAtChosen(one) {
+  const turn = ++one.turn;
+  const { chosen } = one.table;
+  if (!chosen.size || !(known.stopped || known.counts?.held !== 0)) drawBulk(Object.assign(one, { held: new Set() }));
+  if (!chosen.size) return;
+  try {
+    const [held] = await Promise.all([known.stopped || known.counts?.held !== 0 ? namesOf({ show: "held" }) : [], loadNames()]);
+    if (turn !== one.turn) return;
+    one.held = new Set(held);
+    if (!known.stopped) for (const name of chosen) if (!known.names.has(name) && !one.list.rows.some((unit) => unit.id === name)) chosen.delete(name);
+  } catch (fault) {
+    if (!(fault instanceof Fault)) throw fault; // the banner tells why
+  }
+  drawBulk(one);
+}
+
+/** Each button is for those of the chosen units that take its verb, and says how many these are unless they are all. */
+function drawBulk(one) {
+  const { bulk, table } = one;
+  const chosen = [...table.chosen];
+  const reached = chosen.filter((name) => !nodeOf(name)?.lost);
+  const [held, free] = [true, false].map((is) => reached.filter((name) => one.held.has(name) === is));
+  const verbButton = (verb, names, reason) => action(verb, names, { "data-key": verb, label: `${capital(verb)}${names.length && names.length < chosen.length ? ` ${count(names.length)}` : ""}`,
+    refused: names.length ? "" : reached.length ? reason : "Their nodes do not answer." });
+  const notes = [held.length > 0 && `${count(held.length)} held`, reached.length < chosen.length && `${count(chosen.length - reached.length)} unknown`].filter(Boolean);
   bulk.hidden = !chosen.length;
-  bulk.replaceChildren(h("strong", {}, `${count(chosen.length)} selected`), ...["start", "restart", "stop", "hold", "unhold"].map((verb) => action(verb, chosen)),
-    h("button", { type: "button", class: "quiet", onclick: () => { table.chosen.clear(); table.draw(); drawBulk({ bulk, table }, []); } }, "Clear"));
+  patch(bulk, [h("strong", {}, `${count(chosen.length)} selected${notes.length ? ` (${notes.join(", ")})` : ""}`),
+    ...["start", "restart", "stop", "hold"].map((verb) => verbButton(verb, free, "All of them are held.")), verbButton("unhold", held, "None of them is held."),
+    h("button", { type: "button", class: "quiet", onclick: () => { table.chosen.clear(); table.draw(); lookAtChosen(one); } }, "Clear")]);
 }
 
 /** When those that are shown and do not run start next. */
@@ -103,7 +135,7 @@ async function lookAtSchedules(view, one) {
   if (!names.length || (asked === one.asked && performance.now() - one.askedAt < RUNS_MS)) return;
   Object.assign(one, { asked, askedAt: performance.now() });
   try {
-    const { firings } = await view.get(`v1/next?each=1&count=${names.length}&${names.map((name) => `name=${encodeURIComponent(name)}`).join("&")}`);
+    const { firings } = await view.get(`v1/next?each=1&count=${names.length}&${names.map((name) => `name=${encodeURIComponent(exactly(name))}`).join("&")}`);
     for (const name of names) one.next.delete(name);
     for (const firing of firings) one.next.set(firing.unit, firing.at);
     one.table.draw();
@@ -114,14 +146,14 @@ async function lookAtSchedules(view, one) {
 
 export function page(view) {
   const one = view.keep("parts", () => prepare(view));
-  if (known.counts?.all === 0) return [head("Units"), h("section", { class: "panel" }, nothing("This platform has no units.", "Describe them in platform.yaml and apply it.", "hw apply"))];
+  if (known.counts?.all === 0 && !known.nodes.length) return [head("Units"), h("section", { class: "panel" }, nothing("This platform has no units.", "Describe them in platform.yaml and apply it.", "hw apply"))];
   const { list } = one;
   const shown = shownIn(view);
   const kinds = Object.entries(SHOWN).filter(([kind]) => kind === shown || !RARE.has(kind));
   const missing = () => h("section", { class: "panel" }, list ? nothing("No unit fits.", view.query.filter ? `Nothing has “${view.query.filter}” in its name, state or reason.` : "") : nothing("Loading …"));
   return [
-    head("Units", "", command("hw ps")),
-    h("div", { class: "tools" }, one.search, chips("Show", Object.fromEntries(kinds.map(([kind, title]) => [kind, list ? `${title} ${count(list.counts[kind])}` : title])), shown,
+    head("Units", "", command(`hw ps${view.query.node ? ` --node ${view.query.node}` : ""}`)),
+    h("div", { class: "tools" }, one.search, nodeChoice(view.query.node, (node) => { view.set({ node }); ask(view, one); }, "All nodes"), chips("Show", Object.fromEntries(kinds.map(([kind, title]) => [kind, list ? `${title} ${count(list.counts[kind])}` : title])), shown,
       (kind) => { view.set({ show: kind === "all" ? "" : kind }); ask(view, one); })),
     list?.count ? one.table.node : missing(),
     one.bulk,

@@ -1,0 +1,19 @@
+// The nodes of a platform that has several: which of them answer, and the choice of one.
+
+import { known } from "./connection.js";
+import { badge, command, h, many, panel, time } from "./parts.js";
+
+export const lostNodes = () => known.nodes.filter((one) => one.lost);
+/** When a node that is lost gave its last answer: text and elements. */
+export const lastSeen = ({ seen_at: at }) => (at ? [", last seen ", time(at)] : []);
+
+/** A list to choose a node from; `all`: the text of a choice for all of them. Nothing on a platform of one node. */
+export const nodeChoice = (chosen, choose, all = "") => known.nodes.length > 0 && h("select", { "data-key": "node", "aria-label": "Node", onchange: (event) => choose(event.currentTarget.value) },
+  all && h("option", { value: "", "data-key": "*" }, all), known.nodes.map(({ name }) => h("option", { value: name, "data-key": name, selected: name === chosen }, name)));
+
+/** Each node with its state. Its numbers lead to the units that they count. */
+export const nodesPanel = () => known.nodes.length > 0 && panel("Nodes", command("hw node ls"), h("ul", { class: "list nodes" }, known.nodes.map((one) =>
+  h("li", { "data-key": one.name }, h("b", {}, one.name), h("span", {},
+    one.lost ? [badge("trouble", "unknown"), lastSeen(one)] : badge(one.draining ? "held" : "fine", one.draining ? "draining" : "up"),
+    (one.units > 0 || !one.lost) && [", ", h("a", { href: `#/units?node=${one.name}` }, many(one.units, "unit"))],
+    !one.lost && one.problems > 0 && [", ", h("a", { href: `#/units?node=${one.name}&show=problems` }, many(one.problems, "with a problem", "with problems"))])))));
