@@ -187,7 +187,7 @@ class Changes:
         others = NodeChanges(self._client)
         while True:
             with suppress(Error):  # `_follow` tells why
-                nodes, units, events = await others.look()
+                nodes, units, events = await others.poll()
                 if nodes or self._nodes:
                     await self._secrets.refresh()
                     has_changed, self._nodes = nodes != self._nodes, nodes

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -17,15 +18,15 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks.client import Client
-from headworks.errors import Error, Unavailable, from_dict
+from headworks.errors import Error, from_dict
 from headworks.home import Layout
 from headworks.http_client import with_query
-from headworks.model.joined_answer import Unreachable
 from headworks.model.unit_list import UnitShape
 
 EVERY_S = 2.0
 UNIT_S = 0.0004  # at least so long for each unit of other nodes
 EVENTS_MAX = 50  # of one look; pages ask for what they show
+AT_ONCE_MAX = 16  # nodes
 OK = 200
 
 
@@ -48,8 +49,7 @@ class NodeNews(NamedTuple):
 
 
 class _Units(msgspec.Struct):
-    units: list[UnitShape] = []
-    unreachable: list[Unreachable] = []
+    units: list[UnitShape]
 
 
 class NodeChanges:
@@ -66,35 +66,30 @@ class NodeChanges:
         """Until the next look."""
         return max(EVERY_S, UNIT_S * sum(map(len, self._units.values())))
 
-    async def look(self) -> NodeNews:
+    async def poll(self) -> NodeNews:
         """How all is now. Raises Unavailable when this node does not answer."""
         if not (self._client.home / Layout.NODE_IDENTITY).exists():
             return NodeNews([], [], [])
-        return await asyncio.to_thread(self._look)
+        return await asyncio.to_thread(self._poll)
 
-    def _look(self) -> NodeNews:
+    def _poll(self) -> NodeNews:
         listed = self._client.call("GET", "/v1/nodes")["nodes"]
         others = [one["name"] for one in listed if not one["here"]]
-        answer = self._ask_units(others) if others else _Units()
-        lost = {one.node: one.reason for one in answer.unreachable}
-        heard = [node for node in others if node not in lost]
-        self._seen_at |= dict.fromkeys(heard, time.time())
-        self._units = {node: self._unknown(node) if node in lost else [] for node in others}
-        for unit in answer.units:
-            self._units[str(unit.node)].append(unit)
+        with ThreadPoolExecutor(AT_ONCE_MAX, "nodes") as threads:
+            answers = dict(zip(others, threads.map(self._ask_units, others), strict=True))
+        lost = {node: answer for node, answer in answers.items() if isinstance(answer, str)}
+        self._units = {node: self._unknown(node) if isinstance(one, str) else one for node, one in answers.items()}
         nodes = [self._state(one, lost.get(one["name"], "")) for one in listed]
-        units = [unit for some in self._units.values() for unit in some]
+        units, heard = [unit for some in self._units.values() for unit in some], list(answers.keys() - lost.keys())
         return NodeNews(nodes if others else [], units, self._ask_events(heard) if heard else [])
 
-    def _ask_units(self, nodes: list[str]) -> _Units:
-        status, body = self._client.exchange("GET", with_query("/v1/units", {"brief": 1, "node": nodes}))
-        if status == OK:
-            return msgspec.json.decode(body, type=_Units)
-        error = from_dict(msgspec.json.decode(body))  # none of them has answered; it is about the first
-        if error.code == "no_such_node":
-            raise Unavailable(error.message)  # it was removed a moment ago
-        reasons = (error.message if len(nodes) == 1 else f"cannot reach the node {node}" for node in nodes)
-        return _Units([], list(map(Unreachable, nodes, reasons)))
+    def _ask_units(self, node: str) -> list[UnitShape] | str:
+        """The units of a node, or why it gives no answer. Asked alone, a busy node is waited for while it lives."""
+        status, body = self._client.exchange("GET", with_query("/v1/units", {"brief": 1, "node": node}))
+        if status != OK:
+            return from_dict(msgspec.json.decode(body)).message
+        self._seen_at[node] = time.time()
+        return msgspec.json.decode(body, type=_Units).units
 
     def _unknown(self, node: str) -> list[UnitShape]:
         """The units of a node that gives no answer."""

@@ -56,8 +56,10 @@ class HealthPart(msgspec.Struct, frozen=True):
         return HealthState.OK if self.transient else self.state
 
     def on(self, node: str) -> HealthPart:
-        """The same with the name of its node in all ids, such as `storage@edge-1`."""
-        return msgspec.structs.replace(self, id=on_node(self.id, node), parts=[one.on(node) for one in self.parts])
+        """The same with the name of its node in all ids, such as `storage@edge-1`, and in the names of units."""
+        try_ = on_node(self.try_, node) if self.try_.startswith("hw why ") and "@" not in self.try_ else self.try_
+        parts = [one.on(node) for one in self.parts]
+        return msgspec.structs.replace(self, id=on_node(self.id, node), try_=try_, parts=parts)
 
 
 def part(

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, expect
+from playwright.sync_api import Browser, Route, expect
 
 from headworks.model.specs import HealthSettings, PlatformSpec
 from support.browser import Tab, browsing
@@ -18,6 +18,7 @@ from support.disks import fill, mounted
 from support.platform import Platform, running, service
 
 SOON_S = 5.0
+SLOW_MS = 1000
 
 
 @pytest.fixture(scope="module")
@@ -50,8 +51,16 @@ def test_the_disk_of_the_platform_is_shown_with_its_free_space(tab: Tab, platfor
     expect(disks.get_by_text("GB left").first).to_be_visible()
 
 
+def answer_slowly(route: Route) -> None:
+    route.request.frame.page.wait_for_timeout(SLOW_MS)
+    route.continue_()
+
+
 @pytest.mark.alone
-def test_a_full_disk_is_on_its_row_within_five_seconds(tab: Tab, platform: Platform, tmp_path: Path) -> None:
+@pytest.mark.parametrize("slow_answers", [0, pytest.param(2, marks=pytest.mark.nightly)])
+def test_a_full_disk_is_on_its_row_within_five_seconds(
+    tab: Tab, platform: Platform, tmp_path: Path, slow_answers: int
+) -> None:
     with mounted(tmp_path / "disk", "size=10m"):
         settings = HealthSettings(folders=(str(tmp_path / "disk"),))
         web = service("web", ["sleep", "1000"])
@@ -59,9 +68,13 @@ def test_a_full_disk_is_on_its_row_within_five_seconds(tab: Tab, platform: Platf
         assert platform.call("PUT", "/v1/config", {"spec": spec})[0] == 200
         row = tab.page.locator(f'[data-key="storage:{tmp_path / "disk"}:space"]')
         expect(row).to_contain_text("ok")
-        begun = time.monotonic()
+        if slow_answers:  # as on a busy machine: they must not delay the next look
+            tab.page.route("**/v1/health", answer_slowly, times=slow_answers)
+        for _ in range(slow_answers):
+            tab.page.wait_for_event("response", lambda response: response.url.endswith("/v1/health"))
         fill(tmp_path / "disk" / "filler")
-        expect(row).to_contain_text("100 % full")
+        begun = time.monotonic()
+        tab.page.wait_for_function("row => row.textContent.includes('100 % full')", arg=row.element_handle())
         assert time.monotonic() - begun < SOON_S
         tab.open("overview")
         expect(tab.page.get_by_role("region", name="Problems with the platform")).to_contain_text("100 % full")

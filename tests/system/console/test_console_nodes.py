@@ -21,7 +21,7 @@ services:
     env: {{API_TOKEN: word-of-{0}}}
     ready: spawned
 tasks:
-  greet: {{command: [sh, -c, "echo no table on {0} >&2; exit 3"], trigger: {{every: 2h}}}}
+  greet: {{command: [sh, -c, "echo no table on {0} >&2; exit 3"], trigger: {{cron: 0 0 29 2 *}}}}
 """
 Nodes = dict[str, Site]
 
@@ -107,6 +107,7 @@ def test_problems_and_health_of_another_node_are_shown(nodes: Nodes, tab: Tab) -
     tab.open("health")
     tab.page.get_by_role("combobox", name="Node").select_option("edge-1")
     expect(tab.page.get_by_role("region", name="Units").get_by_role("link", name="greet@edge-1")).to_be_visible()
+    expect(tab.page.get_by_text("hw why greet@edge-1")).to_be_visible()
     tab.picture("nodes-health")
 
 

@@ -13,6 +13,7 @@ from headworks.host.boot_client_blocking import ask
 from headworks.model.triggers import Cron, Every
 from support.browser import Tab, browsing
 from support.platform import Platform, running, service, task
+from support.processes import alive
 from support.waiting import wait_for
 
 AWAY_S = 36.0
@@ -63,13 +64,15 @@ def test_times_that_passed_while_headworks_was_away_are_listed(platform: Platfor
     tab.allow("503")
     tab.allow("WebSocket")
     platform.ask("run", "often")
+    pid = platform.system_pid()
     ask(platform.home, "system", action="stop")
+    wait_for(lambda: not alive(pid), "the system process to end")
     began = time.monotonic()
     wait_for(lambda: time.monotonic() - began > AWAY_S, "times to be missed")
     ask(platform.home, "system", action="release")
     missed = tab.page.locator("section.panel", has=tab.page.get_by_role("heading", name="Did not run as planned"))
-    row = missed.get_by_role("row", name="often").filter(has_text="missed while Headworks was away").first
-    expect(row).to_contain_text(re.compile(r"did not run \d+ times"))
+    row = missed.get_by_role("row", name="often").filter(has_text="missed while Headworks was away (missed: latest)")
+    expect(row).to_contain_text(re.compile(r"did not run \d+ times"))  # times that were less late have another reason
 
 
 def test_the_keyboard_reads_the_runs_of_a_unit(tab: Tab) -> None:

@@ -26,7 +26,7 @@ FOLDER = ROOT / "examples/monitoring"
 WRITER = "from headworks.unit import topics\nimport time\nwhile True: topics.write('t', 1); time.sleep(0.2)"
 UNITS = f"""
 services:
-  broken: {{command: [sh, -c, exit 3], restart: {{backoff: 1s, factor: 1}}}}
+  broken: {{command: [sh, -c, exit 3], restart: {{backoff: 1s, factor: 1, intensity: 1000 in 5m}}}}
   writer: {{command: {json.dumps([sys.executable, "-c", WRITER])}}}
 topics: {{t: {{}}}}
 """

@@ -135,7 +135,7 @@ function drawState() {
   patch(byId("notes"), [
     known.stopped && h("div", { class: "banner note", "data-key": "stopped" }, h("strong", {}, "Live updates are paused. "), "What you see is from ", time(known.stopped), ". ", h("button", { type: "button", class: "small", onclick: () => setLive(true) }, "Continue")),
     lost.length > 0 && h("div", { class: "banner note", "data-key": "nodes" }, h("strong", {}, lost.length > 1 ? `${lost.length} nodes do not answer` : `${lost[0].name} does not answer`),
-      lost.length > 1 ? `: ${lost.slice(0, NODES_MAX).map((one) => one.name).join(", ")}${lost.length > NODES_MAX ? " …" : ""}` : lastSeen(lost[0]), ". Lists lack what is there; the other nodes work as usual."),
+      lost.length > 1 ? `: ${lost.slice(0, NODES_MAX).map((one) => one.name).join(", ")}${lost.length > NODES_MAX ? " …" : ""}` : lastSeen(lost[0]), ". What happens there is not shown."),
     all && h("div", { class: "banner note", "data-key": "paused" }, h("strong", {}, `All schedules are paused${pausedOn()}`), about(all), " ", resumeAll()),
   ].filter(Boolean));
   byId("live").replaceChildren(known.stopped ? "Continue" : "Pause", h("span", { class: "long" }, " updates"));

@@ -46,7 +46,8 @@ export class View {
       }));
       if (events) this.leave(on("events", again));
       if (every_s) {
-        const timer = setInterval(again, every_s * 1000);
+        const look = () => { if (!known.stopped && !this.drawing) this.soon(0); }; // one slow answer must not delay the next ones
+        const timer = setInterval(look, every_s * 1000);
         this.leave(() => clearInterval(timer));
       }
       return true;

@@ -128,16 +128,18 @@ export async function page(view) {
       nothing("This platform has no units.", "Describe them in platform.yaml and apply it. They appear here by themselves.", "hw apply"))];
   }
   const [late, lost] = [behind(view), lostNodes()];
+  const slow = (found.unreachable ?? []).map((one) => one.node).filter((name) => !lost.some((one) => one.name === name));
   const waiting = found.problems.reduce((sum, one) => sum + one.waiting_count, 0);
   return [
     h("div", { class: "head" }, h("div", {}, h("h1", {}, title(found, counts)),
       found.count > 0 && h("p", {}, waiting > 0 && [h("a", { href: "#/units?show=waiting" }, many(waiting, "unit waits", "units wait")), " for this. "], counts.ok === 1 ? "The other unit runs as configured." : `The other ${many(counts.ok, "unit")} run as configured.`))),
     lost.length + found.platform.length + late.length > 0 && h("section", { class: "panel", "aria-label": "Problems with the platform" },
       lost.map((one) => h("article", { class: "problem", "data-key": `@${one.name}` }, h("p", { class: "cause bad" }, `The node ${one.name} does not answer`, lastSeen(one)),
-        h("p", {}, `${capital(one.lost)}. Nothing is known of its units; if only the network is cut, they run on.`), command("hw node ls"))),
+        h("p", {}, `${capital(one.lost)}. Its units may still run.`), command("hw node ls"))),
       found.platform.map((one) => h("article", { class: "problem" }, h("p", { class: "cause bad" }, capital(one.text)), one.fix && h("p", {}, one.fix), command(one.try))),
       late.map((one) => h("article", { class: "problem", "data-key": `${one.topic} ${one.group}` }, h("p", { class: "cause warn" }, `${one.group} is ${many(one.lag, "record")} behind in `, h("a", { href: `#/topics/${encodeURIComponent(one.topic)}` }, one.topic),
         one.rate > 0 && `: as many as come in ${span(one.lag / one.rate)}`), command(`hw topic lag --topic ${one.topic}`)))),
+    slow.length > 0 && h("p", { class: "warn" }, `No answer in time from ${slow.join(", ")}: problems there may be missing.`),
     found.upgrades?.length > 0 && h("section", { class: "panel", "aria-label": "Upgrades" }, found.upgrades.map((one) => h("p", { class: "in" }, `${capital(short(one))}. `, h("a", { href: "#/versions" }, "Versions")))),
     h("dl", { class: "panel facts" },
       fact("As configured", count(counts.ok), `of ${many(counts.all, "unit")}`, "#/units?show=ok"),

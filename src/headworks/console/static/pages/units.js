@@ -35,7 +35,7 @@ function info(unit, next) {
 
 const columns = (words, next) => [
   { name: "name", title: "Name", width: "21%", sort: true, cell: (unit) => h("a", { href: linkTo(unit.id), title: unit.description }, marked(short(unit.id), words())) },
-  { name: "state", title: "State", width: "112px", sort: true, cell: (unit) => state(unit.found) },
+  { name: "state", title: "State", width: "124px", sort: true, cell: (unit) => state(unit.found) },
   { name: "since", title: "For", width: "98px", number: true, sort: true, cell: (unit) => since(unit.since_at) },
   { name: "restarts", title: "Restarts", width: "92px", number: true, wide: true, sort: true, cell: (unit) => count(unit.restarts ?? 0) },
   { name: "cpu", title: "CPU", width: "76px", number: true, wide: true, sort: true, cell: (unit) => (unit.pid && unit.rss_bytes ? `${(unit.cpu_percent ?? 0).toFixed(1)} %` : "") },
