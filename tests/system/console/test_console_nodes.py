@@ -13,14 +13,18 @@ from support.browser import Tab, agree, browsing
 from support.cli import Site
 from support.nodes import frozen, joined
 from support.platform import Platform
+from support.terminal import Terminal
+from support.waiting import wait_for
 
 UNITS = """
+alerts: {{after: 0s}}
 services:
   api:
     command: [sh, -c, "echo hello from {0}, $API_TOKEN; until [ -e go ]; do sleep 0.2; done; echo Later; sleep 86400"]
     env: {{API_TOKEN: word-of-{0}}}
     ready: spawned
 tasks:
+  only-{0}: {{command: ["true"]}}
   greet: {{command: [sh, -c, "echo no table on {0} >&2; exit 3"], trigger: {{cron: 0 0 29 2 *}}}}
 """
 Nodes = dict[str, Site]
@@ -63,10 +67,10 @@ def test_the_output_of_another_node_is_followed_searched_and_saved(nodes: Nodes,
     assert (saved("?find=lATER"), saved("?find=word-of")) == ("Later\n", "")
     assert tab.page.request.get(f"{tab.url}api/v1/logs/main/api@edge-1?find=word-of").json()["lines"] == []
     tab.open("logs?find=hello")
-    expect(tab.page.get_by_text("Searched 6 units: hits in 3")).to_be_visible()
+    expect(tab.page.get_by_text("Searched 9 units: hits in 3")).to_be_visible()
     expect(tab.page.get_by_role("region", name="Hits in api@edge-2")).to_contain_text("hello from edge-2")
     tab.page.get_by_role("searchbox", name="Search all output").fill("word-of")
-    expect(tab.page.get_by_text("Searched 6 units: no hits")).to_be_visible()
+    expect(tab.page.get_by_text("Searched 9 units: no hits")).to_be_visible()
 
 
 def test_one_request_acts_on_a_selection_of_all_nodes(nodes: Nodes, tab: Tab) -> None:
@@ -104,6 +108,9 @@ def test_problems_and_health_of_another_node_are_shown(nodes: Nodes, tab: Tab) -
     expect(tab.page.get_by_role("region", name="Problems", exact=True)).to_contain_text("no table on edge-1")
     tab.page.get_by_role("link", name="1 with a problem").click()
     expect(tab.page.locator("tbody tr:not(.gap)")).to_have_text([re.compile("greet@edge-1")])
+    tab.allow("404")
+    tab.open("unit/main%2Fonly-edge-1")  # as after it has moved
+    expect(tab.page.get_by_role("link", name="only-edge-1@edge-1")).to_be_visible()
     tab.open("health")
     tab.page.get_by_role("combobox", name="Node").select_option("edge-1")
     expect(tab.page.get_by_role("region", name="Units").get_by_role("link", name="greet@edge-1")).to_be_visible()
@@ -122,7 +129,7 @@ def test_a_node_that_does_not_answer_becomes_unknown_and_the_others_stay_usable(
         print(f"unknown after {time.monotonic() - began:.1f} s")
         expect(lost.get_by_role("button")).to_have_attribute("title", "The node edge-2 does not answer.")
         tab.page.get_by_role("checkbox", name="Select all rows").check()
-        expect(tab.page.get_by_role("group", name="Selected units")).to_contain_text("6 selected (2 unknown)")
+        expect(tab.page.get_by_role("group", name="Selected units")).to_contain_text("9 selected (3 unknown)")
         tab.picture("nodes-units")
         row_of(tab, "api@edge-1").get_by_role("button", name="Restart").click()
         agree(tab)
@@ -137,3 +144,17 @@ def test_a_node_that_does_not_answer_becomes_unknown_and_the_others_stay_usable(
         expect(tab.page.get_by_role("main")).to_contain_text("unknown, last seen")
     expect(tab.page.get_by_role("log", name="Output of api@edge-2")).to_contain_text("hello from edge-2")
     expect(tab.page.get_by_text("does not answer")).to_have_count(0)
+
+
+@pytest.mark.nightly
+def test_a_node_that_is_down_is_one_alert_and_a_problem_in_the_live_view(nodes: Nodes) -> None:
+    def alerts() -> list[str]:
+        return [one["text"] for one in Platform(nodes["main"].home).get("/v1/alerts")["alerts"]]
+
+    with frozen(nodes["edge-2"]):
+        wait_for(lambda: alerts() == ["the node edge-2 is down"], "the alert")
+        view = Terminal(nodes["main"], "top")
+        view.until_shown("cannot ask edge-2: it is down; try hw node ls")
+        view.type("q")
+        assert view.ended() in (0, 130)
+    wait_for(lambda: not alerts(), "the alert to be solved")

@@ -108,6 +108,8 @@ def _of_events(records: Sequence[Record], home: str) -> Item:
     of_unit = "/" in about and not of_health  # else it is about a request or the platform
     more = f" --home {shlex.quote(home)}" if home else ""
     commands = [f"hw why {short(about)}{more}"] if of_unit else [f"hw {'health' if of_health else 'status'}{more}"]
+    if about.startswith("node:"):
+        commands = [f"hw node ls{more}"]
     if kind in OPEN_ALERTS:
         commands.append(f"hw alert ack {shlex.quote(short(about))}{more}")
     return Item(

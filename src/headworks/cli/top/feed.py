@@ -84,7 +84,7 @@ class Feed:
         self._why = PeriodicQuestion(self._ask_why, 5.0, True, SELECTED_REST_S)
         self._schedules = PeriodicQuestion(self._ask_next, 30.0)
         self._questions = [
-            PeriodicQuestion(lambda: {"problems": client.call("GET", "/v1/problems")}, 10.0, True),
+            PeriodicQuestion(lambda: {"problems": with_missing_nodes(client.call("GET", "/v1/problems"))}, 10.0, True),
             self._why,
             self._ends,
             PeriodicQuestion(self._measure_usage, 5.0 if client.node is None else OTHERS_S),
@@ -241,6 +241,12 @@ class Feed:
             with suppress(Error):
                 return list(self._client.call("GET", f"/v1/requests/{request['id']}/targets")["targets"])
         return []
+
+
+def with_missing_nodes(problems: Answer) -> Answer:
+    """A node that has not answered is a problem, too: none of its units may be known."""
+    lost = [{"text": one["reason"], "fix": "", "try": "hw node ls"} for one in problems.get("unreachable") or ()]
+    return {**problems, "platform": [*lost, *problems["platform"]]}
 
 
 def missing_units(known: dict[str, Answer], answer: Answer) -> list[Answer]:

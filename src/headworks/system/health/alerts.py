@@ -26,11 +26,13 @@ from headworks.system.api.snapshot import Snapshot, is_met
 from headworks.system.health.monitor import HealthMonitor
 from headworks.system.health.units import UNITS, health_of
 from headworks.system.loop.controller import Controller
+from headworks.system.nodes.peers import Membership
 
 TOGETHER_S = 1.0  # changes of so long are looked at together …
 URGENT_S = 0.02  # … or of so long when a unit has failed for good,
 BUSY_SHARE = 0.1  # as long as looking takes no more of the time
 AT_ONCE_MAX = 500  # units; more are looked at in a thread, so that nothing waits for it
+NODE = "node:"  # before the name of a node, in what an alert is about
 BAD = frozenset({HealthState.DEGRADED, HealthState.FAILED})
 HELD_UP = frozenset({Status.WAITING, Status.SKIPPED})
 BETWEEN_RUNS = frozenset({Status.STARTING, Status.WAITING, Status.STOPPING})
@@ -39,8 +41,8 @@ BETWEEN_RUNS = frozenset({Status.STARTING, Status.WAITING, Status.STOPPING})
 class AlertWatch:
     """Looks for problems while the platform runs."""
 
-    def __init__(self, controller: Controller, health: HealthMonitor) -> None:
-        self._controller, self._health = controller, health
+    def __init__(self, controller: Controller, health: HealthMonitor, nodes: Membership) -> None:
+        self._controller, self._health, self._nodes = controller, health, nodes
         self._memory = Memory()
         self._changed, self._urgent = asyncio.Event(), asyncio.Event()
         self._names = set(controller.state.instances)  # instances to look at
@@ -58,6 +60,10 @@ class AlertWatch:
         if names or not keys or ALERTS_KEY in keys:
             self._names |= names
             self._changed.set()
+
+    def on_nodes(self) -> None:
+        """A node has come or gone."""
+        self._changed.set()
 
     async def run(self) -> None:
         """Look after changes, and when time makes a difference; ends by being cancelled."""
@@ -83,7 +89,7 @@ class AlertWatch:
             problems = await asyncio.to_thread(self._problems_of_units, snapshot, names)
         else:
             problems = self._problems_of_units(snapshot, names)
-        problems += self._problems_of_parts()
+        problems += [*self._problems_of_parts(), *self._problems_of_nodes()]
         known = {*self._memory.wrong, *state.alerts} - {one.about for one in problems}
         well = {about: reason for about in known if (reason := self._why_well(state, about))}
         seen = judge(state.alerts, Findings(problems, well), self._memory, spec.alerts, snapshot.now)
@@ -124,12 +130,30 @@ class AlertWatch:
             if one.counted and one.lasting_state in BAD:
                 yield Problem(one.id, one.reason, one.state is HealthState.FAILED)
 
+    def _problems_of_nodes(self) -> Iterator[Problem]:
+        """Other nodes that are down, but were not drained. A node that is cut off itself knows nothing of them."""
+        identity, members = self._nodes.identity, self._nodes.members
+        if identity is not None and members is not None and not members.cut_off_at:
+            for name, seen in members.seen.items():
+                if name != identity.name and seen.alive is None and not seen.member.draining:
+                    yield Problem(NODE + name, f"the node {name} is down", failed=True)
+
+    def _why_node_well(self, name: str) -> str:
+        members = self._nodes.members
+        if members is None or name not in members.seen:
+            return f"{name} is no node of this platform any more"
+        if members.cut_off_at:
+            return ""
+        return f"the node {name} {'is up again' if members.is_up(name) else 'was drained'}"
+
     def _parts(self) -> Iterable[HealthPart]:
         report = self._health.latest
         return () if report is None else (one for above in report.parts if above.id != UNITS for one in above.parts)
 
     def _why_well(self, state: State, about: str) -> str:
         """Why something that was wrong is not any more, in a sentence; empty as long as that is open."""
+        if about.startswith(NODE):
+            return self._why_node_well(about.removeprefix(NODE))
         if ":" in about:  # a part of the machine
             if not self._health.settings.enabled:
                 return "health is switched off"

@@ -95,6 +95,7 @@ class Nodes:
         self.shared: Store | None = None
         self.shared_store: SharedStore | None = None  # where `shared` is
         self.members: Members | None = None
+        self.on_members_changed: Callable[[], None] = lambda: None
         self.apps: SharedApps | None = None
         self.removed_from = ""  # the platform whose nodes refuse this one
         self.trouble = ""  # why other nodes cannot reach this one
@@ -252,6 +253,7 @@ class Nodes:
             self.refused()
             return
         self.apps.members_changed()
+        self.on_members_changed()
         if self._published is not None:
             self._published.members_changed()
         if self._listener is not None:

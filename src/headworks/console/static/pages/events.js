@@ -33,7 +33,8 @@ const targets = ({ targets: all }) => (all.length > 3 ? `${all.slice(0, 3).map(s
 const result = (request) => capital(short(`${request.status}${request.result ? `: ${request.result}` : ""}${request.ended_at ? `, after ${span(request.ended_at - request.at)}` : `, for ${span(now() - request.at)}`}`));
 
 function table(view, label, columns, keyOf, under) {
-  return new Table(view, { label, columns, keyOf, under, sort: "-time", onsort: () => {} });
+  const list = new Table(view, { label, columns, keyOf, under, sort: "-time", onsort: (sort) => { list.sort = sort; view.draw(); } });
+  return list;
 }
 
 async function load(view, shown) {

@@ -13,7 +13,7 @@ export async function page(view) {
   const search = view.keep("search", () => h("input", { type: "search", value: filter, placeholder: "Name", "aria-label": "Filter groups",
     oninput: (event) => { view.set({ filter: event.currentTarget.value.trim(), offset: "" }); view.soon(); } }));
   const column = (name, text, order) => h("th", { class: name && "n", "aria-sort": sort === name && order },
-    h("button", { type: "button", class: "plain", onclick: go({ sort: name, offset: "" }) }, text, sort === name && " ↓"));
+    h("button", { type: "button", class: "plain", onclick: go({ sort: name, offset: "" }) }, text, sort === name && (name === "lag" ? " ↓" : " ↑")));
   const row = (one) => h("tr", { "data-key": one.group }, h("td", { class: "mono names" }, marked(one.group, filter)), h("td", { class: "n" }, count(one.lag)), h("td", { class: "n off" }, count(one.members)),
     h("td", { class: "names" }, one.topics.map((name) => h("div", {}, h("a", { class: "mono", href: `#/topics/${encodeURIComponent(name)}` }, name)))));
   return [head("Consumer groups", "", search, command("hw topic lag")), h("section", { class: "panel wide" },

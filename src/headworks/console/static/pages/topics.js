@@ -39,7 +39,7 @@ async function list(view) {
     return [title, h("section", { class: "panel" }, word ? nothing(`No topic has '${word}' in its name.`) : nothing("No topics.", "Declare them below topics: in platform.yaml. Kafka clients can create them, too."))];
   }
   const sorted = [...topics].sort((a, b) => (order === "lag" ? behind(b) - behind(a) : order === "rate" ? b.rate - a.rate : 0) || (a.name < b.name ? -1 : 1));
-  const sort = (name, text) => h("button", { type: "button", class: "plain", onclick: () => { view.set({ sort: name }); view.draw(); } }, text, order === name ? " ↓" : "");
+  const sort = (name, text) => h("button", { type: "button", class: "plain", onclick: () => { view.set({ sort: name }); view.draw(); } }, text, order === name && (name ? " ↓" : " ↑"));
   const sorts = (name) => order === name && (name ? "descending" : "ascending");
   return [title, h("section", { class: "panel wide" }, h("table", { "aria-label": "Topics" },
     h("thead", {}, h("tr", {}, h("th", { "aria-sort": sorts("") }, sort("", "Name")), h("th", { class: "n", "aria-sort": sorts("rate") }, sort("rate", "Records/s")), h("th", { class: "n off" }, "Records"), h("th", { class: "n off" }, "Partitions"),

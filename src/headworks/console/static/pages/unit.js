@@ -3,7 +3,7 @@
 import { action, runAgain, shellLine } from "../actions.js";
 import { care, coded } from "../alerts.js";
 import { remembered } from "../choices.js";
-import { Fault, nodeIn, nodeOf, now, withoutNode } from "../connection.js";
+import { Fault, known, namesOf, nodeIn, nodeOf, now, withoutNode } from "../connection.js";
 import { Log } from "../log.js";
 import { capital, command, eventText, h, linkTo, look, many, nothing, panel, runNumber, short, since, span, state, time } from "../parts.js";
 import { lastSeen } from "../nodes.js";
@@ -104,7 +104,9 @@ export async function page(view) {
     [detail, why] = await Promise.all([view.get(`v1/units/${at}?brief=1`), view.get(`v1/why/${at}?brief=1`)]);
   } catch (fault) {
     if (fault.code === "node_away") return unknown(name, {}, fault.message);
-    throw fault;
+    const moved = fault.code === "no_such_unit" && known.nodes.length > 0 && (await namesOf({ filter: withoutNode(name) })).find((one) => one !== name && withoutNode(one) === withoutNode(name));
+    if (!moved) throw fault;
+    return [h("h1", {}, short(name)), h("section", { class: "panel" }, nothing("It is on another node.", h("a", { href: linkTo(moved) }, short(moved))))];
   }
   const node = nodeIn(why.instance);
   const shown = detail.instances.find((one) => nameOf(one.unit, node, true) === why.instance) ?? detail.instances[0];
