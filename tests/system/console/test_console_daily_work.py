@@ -323,6 +323,7 @@ def test_a_pause_of_all_schedules_survives_the_system_process(tab: Tab, platform
     platform.call("POST", "/v1/requests", {"verb": "pause", "args": {"everything": True, "reason": "new disks"}})
     banner = tab.page.get_by_role("status").filter(has_text="All schedules are paused")
     expect(banner).to_contain_text("new disks")
+    tab.allow("503")  # the page may ask for something just then
     platform.kill_system()
     tab.page.reload()
     expect(banner).to_contain_text("new disks")
