@@ -59,6 +59,7 @@ def reverse_proxy(port: int, to: str, path: str, headers: Mapping[str, str]) -> 
             forth.write(head)
             answers.append(answer := bytearray())
             await asyncio.gather(_pass_on(reader, forth, bytearray()), _pass_on(back, writer, answer))
+        writer.close()  # also when the console does not listen just now
 
     thread = threading.Thread(target=loop.run_forever)
     thread.start()

@@ -71,7 +71,7 @@ export const loadZones = () => call("zones");
 
 /** Ask who is logged in, and to what. The page may have come with the answer. */
 export async function loadMe(me = null) {
-  known.me = me || await call("session");
+  known.me = me || await call("session", { signal: AbortSignal.timeout(DEAD_MS) }); // else one call that a proxy swallows would delay the next attempt
   known.zone = known.me.zone;
   version ||= known.me.version; // the console may be replaced before the page is connected
 }
