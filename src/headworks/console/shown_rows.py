@@ -12,9 +12,10 @@ are those of `GET /v1/units`, which takes the same parameters.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
-from headworks.console.changes import Changes, KnownUnit
+from headworks.console.changes import KnownUnit
 from headworks.model.unit_list import UnitQuery, select
 
 ROWS_MAX = 500
@@ -45,10 +46,15 @@ class ShownRows:
         if (before.filter, before.show, before.sort) != (query.filter, query.show, query.sort):
             self._ranks = {}
 
-    def changes(self, known: Changes) -> dict[str, Any] | None:
+    @property
+    def node(self) -> str:
+        """Whose units the tab shows; empty for those of all nodes."""
+        return self._query.node
+
+    def changes(self, units: Iterable[KnownUnit]) -> dict[str, Any] | None:
         """What to tell the tab; None when it shows all as it is."""
         query = self._query
-        chosen, counts = select(known.units_on(query.node), query, self._ranks)
+        chosen, counts = select(units, query, self._ranks)
         limit = max(1, min(query.limit, ROWS_MAX))
         offset = max(0, min(query.offset, len(chosen) - limit))
         part = chosen[offset : offset + limit]

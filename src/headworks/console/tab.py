@@ -145,7 +145,8 @@ class Tab:
             some = {"names": sorted(names)} if 0 < len(names) <= NAMES_MAX else {}
             totals = {"counts": self._changes.counts, "roster": self._changes.roster, "nodes": self._changes.nodes}
             told.append({"type": "units", **totals, **some})
-        if self._rows is not None and (rows := self._rows.changes(self._changes)) is not None:
+        shown = self._rows
+        if shown is not None and (rows := shown.changes(self._changes.units_on(shown.node))) is not None:
             told.append(rows)
         return told
 
