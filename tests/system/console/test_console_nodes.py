@@ -5,10 +5,12 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 
 import pytest
 from playwright.sync_api import Browser, Locator, expect
 
+from headworks.host.boot_client_blocking import ask
 from support.browser import Tab, agree, browsing
 from support.cli import Site
 from support.nodes import frozen, joined
@@ -40,6 +42,16 @@ def nodes() -> Iterator[Nodes]:
 def tab(nodes: Nodes, browser: Browser) -> Iterator[Tab]:
     with browsing(Platform(nodes["main"].home), browser) as tab:
         yield tab
+
+
+@contextmanager
+def silent(node: Site) -> Iterator[None]:
+    """A node that gives no answer, however long a test takes: its boot starts no other system process."""
+    with ExitStack() as afterwards:
+        afterwards.enter_context(frozen(node))
+        ask(node.home, "system", action="hold")
+        afterwards.callback(ask, node.home, "system", action="release")
+        yield
 
 
 def row_of(tab: Tab, name: str) -> Locator:
@@ -123,7 +135,7 @@ def test_a_node_that_does_not_answer_becomes_unknown_and_the_others_stay_usable(
     tab.open("units")
     lost = row_of(tab, "api@edge-2")
     expect(lost).to_contain_text("ready")
-    with frozen(nodes["edge-2"]):
+    with silent(nodes["edge-2"]):
         began = time.monotonic()
         expect(lost).to_contain_text(re.compile(r"unknown.*last seen \d\d:\d\d"))
         print(f"unknown after {time.monotonic() - began:.1f} s")
@@ -151,7 +163,7 @@ def test_a_node_that_is_down_is_one_alert_and_a_problem_in_the_live_view(nodes: 
     def alerts() -> list[str]:
         return [one["text"] for one in Platform(nodes["main"].home).get("/v1/alerts")["alerts"]]
 
-    with frozen(nodes["edge-2"]):
+    with silent(nodes["edge-2"]):
         wait_for(lambda: alerts() == ["the node edge-2 is down"], "the alert")
         view = Terminal(nodes["main"], "top")
         view.until_shown("cannot ask edge-2: it is down; try hw node ls")
