@@ -273,7 +273,9 @@ def kill_channels(kills: int, node_every: int = 1, say: Callable[[str], object] 
         cluster, server = stack.enter_context(kafka_cluster(KAFKA)), stack.enter_context(postgresql())
         tables = stack.enter_context(psycopg.connect(server.url("plant"), autocommit=True))
         tables.execute(TABLES)
-        pooled = f"postgresql://{USER}@127.0.0.1:{stack.enter_context(pgbouncer(server, connections=2))}/plant"
+        pooled = (
+            f"postgresql://{USER}@127.0.0.1:{stack.enter_context(pgbouncer(server.port, connections=2)).port}/plant"
+        )
         with connect(cluster.plain) as client:
             client.persist(lambda: client.create_topic("central", 3, {}, len(NODES)))
         here = stack.enter_context(site())

@@ -38,26 +38,35 @@ def program(name: str) -> str:
 
 
 class Server:
-    """A server that may be killed and started again."""
+    """A server that may be killed and started again. With `primary` it is a standby of that one."""
 
-    def __init__(self, folder: Path, settings: tuple[str, ...]) -> None:
+    def __init__(self, folder: Path, settings: tuple[str, ...], primary: Server | None = None) -> None:
         self.folder, self.port, self._settings = folder, free_port(), settings
         self._process: subprocess.Popen[bytes] | None = None
         self._as = AS_POSTGRES if os.getuid() == 0 else ()
-        command = (
-            program("initdb"),
-            "-A",
-            "trust",
-            "-U",
-            USER,
-            "-E",
-            "UTF8",
-            "--locale=C",
-            "-N",
-            "-D",
-            str(folder / "data"),
-        )
-        subprocess.run((*self._as, *command), check=True, capture_output=True, cwd=folder, timeout=TIMEOUT_S)
+        if primary:
+            self.copy(primary)
+        else:
+            self._fill("initdb", "-A", "trust", "-E", "UTF8", "--locale=C")
+
+    def _fill(self, name: str, *options: str) -> None:
+        command = (*self._as, program(name), *options, "-U", USER, "-N", "-D", str(self.folder / "data"))
+        subprocess.run(command, check=True, capture_output=True, cwd=self.folder, timeout=5 * TIMEOUT_S)
+
+    def copy(self, primary: Server) -> None:
+        """Replace the files of this server, which does not run, so that it starts as a standby of another one."""
+        shutil.rmtree(self.folder / "data", ignore_errors=True)
+        self._fill("pg_basebackup", "-h", "127.0.0.1", "-p", str(primary.port), "-R", "--checkpoint=fast")
+
+    def ask(self, statement: str, database: str = "postgres") -> str:
+        """What `psql` answers."""
+        place = ("-h", "127.0.0.1", "-p", str(self.port), "-U", USER, database)
+        command = (program("psql"), "-XAtc", statement, *place)
+        return subprocess.run(command, check=True, capture_output=True, text=True, timeout=TIMEOUT_S).stdout.strip()
+
+    def promote(self) -> None:
+        """Make this standby the primary."""
+        assert self.ask("SELECT pg_promote()") == "t"
 
     def start(self) -> None:
         """Start it and wait until it answers."""
@@ -101,13 +110,13 @@ class Server:
 
 
 @contextmanager
-def postgresql(settings: tuple[str, ...] = NO_SYNC) -> Iterator[Server]:
-    """A running server."""
+def postgresql(settings: tuple[str, ...] = NO_SYNC, primary: Server | None = None) -> Iterator[Server]:
+    """A running server, or a standby of `primary`."""
     folder = Path(tempfile.mkdtemp(prefix="hw-pg-"))
     try:
         if os.getuid() == 0:
             shutil.chown(folder, "postgres", "postgres")
-        server = Server(folder, settings)
+        server = Server(folder, settings, primary)
         server.start()
         try:
             yield server

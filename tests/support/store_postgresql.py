@@ -112,8 +112,8 @@ def postgresql_engines(postgresql_server: tuple[Server, str]) -> PostgresqlEngin
 
 @pytest.fixture(scope="session")
 def pgbouncer_port(postgresql_server: tuple[Server, str]) -> Iterator[int]:
-    with pgbouncer(postgresql_server[0]) as port:
-        yield port
+    with pgbouncer(postgresql_server[0].port) as pool:
+        yield pool.port
 
 
 @pytest.fixture

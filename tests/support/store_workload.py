@@ -38,7 +38,7 @@ async def transact(
     followers = [
         asyncio.create_task(_follow(next(stores), history, prefix, place, end, rest)) for prefix, rest in _WATCHES
     ]
-    await asyncio.gather(*(_client(next(stores), history, f"c{number}", calls) for number in range(clients)))
+    await asyncio.gather(*(mix(next(stores), history, f"c{number}", calls) for number in range(clients)))
     last = await _last(store)
     end.set_result(last.rev)
     await _last(store)  # wakes watches that were told before `end` was
@@ -84,18 +84,21 @@ async def _follow(
                     break
 
 
-async def _client(store: Store, history: History, name: str, calls: Calls) -> None:
+async def mix(store: Store, history: History, name: str, calls: Calls, pause_s: float = 0.0) -> None:
+    """One client that reads, compares and writes the few keys that all others use, too."""
     chance = random.Random(name)
     known: dict[str, int] = {}  # key: at which revision this client believes that it was created
     for number in range(calls) if isinstance(calls, int) else itertools.takewhile(calls, itertools.count()):
+        if pause_s:
+            await asyncio.sleep(pause_s)
         value = f"{name}.{number}".encode()
         key, other = chance.sample(KEYS, 2)
         match chance.randrange(8):
             case 0 | 1:
-                if got := await _call(history, name, Get(key), store.get(key)):
+                if got := await recorded(history, name, Get(key), store.get(key)):
                     known[key] = got.entry.create_rev if got.entry else 0
             case 2:
-                if listed := await _call(history, name, List(GROUPS[0]), store.list(GROUPS[0])):
+                if listed := await recorded(history, name, List(GROUPS[0]), store.list(GROUPS[0])):
                     known |= {entry.key: entry.create_rev for entry in listed.entries}
             case 3 | 4:
                 compare = CreateRev(key, known.get(key, 0))
@@ -112,10 +115,10 @@ async def _client(store: Store, history: History, name: str, calls: Calls) -> No
 
 
 async def _txn(store: Store, history: History, name: str, txn: Txn):  # type: ignore[no-untyped-def]
-    return await _call(history, name, txn, store.txn(txn.cmp, txn.then, txn.orelse, timeout_s=60.0))
+    return await recorded(history, name, txn, store.txn(txn.cmp, txn.then, txn.orelse, timeout_s=60.0))
 
 
-async def _call(history: History, name: str, asked, doing: Awaitable):  # type: ignore[no-untyped-def, type-arg]
+async def recorded(history: History, name: str, asked, doing: Awaitable):  # type: ignore[no-untyped-def, type-arg]
     """Await one request and write it down, whatever comes of it."""
     call = Call(name, asked, time.monotonic())
     history.calls.append(call)

@@ -136,6 +136,10 @@ class Ensemble:
         """The member that leads."""
         return next(member for member in self._processes if "Mode: leader" in self._ask(member, b"srvr"))
 
+    def version(self) -> str:
+        """That of the servers."""
+        return self._ask(1, b"srvr").split()[2].partition("-")[0]
+
     def _ask(self, member: int, word: bytes) -> str:
         try:
             with socket.create_connection(("127.0.0.1", self.ports[member]), 5) as connection:

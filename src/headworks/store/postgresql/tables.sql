@@ -29,7 +29,8 @@ CREATE TABLE IF NOT EXISTS headworks.meta (
   epoch bigint NOT NULL,
   rev bigint NOT NULL,
   compact_rev bigint NOT NULL,
-  lineage text NOT NULL
+  lineage text NOT NULL,
+  lossless_failover boolean NOT NULL DEFAULT false -- set by an operator whose standbys are synchronous
 ) WITH (fillfactor = 10, autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000);
 
 CREATE TABLE IF NOT EXISTS headworks.entry (
@@ -79,6 +80,7 @@ END $$;
 
 -- Locks the store for this transaction and returns where it stands. `seen_id` and so on are the newest place that the caller knows. If
 -- the store is behind it, or of another lineage, commits were lost: a new epoch begins, far above all lost revisions.
+-- With `lossless_failover` another timeline alone is no sign of that.
 CREATE OR REPLACE FUNCTION headworks.lock_1(seen_id text, seen_epoch bigint, seen_rev bigint) RETURNS headworks.meta
 LANGUAGE plpgsql VOLATILE AS $$
 DECLARE
@@ -93,6 +95,9 @@ BEGIN
   PERFORM set_config('lock_timeout', '4s', true);
   SELECT * INTO STRICT place FROM headworks.meta FOR UPDATE;
   lineage_now := headworks.lineage_1();
+  IF place.lineage <> lineage_now AND place.lossless_failover AND left(place.lineage, -8) = left(lineage_now, -8) THEN
+    UPDATE headworks.meta SET lineage = lineage_now RETURNING * INTO place;
+  END IF;
   IF place.lineage <> lineage_now
      OR (place.store_id = seen_id AND (place.epoch, place.rev) < (seen_epoch, seen_rev)) THEN
     base := greatest(place.rev, CASE place.store_id WHEN seen_id THEN seen_rev END) + 1000000;

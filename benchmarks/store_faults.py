@@ -1,0 +1,69 @@
+"""A million events on each engine of the shared store, while servers are killed, frozen and cut off.
+
+    python benchmarks/store_faults.py [--engines etcd zookeeper] [--events 1000000] [--faults 200] [--seed 0]
+
+Ends with status 1 if an event was lost, duplicated or reordered, or if any answer fits no correct store.
+`--liar DropsBatches` shows that it does. Progress goes to stderr. The method is in tests/support/store_faults.py.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import sys
+import time
+from pathlib import Path
+
+import machine
+
+sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
+
+from support.store_faults import Report, run
+from support.store_mutants import MUTANTS
+from support.store_servers import SERVERS
+
+COLUMNS = ("engine", "events", "faults", "lost", "duplicated", "reordered", "other wrong answers")
+MORE_COLUMNS = ("writes", "writes of unknown outcome", "minutes")
+FINDINGS_SHOWN = 20
+
+
+def row(*cells: object) -> str:
+    return f"| {' | '.join(f'{cell:,}' if isinstance(cell, int) else str(cell) for cell in cells)} |"
+
+
+def line(engine: str, report: Report) -> str:
+    """The row of one engine."""
+    name = f"{engine} {report.version}".strip() + ("" if report.is_good else " ✗")
+    wrong = (report.lost, report.duplicated, report.reordered, len(report.findings))
+    more = (report.writes, report.unknown, f"{report.seconds / 60:.0f}")
+    return row(name, report.events, report.faults.total(), *wrong, *more)
+
+
+def tell(text: str) -> None:
+    print(time.strftime("%H:%M:%S"), text, file=sys.stderr, flush=True)
+
+
+def main() -> None:
+    liars = {mutant.__name__: mutant for mutant in MUTANTS if mutant.workload == "transact"}
+    options = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else None)
+    options.add_argument("--engines", nargs="+", choices=list(SERVERS), default=list(SERVERS))
+    options.add_argument("--events", type=int, default=1_000_000)
+    options.add_argument("--faults", type=int, default=200)
+    options.add_argument("--seed", type=int, default=0)
+    options.add_argument("--liar", choices=list(liars), help="an engine that is wrong on purpose")
+    given = options.parse_args()
+    print(f"{machine.describe()}, seed: {given.seed}\n")
+    print(row(*COLUMNS, *MORE_COLUMNS), row(*["---"] * len(COLUMNS + MORE_COLUMNS)), sep="\n")
+    is_good = True
+    for engine in given.engines:
+        report = asyncio.run(run(engine, (given.events, given.faults), given.seed, liars.get(given.liar), tell))
+        print(line(engine, report), flush=True)
+        tell(", ".join(f"{count} × {name}" for name, count in sorted(report.faults.items())))
+        for finding in report.findings[:FINDINGS_SHOWN]:
+            tell(finding)
+        is_good &= report.is_good
+    sys.exit(not is_good)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,82 @@
+"""A line to a server of any protocol, which a test can cut, or make silent. It runs in the event loop of the test."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+
+from support.ports import free_port
+
+
+class Relay:
+    """Clients connect to `port`. `goal`: a port of the loopback or a Unix socket, for the connections to come."""
+
+    def __init__(self, goal: int | Path) -> None:
+        self.goal, self.port = goal, free_port()
+        self._is_cut = False
+        self._flows = {"requests": asyncio.Event(), "answers": asyncio.Event()}
+        self._ends: set[asyncio.StreamWriter] = set()
+        self.mend()
+
+    def cut(self) -> None:
+        """End all connections, and those to come. What was held back is lost."""
+        self._is_cut = True
+        for end in self._ends:
+            end.transport.abort()
+
+    def hold(self, *directions: str) -> None:
+        """Keep back `requests` or `answers`, and the end of a connection with them."""
+        for direction in directions:
+            self._flows[direction].clear()
+
+    def mend(self) -> None:
+        """Deliver what was held back, and let clients connect."""
+        self._is_cut = False
+        for flow in self._flows.values():
+            flow.set()
+
+    async def carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Serve one client."""
+        ends = {writer}
+        try:
+            if isinstance(self.goal, Path):
+                far_reader, far_writer = await asyncio.open_unix_connection(self.goal)
+            else:
+                far_reader, far_writer = await asyncio.open_connection("127.0.0.1", self.goal)
+            ends.add(far_writer)
+            if not self._is_cut:
+                self._ends |= ends
+                await asyncio.gather(
+                    self._pass_on(reader, far_writer, "requests"), self._pass_on(far_reader, writer, "answers")
+                )
+        except (OSError, asyncio.CancelledError):
+            pass
+        finally:
+            self._ends -= ends
+            for end in ends:
+                end.close()
+
+    async def _pass_on(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, direction: str) -> None:
+        with suppress(OSError):
+            while True:
+                data = await reader.read(1 << 16)
+                await self._flows[direction].wait()
+                if not data or writer.is_closing():
+                    break
+                writer.write(data)
+                await writer.drain()
+        writer.close()
+
+
+@asynccontextmanager
+async def relay(goal: int | Path) -> AsyncIterator[Relay]:
+    """A line to a server."""
+    way = Relay(goal)
+    server = await asyncio.start_server(way.carry, "127.0.0.1", way.port)
+    try:
+        yield way
+    finally:
+        server.close()
+        way.cut()
