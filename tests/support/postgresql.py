@@ -80,6 +80,8 @@ class Server:
     def kill(self, number: int = signal.SIGQUIT) -> None:
         """End it at once, as a crash does. After SIGKILL its processes end by themselves."""
         assert self._process is not None
+        if self._process.returncode is not None:
+            return
         processes = psutil.Process(self._process.pid).children(recursive=True)
         self._process.send_signal(number)
         self._process.wait(TIMEOUT_S)

@@ -15,6 +15,7 @@ class Relay:
 
     def __init__(self, goal: int | Path) -> None:
         self.goal, self.port = goal, free_port()
+        self.connections = 0  # so far
         self._is_cut = False
         self._flows = {"requests": asyncio.Event(), "answers": asyncio.Event()}
         self._ends: set[asyncio.StreamWriter] = set()
@@ -40,6 +41,7 @@ class Relay:
     async def carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Serve one client."""
         ends = {writer}
+        self.connections += 1
         try:
             if isinstance(self.goal, Path):
                 far_reader, far_writer = await asyncio.open_unix_connection(self.goal)

@@ -5,6 +5,7 @@ Clusters whose members die: `tests/faults/store/test_etcd_members.py`.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import subprocess
 from contextlib import suppress
@@ -14,9 +15,9 @@ from urllib.parse import quote
 
 import pytest
 
-from headworks.errors import Denied
+from headworks.errors import Denied, Error
 from headworks.store import Delete, Put, open_shared
-from headworks.store.errors import Compacted, HistoryLost, NotSent, QuotaExceeded
+from headworks.store.errors import Compacted, HistoryLost, NotSent, Unknown
 from headworks.store.etcd import history as etcd_history
 from headworks.store.etcd import identity
 from headworks.store.etcd.engine import Etcd
@@ -142,9 +143,22 @@ async def test_a_full_database_still_deletes_and_reads() -> None:
     with etcd_cluster(options=("--quota-backend-bytes", "3000000")) as cluster:
         async with opened(cluster.address("plant")) as store:
             changes = store.watch("/")
-            with pytest.raises(QuotaExceeded):
-                for at in range(100):
-                    await store.put(f"/big/{at}", b"x" * 200_000)
+            for at in range(3):
+                await store.put(f"/big/{at}", b"x" * 200_000)
+            errors: list[Error] = []
+
+            async def fill(writer: int) -> None:
+                """etcd also says "no space" about a write that it has done, when others came between."""
+                for at in range(1000):
+                    try:
+                        await store.put(f"/more/{writer}/{at}", b"x" * 20_000)
+                    except Error as error:
+                        errors.append(error)
+                        assert isinstance(error, Unknown) or not (await store.get(f"/more/{writer}/{at}")).entry
+                        return
+
+            await asyncio.gather(*map(fill, range(16)))
+            assert len(errors) == 16 and all("etcd is full" in error.message for error in errors)
             assert await store.delete("/big/0")
             assert (await store.get("/big/1")).value == b"x" * 200_000
             rev = (await store.txn((), [Delete("/big/1")])).rev

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from headworks.store import Put, Store, TxnResult
+from headworks.errors import Unavailable
+from headworks.store import NotExists, Put, Store, TxnResult
 from headworks.store.errors import Unknown
 from headworks.store.etcd.engine import Etcd
 from headworks.store.types import Txn
@@ -82,3 +83,18 @@ async def test_a_write_to_a_member_that_hangs_is_unknown_and_the_next_one_goes_e
         assert (await store.txn((), [Put("/a", b"3")], timeout_s=20.0)).ok
         three.members[0].signal(signal.SIGCONT)
         assert (await store.get("/a")).value == b"3"
+
+
+@asynchronous
+async def test_a_member_that_is_alone_decides_no_comparison(three: Cluster) -> None:
+    """etcd answers a transaction without operations from what the member has, which may be old."""
+    async with opened(f"etcd://127.0.0.1:{three.members[0].port}/alone") as store:
+        assert (await store.txn([NotExists("/a")], timeout_s=30.0)).ok
+        try:
+            for member in three.members[1:]:
+                member.signal(signal.SIGSTOP)
+            with pytest.raises(Unavailable):
+                await store.txn([NotExists("/a")], timeout_s=0.3)
+        finally:
+            for member in three.members[1:]:
+                member.signal(signal.SIGCONT)

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
+from urllib.parse import quote
 
 import psycopg
 import pytest
@@ -21,6 +22,8 @@ from headworks.store.lease import boottime
 from headworks.store.postgresql import connections, follower
 from headworks.store.postgresql.engine import TABLES, Postgresql, PostgresqlOptions
 from support import store_workload
+from support.postgresql import USER, postgresql
+from support.relay import relay
 from support.sizes import size
 from support.store import LEASE_TTL_S_MIN, asynchronous, history, upto
 from support.store_history import History, Watched, check
@@ -144,24 +147,77 @@ async def test_a_store_that_lost_commits_says_so(
         lease.release()
 
 
+@pytest.mark.parametrize("setting", ["synchronous_commit=off", "synchronous_commit=local", "client_min_messages=error"])
 @asynchronous
-async def test_a_commit_that_a_failover_may_undo_is_unknown(postgresql_engines: PostgresqlEngines) -> None:
-    """An operator ends the wait for a standby that does not answer."""
+async def test_a_commit_that_a_failover_may_undo_is_unknown(
+    postgresql_engines: PostgresqlEngines, setting: str
+) -> None:
+    """An operator ends the wait for a standby that does not answer. No setting of the session hides that."""
     engines = postgresql_engines
     waiting = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
-    async with engines.open() as store:
+    async with engines.open(f"{engines.database}?options=-c{quote(setting)}") as store:
         engines.execute("ALTER SYSTEM SET synchronous_standby_names = 'absent'")
         try:
             engines.execute("SELECT pg_reload_conf()")
             engines.execute("CHECKPOINT")  # commits wait once the process that does this has read the setting
             writing = asyncio.create_task(store.put("/a", b"1"))
-            await until(lambda: engines.execute(waiting), "the commit to wait")
+            await until(lambda: writing.done() or engines.execute(waiting), "the commit to wait")
             with pytest.raises(Unknown, match="standby"):
                 await writing
         finally:
             engines.execute("ALTER SYSTEM RESET synchronous_standby_names")
             engines.execute("SELECT pg_reload_conf()")
         assert (await store.get("/a")).value == b"1"
+
+
+@asynchronous
+async def test_a_failover_that_loses_nothing_changes_nothing() -> None:
+    """And new connections do not try the old primary first: one without power would let each of them wait."""
+    with postgresql() as old, postgresql(primary=old) as new:
+        old.ask("ALTER SYSTEM SET synchronous_standby_names = '*'")
+        old.ask("SELECT pg_reload_conf()")
+        async with relay(old.port) as line:
+            url = f"postgresql://{USER}@127.0.0.1:{line.port},127.0.0.1:{new.port}/postgres"
+            store = Store(await Postgresql.open(lambda: url))
+            await until(lambda: old.ask("SELECT sync_state FROM pg_stat_replication") == "sync", "the standby")
+            old.ask("UPDATE headworks.meta SET lossless_failover = true")
+            leader = await store.elect("work", await store.lease(60))
+            start = (await store.status()).token
+            revs = [await store.put("/a", b"1")]
+            changes = store.watch("/", since=start)
+            old.kill()
+            new.promote()
+            new.ask("ALTER SYSTEM RESET synchronous_standby_names")
+            new.ask("SELECT pg_reload_conf()")
+            await wait_for_async(store.status, "the new primary")
+            before = line.connections
+            _, done, *_ = await asyncio.gather(store.get("/a"), leader.txn((), [Put("/a", b"2")]), store.get("/a"))
+            assert done.ok and line.connections == before
+            assert [batch.rev for batch in await upto(changes, done.rev)] == [*revs, done.rev]
+            assert (await store.status()).token.epoch == start.epoch
+            leader.lease.release()
+            await store.close()
+
+
+@pytest.mark.nightly
+@asynchronous
+async def test_a_commit_at_which_the_server_gives_up_is_unknown() -> None:
+    """Its disk fails to sync the commit, which it finds in its log when it has started again."""
+    strace = shutil.which("strace") or pytest.skip("strace not installed")
+    with postgresql(settings=("-c", "wal_writer_delay=10s")) as server:
+        store = Store(await Postgresql.open(lambda: server.url("postgres")))
+        await asyncio.gather(store.put("/a", b"1"), store.get("/a"), store.get("/a"))
+        pids = server.ask("SELECT pid FROM pg_stat_activity WHERE application_name = 'headworks'").split()
+        command = (strace, "-o", "/dev/null", "-e", "inject=fdatasync:error=ENOSPC", *(f"-p{pid}" for pid in pids))
+        with subprocess.Popen(command, stderr=subprocess.PIPE) as tracer:
+            assert tracer.stderr and all(b"attached" in tracer.stderr.readline() for _ in pids)
+            try:
+                with pytest.raises(Unknown):
+                    await store.put("/a", b"2")
+            finally:
+                tracer.terminate()
+        assert (await wait_for_async(lambda: store.get("/a"), "the server")).value == b"2"
+        await store.close()
 
 
 @pytest.mark.alone

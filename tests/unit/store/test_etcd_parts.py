@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 
 from headworks.errors import Refused
+from headworks.store.errors import Unknown
 from headworks.store.etcd.address import EtcdAddress, EtcdMember
 from headworks.store.etcd.engine import version_fault
+from headworks.store.etcd.messages import error_of
 
 
 def test_an_address_with_everything() -> None:
@@ -69,3 +71,8 @@ def test_files_that_are_no_certificates(tmp_path: Path) -> None:
 def test_versions_with_known_faults(version: str, advice: str) -> None:
     assert version_fault(version).endswith(f"install {advice} or newer" if advice else "")
     assert bool(version_fault(version)) == bool(advice)
+
+
+@pytest.mark.parametrize(("status", "is_unknown"), [(413, False), (500, True), (502, True), (504, True), (524, True)])
+def test_a_proxy_that_fails_may_have_passed_the_request_on(status: int, is_unknown: bool) -> None:
+    assert isinstance(error_of(status, b"<html>"), Unknown) == is_unknown

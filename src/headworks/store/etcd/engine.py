@@ -20,7 +20,7 @@ from typing import Self
 
 import msgspec
 
-from headworks.store.errors import Compacted, LeaseNotFound, NotSent, TooLarge
+from headworks.store.errors import Compacted, LeaseNotFound, NotSent, QuotaExceeded, TooLarge, Unknown
 from headworks.store.etcd.address import EtcdAddress
 from headworks.store.etcd.changes import changes
 from headworks.store.etcd.gateway import Gateway
@@ -33,6 +33,7 @@ from headworks.store.etcd.messages import (
     KeepAliveAnswer,
     LeaseAnswer,
     LeaseRequest,
+    Operation,
     Range,
     RangeAnswer,
     TxnAnswer,
@@ -110,9 +111,16 @@ class Etcd:
         await self._check_leases(txn)
         compares = [self._keys.compare(compare) for compare in txn.cmp]
         request = TxnRequest(compares, self._keys.branch(txn.then), self._keys.branch(txn.orelse))
-        done = await self._gateway.send("/v3/kv/txn", request, TxnAnswer, timeout_s)
+        if not txn.then and not txn.orelse:  # without any operation, a member would not ask the others
+            request.success = [Operation(request_range=Range(self._keys.identity, keys_only=True))]
+        try:
+            done = await self._gateway.send("/v3/kv/txn", request, TxnAnswer, timeout_s)
+        except QuotaExceeded as error:  # etcd does a write that still had room when it arrived, and then says this
+            told = "cannot tell whether the write is there: the database of etcd is full"
+            raise Unknown(told, hint=error.hint) from error
         self._history.see(done.header.revision)
-        results = self._keys.results(txn.then if done.succeeded else txn.orelse, done.responses)
+        ops = txn.then if done.succeeded else txn.orelse
+        results = self._keys.results(ops, done.responses) if ops else ()
         return TxnResult(done.succeeded, done.header.revision, results)
 
     def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:

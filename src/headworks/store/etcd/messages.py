@@ -188,7 +188,7 @@ class LoginNeeded(Denied):
 
 
 def error_of(status: int, body: bytes) -> Error:
-    """What an answer other than 200 means. Everything but `Unknown` says that nothing happened."""
+    """What an answer other than 200 means. Everything but `Unknown` and `QuotaExceeded` says that nothing happened."""
     try:
         fault = msgspec.json.decode(body, type=Fault)
     except msgspec.MsgspecError:
@@ -230,6 +230,6 @@ def _error_of_text(status: int, text: str) -> Error:
         return Denied("cannot use a certificate with a common name: etcd has user accounts", hint=hint)
     if status == 404:
         return Refused("cannot use etcd: it has no JSON gateway", hint="start it with --enable-grpc-gateway=true")
-    if status in (502, 503, 504):
+    if status >= 500:
         return Unknown(f"cannot tell what became of a request to etcd: {text}")
     return Unavailable(f"cannot use etcd: it answered with status {status}: {text}")

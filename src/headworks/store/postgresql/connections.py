@@ -31,6 +31,7 @@ from headworks.store.postgresql.requests import Row
 
 ANSWER_S = 10.0
 IDLE_S = 30.0
+USUAL_PORT = "5432"
 USUAL: dict[str, Any] = {  # unless the address says otherwise
     "application_name": "headworks",
     "connect_timeout": 5,
@@ -43,6 +44,7 @@ USUAL: dict[str, Any] = {  # unless the address says otherwise
 NO_TABLES = (errors.UndefinedTable, errors.UndefinedFunction, errors.InvalidSchemaName)
 STANDBY = (errors.ReadOnlySqlTransaction, errors.ObjectNotInPrerequisiteState)
 ENDED = ("08", "57P")  # of the connection, not of the statement: it may have been committed before
+GIVES_UP = ("FATAL", "PANIC")  # the same, whatever the reason: a commit that could not be synced may be in the log
 
 
 class ConnectionLost(Unavailable):
@@ -87,6 +89,7 @@ class Connections:
         self._address = address
         self._idle: list[ServerConnection] = []
         self._closed = False
+        self._last_server = "", ""  # that has accepted a connection: its host and port
         self.name = name_of(parsed(address()))
 
     async def ask(self, statement: str, values: Sequence[Any] = (), *, writes: bool = False) -> list[Row]:
@@ -155,11 +158,12 @@ class Connections:
             if not connection.is_stale():
                 return connection
             await connection.close()
-        options = {**USUAL, **parsed(self._address()), "client_encoding": "UTF8"}
+        options = {**USUAL, **beginning_with(self._last_server, parsed(self._address())), "client_encoding": "UTF8"}
         try:  # prepared statements do not survive a pool
             connection = await ServerConnection.connect(**options, autocommit=True, prepare_threshold=None)
         except psycopg.Error as error:
             raise self._translated(error, writes=False) from error
+        self._last_server = connection.info.host, str(connection.info.port)
         connection.add_notice_handler(connection.notice)
         return connection
 
@@ -181,6 +185,8 @@ class Connections:
     def _translated(self, error: psycopg.Error, *, writes: bool) -> Error:
         """Errors of the server's answer mean that the statement was undone."""
         text = " ".join(str(error).split("\n")[0].split()).removeprefix("connection failed: ")
+        if writes and error.diag.severity_nonlocalized in GIVES_UP:
+            return self._lost(text, writes=True)
         if isinstance(error, errors.InsufficientPrivilege):
             return Denied(f"cannot use {self.name}: {text}", hint="CREATE SCHEMA headworks AUTHORIZATION the_user")
         if isinstance(error, NO_TABLES):
@@ -208,6 +214,19 @@ def parsed(address: str) -> dict[str, Any]:
     if any("@" in str(options.get(part, "")) for part in ("host", "port", "dbname")):  # a part of the password
         hint = "like postgresql://USER@HOST/DATABASE; in a password write % as %25, @ as %40, / as %2F"
         raise Refused("cannot read the address of the shared store", hint=hint)
+    return options
+
+
+def beginning_with(server: tuple[str, str], options: dict[str, Any]) -> dict[str, Any]:
+    """The options with this server as the first one. After a failover each new connection would otherwise wait for a
+    machine that may be switched off, longer than the renewal of a lease may take.
+    """
+    lists = {name: str(options[name]).split(",") for name in ("host", "hostaddr", "port") if name in options}
+    lists = {name: parts for name, parts in lists.items() if len(parts) > 1}
+    ports = lists.get("port", [])
+    for at, host in enumerate(lists.get("host") or lists.get("hostaddr", ())):
+        if host == server[0] and (at >= len(ports) or (ports[at] or USUAL_PORT) == server[1]):
+            return options | {name: ",".join(parts[at:] + parts[:at]) for name, parts in lists.items()}
     return options
 
 

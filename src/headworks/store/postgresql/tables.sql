@@ -70,12 +70,14 @@ BEGIN
                    left(pg_walfile_name(pg_current_wal_lsn()), 8));
 END $$;
 
--- Makes this transaction durable before it is answered, whatever the defaults of the database are.
+-- Makes this transaction durable before it is answered, whatever the defaults of the database are: also on
+-- synchronous standbys. A wait for them that is cancelled is only a warning, which the caller has to get.
 CREATE OR REPLACE FUNCTION headworks.durable_1() RETURNS void LANGUAGE plpgsql VOLATILE AS $$
 BEGIN
-  IF current_setting('synchronous_commit') = 'off' THEN
+  IF current_setting('synchronous_commit') <> 'remote_apply' THEN
     PERFORM set_config('synchronous_commit', 'on', true);
   END IF;
+  PERFORM set_config('client_min_messages', 'warning', true);
 END $$;
 
 -- Locks the store for this transaction and returns where it stands. `seen_id` and so on are the newest place that the caller knows. If
