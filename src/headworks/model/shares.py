@@ -10,6 +10,8 @@
 Nodes may have different versions of Headworks. A node that finds a field which it does not know keeps what it has, and
 says so: else it would start an exclusive unit as an ordinary one.
 
+Other entries below `/app` only show these: `system/nodes/shared_tree.py`.
+
 Who decides: `core/shares/`. Who writes it: `system/nodes/`.
 """
 

@@ -140,7 +140,7 @@ async def test_without_a_cluster_nothing_is_sent() -> None:
 
 @asynchronous
 async def test_a_full_database_still_deletes_and_reads() -> None:
-    with etcd_cluster(options=("--quota-backend-bytes", "3000000")) as cluster:
+    with etcd_cluster(options=("--quota-backend-bytes", "3000000", "--backend-batch-limit", "1")) as cluster:
         async with opened(cluster.address("plant")) as store:
             changes = store.watch("/")
             for at in range(3):
@@ -151,7 +151,7 @@ async def test_a_full_database_still_deletes_and_reads() -> None:
                 """etcd also says "no space" about a write that it has done, when others came between."""
                 for at in range(1000):
                     try:
-                        await store.put(f"/more/{writer}/{at}", b"x" * 20_000)
+                        await store.put(f"/more/{writer}/{at}", b"x" * 200_000)
                     except Error as error:
                         errors.append(error)
                         assert isinstance(error, Unknown) or not (await store.get(f"/more/{writer}/{at}")).entry

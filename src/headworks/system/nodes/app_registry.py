@@ -42,6 +42,11 @@ class ThisNode(NamedTuple):
     boot: BootConnection
 
 
+def _is_known(name: str) -> bool:
+    """Other entries are only shown to people: `shared_tree.py`."""
+    return name.partition("/")[2].partition("/")[0] in KINDS
+
+
 def _read(name: str, data: bytes) -> AppValue:
     """`shop/release/7`, `shop/state` or `shop/wanted`."""
     found: AppValue = decode(data, KINDS[name.split("/")[1]])
@@ -56,7 +61,7 @@ class AppRegistry:
         self.wanted: Mapping[str, Wanted] = {}
         self.holds: Mapping[str, Hold] = {}
         self.releases: Mapping[str, Mapping[int, SharedRelease]] = {}
-        self.mirror = Mirror(store, APPS, _read)
+        self.mirror = Mirror(store, APPS, _read, _is_known)
         self.mirror.on_change.append(self._update)
         self._store = store
         self._changed = asyncio.Event()  # there is a new one after each change

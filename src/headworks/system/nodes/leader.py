@@ -32,6 +32,7 @@ from headworks.store.errors import Moved
 from headworks.system.loop.tasks import start_task
 from headworks.system.nodes.app_registry import AppRegistry, ThisNode, release_key, state_key
 from headworks.system.nodes.mirror import Mirror, decode, encode
+from headworks.system.nodes.shared_tree import ReleaseTree
 
 NAME = "leader"
 SHARES, REPORTS = "/share", "/report"
@@ -54,6 +55,7 @@ class Leader:
         self._name, self._store, self._members, self._registry = node.name, node.store, node.members, registry
         self._now = node.controller.now
         self._wake = asyncio.Event()
+        self._tree = ReleaseTree(node.store, registry)
         self._reports = Mirror(node.store, REPORTS, lambda _, data: decode(data, NodeReport))
         self._reports.on_change.append(self._wake.set)
         registry.mirror.on_change.append(self._wake.set)
@@ -90,7 +92,8 @@ class Leader:
             await asyncio.sleep(AGAIN_S)
 
     async def _lead(self, leadership: Leadership) -> None:
-        following = [start_task(self._reports.follow()), start_task(self._wake_when_lost(leadership))]
+        work = self._reports.follow(), self._wake_when_lost(leadership), self._tree.follow(leadership)
+        following = [start_task(one) for one in work]
         try:
             await self._read()
             plan, since = Plan(), self._now().steady - self._members.connected_s()

@@ -43,14 +43,21 @@ def decode(data: bytes, kind: type[Value]) -> Value:
 
 
 class Mirror(Generic[Value]):
-    """The values below a prefix, by what follows it in their keys."""
+    """The values below a prefix, by what follows it in their keys. `wants`: which of these names matter."""
 
-    def __init__(self, store: Store, prefix: str, read: Callable[[str, bytes], Value]) -> None:
+    def __init__(
+        self, store: Store, prefix: str, read: Callable[[str, bytes], Value], wants: Callable[[str], bool] = bool
+    ) -> None:
         self.values: dict[str, Value] = {}
         self.revisions: dict[str, int] = {}
         self.place: Token | None = None  # up to which everything is known; None before the first answer
         self.on_change: list[Callable[[], None]] = []
-        self._store, self._prefix, self._read = store, prefix, read
+        self._store, self._prefix, self._read, self._wants = store, prefix, read, wants
+
+    @property
+    def history(self) -> tuple[str, int] | None:
+        """The store and its epoch. When they change, what this node has written may be gone."""
+        return None if self.place is None else (self.place.store_id, self.place.epoch)
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
@@ -71,8 +78,9 @@ class Mirror(Generic[Value]):
                 revision, before, self.revisions = found.rev, self.values, {}
                 self.values = {}
                 for entry in found.entries:
-                    self._put(entry, before)
-            news = [event for event in batch.events if event.entry.mod_rev > revision]
+                    if self._wants(self._name(entry.key)):
+                        self._put(entry, before)
+            news = [one for one in batch.events if one.entry.mod_rev > revision and self._wants(self._name(one.key))]
             for event in news:
                 if event.deleted:
                     self.values.pop(self._name(event.key), None)

@@ -6,6 +6,7 @@
     release_fetch.py  this node gets releases from the others
     unit_leases.py    what runs on one node at a time
     awaited_units.py  `depends_on` and `after` between nodes
+    shared_tree.py    what people see of all this in the store
 
 An app is shared once one of its units has `node:` and it is released on a platform of several nodes. All others stay
 what they are on a platform of one node.
@@ -46,6 +47,7 @@ from headworks.system.nodes.members import update
 from headworks.system.nodes.mirror import decode
 from headworks.system.nodes.release_fetch import ReleaseFetch
 from headworks.system.nodes.share import OwnShare
+from headworks.system.nodes.shared_tree import ProcessTree
 from headworks.system.nodes.unit_leases import ThisHost, UnitLeases
 
 COMMIT_S = 60.0
@@ -67,6 +69,7 @@ class SharedApps:
         self.fetch.has_from_others = lambda app: app in self.share.apps()
         self.awaited = AwaitedUnits(node, started_at)
         self.leader = Leader(node, self.registry)
+        self._tree = ProcessTree(node, self.registry, self.share.apps)
         host = ThisHost(node.controller, node.boot, self.share)
         self.leases = UnitLeases(UnitHolder(node.name, f"{boot_id()}:{node.home}"), node.store, host)
         self.share.with_moving, self.leases.on_moved = self._with_moving, self.share.look_again
@@ -83,6 +86,7 @@ class SharedApps:
             self.leases.follow(),
             self.awaited.follow(),
             self.leader.run(),
+            self._tree.follow(),
         ]
 
     def close(self) -> None:
@@ -95,6 +99,7 @@ class SharedApps:
         self.fetch.on_commit(state, keys)
         self.leases.on_commit(state, keys)
         self.awaited.on_commit(state, keys)
+        self._tree.on_commit(state, keys)
 
     def members_changed(self) -> None:
         """A node came, went or has other labels."""

@@ -1,0 +1,207 @@
+"""Two nodes whose store is on a server: what its own tools show of it, a failover, and the return to an old backup."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+import tarfile
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from headworks.client import Client
+from support.cli import Site
+from support.etcd import etcd_cluster
+from support.machines import machines, power_off
+from support.postgresql import USER, postgresql, program
+from support.waiting import wait_for
+from support.zookeeper import Ensemble, zookeeper
+
+pytestmark = pytest.mark.nightly
+
+APP = """
+version: 1
+app: {app}
+release: "{release}"
+services:
+  api:
+    command: [sh, -c, ": {release}; exec sleep 86400"]
+    node: any
+    instances: 2
+    ready: spawned
+    upgrade: {{healthy_for: 100ms, smoke: [{{exec: [sh, -c, "while test -e {gate}; do sleep 0.1; done"], timeout: 60s}}]}}
+{more}
+"""
+WRITER = '  writer: {command: [sleep, "86400"], node: any, exclusive: true, lease: 30s, ready: spawned}'
+RESTORED = "keeps what it runs, and does not follow the shared store: it was restored from a backup"
+
+
+def deploy(machine: Site, app: str, release: str, more: str = "") -> None:
+    """From an archive. Its test waits while there is a file `gate` in the root of the site."""
+    file, archive = machine.root / "app.yaml", machine.root / f"{app}-{release}.tar.gz"
+    file.write_text(APP.format(app=app, release=release, more=more, gate=machine.root / "gate"))
+    with tarfile.open(archive, "w:gz") as packed:
+        packed.add(file, "app.yaml")
+    machine.hw("deploy", str(archive)).good()
+
+
+def running(nodes: list[Site]) -> dict[str, int]:
+    """The processes of apps, with their pids."""
+    units = [one for machine in nodes for one in Client(machine.home).units()["units"] if one["ready"]]
+    return {f"{one['app']}/{one['name']}.{one['instance']}".removesuffix(".None"): one["pid"] for one in units}
+
+
+def folder_of(pid: int) -> str:
+    return Path(f"/proc/{pid}/cwd").resolve().name
+
+
+def releases(machine: Site) -> dict[str, str]:
+    return {one["name"]: one["release"] for one in machine.hw("app", "ls", "--json").good().json["apps"]}
+
+
+def shown(server: Ensemble, path: str) -> set[str]:
+    return {line.removeprefix(path) for line in server.run("ls", "-R", path).splitlines() if line.startswith(path)}
+
+
+def test_zookeepers_own_client_shows_the_tree_of_an_app() -> None:
+    with zookeeper() as server, machines("first", "edge") as (first, edge):
+        first.hw("store", "move", server.url()).good()
+        deploy(first, "shop", "0.1")
+        (platform,) = [name for name in server.run("ls", "/headworks").splitlines()[-1][1:-1].split(", ")[1:]]
+        app = f"/headworks/{platform}/app/shop"
+
+        def value(name: str) -> str:
+            return server.run("get", f"{app}/{name}").splitlines()[-1]
+
+        def processes() -> set[str]:
+            return {name.removeprefix("/processes/") for name in shown(server, app) if "/processes/" in name}
+
+        (first.root / "gate").touch()
+        with ThreadPoolExecutor() as threads:
+            deploying = threads.submit(deploy, first, "shop", "0.2")
+            try:
+                wait_for(lambda: (value("upgrade/from"), value("upgrade/to")) == ("0.1", "0.2"))
+            finally:
+                (first.root / "gate").unlink()
+            deploying.result()
+        wait_for(lambda: json.loads(value("version/0.2"))["current"])
+        names = ("deploy/shop-0.1.tar.gz", "deploy/shop-0.2.tar.gz", "version/0.1", "version/0.2", "upgrade/queue")
+        assert {f"/{name}" for name in names} < shown(server, app)
+        assert value("upgrade/to") == ""
+        (on_edge,) = [name for name in wait_for(processes) if name.endswith("@edge")]
+        wait_for(lambda: json.loads(value(f"processes/{on_edge}"))["pid"] in running([edge]).values())
+        power_off(edge)
+        wait_for(lambda: processes() == {"api.1@first", "api.2@first"})
+
+
+class Backed(NamedTuple):
+    """The address of a store. `backup` makes one, and returns what restores it."""
+
+    address: str
+    backup: Callable[[], Callable[[], object]]
+
+
+@contextmanager
+def in_postgresql() -> Iterator[Backed]:
+    """With the commands of docs/reference/shared-store.md."""
+    page = (Path(__file__).parents[3] / "docs/reference/shared-store.md").read_text().splitlines()
+    dump, restore = (next(line for line in page if word in line) for word in ("pg_dump ", "DROP SCHEMA"))
+    with postgresql() as server:
+        place = {"PGHOST": "127.0.0.1", "PGPORT": str(server.port), "PGUSER": USER}
+        environment = {**place, "PATH": f"{Path(program('psql')).parent}:/usr/bin:/bin"}
+
+        def shell(line: str) -> None:
+            subprocess.run(["sh", "-c", line], env=environment, cwd=server.folder, check=True, capture_output=True)
+
+        def backup() -> Callable[[], None]:
+            shell(dump)
+            return lambda: shell(restore)
+
+        yield Backed(server.url("plant"), backup)
+
+
+@contextmanager
+def in_etcd() -> Iterator[Backed]:
+    with etcd_cluster() as cluster:
+        (member,), snapshot = cluster.members, cluster.folder / "snapshot"
+
+        def backup() -> Callable[[], object]:
+            member.run("snapshot", "save", str(snapshot))
+            return lambda: (member.kill(), member.restore(snapshot), cluster.start())  # type: ignore[func-returns-value]
+
+        yield Backed(cluster.address("plant"), backup)
+
+
+@contextmanager
+def in_zookeeper() -> Iterator[Backed]:
+    with zookeeper() as server:
+        copy = server.folder / "backup"
+
+        def restore() -> None:
+            server.kill(1)
+            shutil.rmtree(server.data(1))
+            copy.rename(server.data(1))
+            server.start(1)
+
+        def backup() -> Callable[[], None]:
+            shutil.copytree(server.data(1), copy)
+            return restore
+
+        yield Backed(server.url(), backup)
+
+
+@pytest.mark.parametrize("place", [in_postgresql, in_etcd, in_zookeeper])
+def test_yesterdays_copy_of_the_store_empties_no_node(place: Callable[[], AbstractContextManager[Backed]]) -> None:
+    """Until an operator accepts it. Then the nodes have what they had yesterday, and take new releases again."""
+    with place() as store, machines("first", "edge") as nodes:
+        first, edge = nodes
+        first.hw("store", "move", store.address).good()
+        deploy(first, "shop", "1.0")
+        restore = store.backup()
+        deploy(first, "shop", "2.0")
+        deploy(edge, "mill", "1.0")
+        before, systems = running(nodes), [machine.pid("system") for machine in nodes]
+        assert {"shop/api.1", "shop/api.2", "mill/api.1", "mill/api.2"} <= before.keys()
+        restore()
+        for name in ("first", "edge"):
+            wait_for(lambda name=name: f"{name} {RESTORED}" in first.hw("node", "ls").err)  # type: ignore[misc]
+        edge.hw("store", "put", "/shared/user/a", "1").good()
+        assert running(nodes) == before
+        for name in ("first", "edge"):
+            first.hw("node", "accept", name).good()
+        wait_for(lambda: not any(name.startswith("mill/") for name in running(nodes)))
+        wait_for(lambda: all(releases(machine).get("shop") == "1.0" for machine in nodes))
+        wait_for(lambda: "does not follow" not in first.hw("node", "ls").err)
+        first.hw("node", "drain", "edge", "--timeout", "40").good()  # the leader has forgotten today, too
+        assert [name for name in running(nodes) if not name.startswith("main/")] == ["shop/api.1", "shop/api.2"]
+        assert {folder_of(pid) for name, pid in running(nodes).items() if name.startswith("shop/")} == {"1.0"}
+        deploy(edge, "shop", "3.0")
+        assert {folder_of(pid) for name, pid in running(nodes).items() if name.startswith("shop/")} == {"3.0"}
+        assert [machine.pid("system") for machine in nodes] == systems
+
+
+@pytest.mark.parametrize("is_lossless", [False, True])
+def test_a_failover_of_postgresql_ends_no_process(is_lossless: bool) -> None:
+    with postgresql() as old, postgresql(primary=old) as new, machines("first", "edge") as nodes:
+        first, edge = nodes
+        old.url("plant")
+        old.ask("ALTER SYSTEM SET synchronous_standby_names = '*'")
+        old.ask("SELECT pg_reload_conf()")
+        first.hw("store", "move", f"postgresql://{USER}@127.0.0.1:{old.port},127.0.0.1:{new.port}/plant").good()
+        old.ask(f"UPDATE headworks.meta SET lossless_failover = {is_lossless}", "plant")
+        deploy(first, "shop", "1.0", WRITER)
+        before = running(nodes)
+        assert "shop/writer" in before
+        with old.paused():  # as without power: it refuses nothing
+            new.promote()
+            wait_for(lambda: edge.hw("store", "put", "/shared/user/a", "1").code == 0)
+            assert wait_for(lambda: first.hw("store", "get", "/shared/user/a").out) == "1"
+            wait_for(lambda: not any(machine.hw("node", "ls").err for machine in nodes))
+            assert running(nodes) == before
+            deploy(edge, "shop", "2.0", WRITER)
+            assert all(releases(machine)["shop"] == "2.0" for machine in nodes)
