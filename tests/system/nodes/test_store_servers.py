@@ -172,12 +172,14 @@ def test_yesterdays_copy_of_the_store_empties_no_node(place: Callable[[], Abstra
             wait_for(lambda name=name: f"{name} {RESTORED}" in first.hw("node", "ls").err)  # type: ignore[misc]
         edge.hw("store", "put", "/shared/user/a", "1").good()
         assert running(nodes) == before
+        state = json.loads(edge.hw("store", "get", "/shared/app/shop/state").good().out)
+        assert (state["current"], state.get("rollout")) == (1, None), "the leader has forgotten today, too"
         for name in ("first", "edge"):
             first.hw("node", "accept", name).good()
         wait_for(lambda: not any(name.startswith("mill/") for name in running(nodes)))
         wait_for(lambda: all(releases(machine).get("shop") == "1.0" for machine in nodes))
         wait_for(lambda: "does not follow" not in first.hw("node", "ls").err)
-        first.hw("node", "drain", "edge", "--timeout", "40").good()  # the leader has forgotten today, too
+        first.hw("node", "drain", "edge", "--timeout", "40").good()
         assert [name for name in running(nodes) if not name.startswith("main/")] == ["shop/api.1", "shop/api.2"]
         assert {folder_of(pid) for name, pid in running(nodes).items() if name.startswith("shop/")} == {"1.0"}
         deploy(edge, "shop", "3.0")

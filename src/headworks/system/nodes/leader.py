@@ -95,12 +95,16 @@ class Leader:
         work = self._reports.follow(), self._wake_when_lost(leadership), self._tree.follow(leadership)
         following = [start_task(one) for one in work]
         try:
+            history = await self._history()
             await self._read()
             plan, since = Plan(), self._now().steady - self._members.connected_s()
             while leadership.is_leader():
                 self._wake.clear()
                 now = self._now()
-                ready = self._reports.place is not None and self._registry.mirror.place is not None
+                ready = self._reports.history == self._registry.mirror.history == history
+                if not ready and await self._history() != history:
+                    log("the shared store has another history now: the leader begins again")
+                    return
                 if ready and self._members.seen:
                     nodes, again_at = self._nodes(now.steady, since)
                     plan = await asyncio.to_thread(decide, self._cluster(nodes), plan, now)
@@ -111,6 +115,11 @@ class Leader:
         finally:
             for task in following:
                 task.cancel()
+
+    async def _history(self) -> tuple[str, int]:
+        """A restored store may still name this leader, but has lost what it remembers to have written."""
+        place = (await self._store.status()).token
+        return place.store_id, place.epoch
 
     async def _wake_when_lost(self, leadership: Leadership) -> None:
         await leadership.lost.wait()
