@@ -30,6 +30,7 @@ nightly: environment  ## everything in full size, for hours: new seeds, many kil
 	./test --nightly $(if $(SMALL),--small) || failed="$$failed tests"; \
 	$(python) benchmarks/time_oracle.py $(if $(SMALL),--quick --for 1m) || failed="$$failed time_oracle"; \
 	$(python) benchmarks/soak.py $(if $(SMALL),--minutes 2) || failed="$$failed soak"; \
+	$(python) benchmarks/store_faults.py $(if $(SMALL),--events 50000 --faults 10) || failed="$$failed store_faults"; \
 	if [ -n "$$failed" ]; then echo "failed:$$failed"; exit 1; fi
 
 docs: environment  ## run every example of the documentation

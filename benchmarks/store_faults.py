@@ -1,6 +1,6 @@
 """A million events on each engine of the shared store, while servers are killed, frozen and cut off.
 
-    python benchmarks/store_faults.py [--engines etcd zookeeper] [--events 1000000] [--faults 200] [--seed 0]
+    python benchmarks/store_faults.py [--engines etcd zookeeper] [--events 1000000] [--faults 200] [--in-pairs]
 
 Ends with status 1 if an event was lost, duplicated or reordered, or if any answer fits no correct store.
 `--liar DropsBatches` shows that it does. Progress goes to stderr. The method is in tests/support/store_faults.py.
@@ -18,7 +18,7 @@ import machine
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 
-from support.store_faults import Report, run
+from support.store_faults import FaultPlan, Report, run
 from support.store_mutants import MUTANTS
 from support.store_servers import SERVERS
 
@@ -49,14 +49,15 @@ def main() -> None:
     options.add_argument("--engines", nargs="+", choices=list(SERVERS), default=list(SERVERS))
     options.add_argument("--events", type=int, default=1_000_000)
     options.add_argument("--faults", type=int, default=200)
+    options.add_argument("--in-pairs", action="store_true", help="a fault of a line with each one of a server")
     options.add_argument("--seed", type=int, default=0)
     options.add_argument("--liar", choices=list(liars), help="an engine that is wrong on purpose")
     given = options.parse_args()
     print(f"{machine.describe()}, seed: {given.seed}\n")
     print(row(*COLUMNS, *MORE_COLUMNS), row(*["---"] * len(COLUMNS + MORE_COLUMNS)), sep="\n")
-    is_good = True
+    is_good, plan = True, FaultPlan(given.events, given.faults, given.in_pairs, given.seed)
     for engine in given.engines:
-        report = asyncio.run(run(engine, (given.events, given.faults), given.seed, liars.get(given.liar), tell))
+        report = asyncio.run(run(engine, plan, liars.get(given.liar), tell))
         print(line(engine, report), flush=True)
         tell(", ".join(f"{count} × {name}" for name, count in sorted(report.faults.items())))
         for finding in report.findings[:FINDINGS_SHOWN]:

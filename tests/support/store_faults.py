@@ -1,6 +1,6 @@
 """A long run on one engine: three nodes write and watch while one fault follows the other. What did they miss?
 
-    report = await run("etcd", (1_000_000, 200))
+    report = await run("etcd", FaultPlan(events=1_000_000, faults=200))
 
 An event is the change of one key. Each watcher must get every event that a writer was told is stored, or that another
 watcher got: once, and in order. Besides that count, all answers go through the checks of `store_history.py`, with what
@@ -20,6 +20,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from headworks.errors import Error
 from headworks.store import Batch, Delete, List, Op, Put, Store, Token, TxnResult
@@ -29,7 +30,7 @@ from headworks.store.types import Grant, Txn
 from headworks.store.validation import below
 from support.store_history import History, Leased, Watched, check
 from support.store_mutants import Mutant
-from support.store_servers import NODES, Servers, servers
+from support.store_servers import LINE_FAULTS, NODES, Servers, servers
 from support.store_workload import mix, recorded
 
 KEYS = [f"/many/{folder}/{name}" for folder in range(4) for name in range(100)]
@@ -41,6 +42,15 @@ SECONDS = (0.2, 0.2, 0.5, 0.5, 1.0, 1.0, 2.0)  # for which a fault lasts
 LONG_EVERY, LONG_S = 23, 16.0  # longer than every timeout of the engines
 # Of each node: the prefix, and after how many batches it begins again from its token (0: never).
 WATCHES = (("/", 0), ("/", 50), ("/many/1", 7))
+
+
+class FaultPlan(NamedTuple):
+    """At least so many events and faults. `in_pairs`: each fault of a server comes together with one of a line."""
+
+    events: int
+    faults: int
+    in_pairs: bool = False
+    seed: int = 0
 
 
 @dataclass
@@ -195,34 +205,37 @@ def count_events(history: History, report: Report) -> None:
         report.lost += len(missing)
 
 
-async def _disturb(
-    found: Servers, traffic: Traffic, events: int, faults: int, tell: Callable[[str], None]
-) -> list[str]:
-    """Each kind in turn, in an order that changes. The events are spread over the faults."""
-    rounds = (found.chance.sample(sorted(found.faults), len(found.faults)) for _ in itertools.count())
-    names = list(itertools.islice(itertools.chain.from_iterable(rounds), faults))
+def _in_turn(names: list[str], chance: random.Random) -> Iterator[str]:
+    """Each kind in turn, in an order that changes."""
+    while True:
+        yield from chance.sample(sorted(names), len(names))
+
+
+async def _disturb(found: Servers, traffic: Traffic, plan: FaultPlan, tell: Callable[[str], None]) -> list[str]:
+    """The events are spread over the faults."""
+    of_servers = [name for name in found.faults if name not in LINE_FAULTS]
+    kinds = [of_servers, list(LINE_FAULTS)] if plan.in_pairs else [list(found.faults)]
+    turns, done = -(-plan.faults // len(kinds)), list[str]()
     await traffic.recovered("the start")
-    for number, name in enumerate(names, 1):
-        due = events * number // faults
-        traffic.wanted = due + 5 * events // faults
-        await found.faults[name](found.chance.choice(SECONDS) if number % LONG_EVERY else LONG_S)
-        await traffic.recovered(name)
+    for turn, *names in zip(range(1, turns + 1), *(_in_turn(one, found.chance) for one in kinds), strict=False):
+        due = plan.events * turn // turns
+        traffic.wanted = due + 5 * plan.events // turns
+        seconds = found.chance.choice(SECONDS) if turn % LONG_EVERY else LONG_S
+        await asyncio.gather(*(found.faults[name](seconds) for name in names))
+        done += names
+        await traffic.recovered(", ".join(names))
         await traffic.until(lambda due=due: traffic.events >= due, "events")  # type: ignore[misc]
-        tell(f"fault {number} ({name}), {traffic.events} events, {len(traffic.findings)} gaps")
+        tell(f"fault {len(done)} ({', '.join(names)}), {traffic.events} events, {len(traffic.findings)} gaps")
         gc.freeze()  # else the collector's walks through all that was recorded would stop the nodes for seconds
-    return names
+    return done
 
 
 async def run(
-    engine: str,
-    size: tuple[int, int],
-    seed: int = 0,
-    liar: type[Mutant] | None = None,
-    tell: Callable[[str], None] = lambda _: None,
+    engine: str, plan: FaultPlan, liar: type[Mutant] | None = None, tell: Callable[[str], None] = lambda _: None
 ) -> Report:
-    """`size`: at least so many events, and so many faults. `liar`: how the engine of the second node lies."""
+    """`liar`: how the engine of the second node lies."""
     begun_at = time.monotonic()
-    async with servers(engine, seed) as found:
+    async with servers(engine, plan.seed) as found:
         stores = [await found.open(node, liar if node == 1 else None) for node in range(NODES)]
         traffic = Traffic(stores, (await stores[0].status()).token)
         try:
@@ -233,7 +246,7 @@ async def run(
                     mixing = mix(store, traffic.history, f"c{node}", lambda _: not traffic.is_over, 2 * PAUSE_S)
                     writing = (traffic.write(node, f"w{node}{name}") for name in "ab")
                     clients += map(tasks.create_task, (mixing, *writing))
-                names = await _disturb(found, traffic, *size, tell)
+                names = await _disturb(found, traffic, plan, tell)
                 traffic.is_over = True
                 await asyncio.wait(clients)
                 await traffic.finish()

@@ -37,6 +37,7 @@ from support.waiting import wait_for
 from support.zookeeper import zookeeper
 
 NODES = 3
+LINE_FAULTS = ("cut a node off", "silence a node's line", "lose a node's answers")
 TESTS = Path(__file__).parents[1]
 Fault = Callable[[float], Awaitable[None]]  # gets the seconds for which it may last
 
@@ -50,11 +51,7 @@ class Servers:
     def __init__(self, running: AsyncExitStack, chance: random.Random) -> None:
         self.running, self.chance = running, chance
         self.lines: list[list[Relay]] = []
-        self.faults: dict[str, Fault] = {
-            "cut a node off": self._cut,
-            "silence a node's line": self._silence,
-            "lose a node's answers": self._lose_answers,
-        }
+        self.faults: dict[str, Fault] = dict(zip(LINE_FAULTS, (self._cut, self._silence, self._lose), strict=True))
 
     async def start(self) -> None:
         """Start the servers, and add their faults."""
@@ -100,7 +97,7 @@ class Servers:
     async def _silence(self, seconds: float) -> None:
         await self._disturb(seconds, lambda line: line.hold("requests", "answers"))
 
-    async def _lose_answers(self, seconds: float) -> None:
+    async def _lose(self, seconds: float) -> None:
         await self._disturb(seconds, lambda line: line.hold("answers"), Relay.cut)
 
 

@@ -55,6 +55,7 @@ SMALL: dict[str, tuple[str, ...]] = {  # what to run: lines that must be in the 
     "conversion --records 1000 --rounds 1": ("| two converters |",),
     "placement --nodes 20 --units 500": ("| one more unit |",),
     "shared_store --rounds 1": ("| writers | transactions ÷ inserts |", "| 16 |"),
+    "store_faults --events 20000 --faults 12 --in-pairs": ("| embedded |", "| postgresql ", "| etcd ", "| zookeeper "),
 }
 
 

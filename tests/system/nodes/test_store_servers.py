@@ -34,7 +34,9 @@ services:
     node: any
     instances: 2
     ready: spawned
-    upgrade: {{healthy_for: 100ms, smoke: [{{exec: [sh, -c, "while test -e {gate}; do sleep 0.1; done"], timeout: 60s}}]}}
+    upgrade:
+      healthy_for: 100ms
+      smoke: [{{exec: [sh, -c, "while test -e {gate}; do sleep 0.1; done"], timeout: 60s}}]
 {more}
 """
 WRITER = '  writer: {command: [sleep, "86400"], node: any, exclusive: true, lease: 30s, ready: spawned}'
@@ -72,7 +74,7 @@ def test_zookeepers_own_client_shows_the_tree_of_an_app() -> None:
     with zookeeper() as server, machines("first", "edge") as (first, edge):
         first.hw("store", "move", server.url()).good()
         deploy(first, "shop", "0.1")
-        (platform,) = [name for name in server.run("ls", "/headworks").splitlines()[-1][1:-1].split(", ")[1:]]
+        _, platform = server.run("ls", "/headworks").splitlines()[-1].strip("[]").split(", ")  # after .store
         app = f"/headworks/{platform}/app/shop"
 
         def value(name: str) -> str:

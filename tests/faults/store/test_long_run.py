@@ -1,0 +1,27 @@
+"""The long run of benchmarks/store_faults.py can fail: it counts what an engine that lies has done."""
+
+from __future__ import annotations
+
+import pytest
+
+from support import store_mutants as mutants
+from support.store import asynchronous
+from support.store_faults import FaultPlan, run
+
+LIES = {  # and where the report shows them
+    mutants.DropsBatches: "lost",
+    mutants.LosesEvents: "lost",
+    mutants.LosesAcknowledged: "lost",
+    mutants.RepeatsBatches: "duplicated",
+    mutants.AppliesTwice: "duplicated",
+    mutants.SwapsBatches: "reordered",
+    mutants.NumbersWrongly: "findings",
+}
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("liar", LIES)
+@asynchronous
+async def test_a_lie_is_counted(liar: type[mutants.Mutant]) -> None:
+    report = await run("embedded", FaultPlan(events=3000, faults=2, in_pairs=True), liar)
+    assert getattr(report, LIES[liar]) and not report.is_good
