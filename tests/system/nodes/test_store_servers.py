@@ -15,7 +15,7 @@ from typing import NamedTuple
 import pytest
 
 from headworks.client import Client
-from support.cli import Site
+from support.cli import Site, troubles
 from support.etcd import etcd_cluster
 from support.machines import machines, power_off
 from support.postgresql import USER, postgresql, program
@@ -205,7 +205,7 @@ def test_a_failover_of_postgresql_ends_no_process(is_lossless: bool) -> None:
             new.promote()
             wait_for(lambda: edge.hw("store", "put", "/shared/user/a", "1").code == 0)
             assert wait_for(lambda: first.hw("store", "get", "/shared/user/a").out) == "1"
-            wait_for(lambda: not any(machine.hw("node", "ls").err for machine in nodes))
+            wait_for(lambda: not any(troubles(machine, "nodes") for machine in nodes))
             assert running(nodes) == before
             deploy(edge, "shop", "2.0", WRITER)
             assert all(releases(machine)["shop"] == "2.0" for machine in nodes)

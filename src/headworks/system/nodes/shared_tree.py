@@ -143,12 +143,15 @@ def changes(had: Mapping[str, bytes], wanted: Mapping[str, bytes], lease: int = 
 def release_entries(
     releases: Mapping[int, SharedRelease], app: SharedApp, wanted: Wanted | None
 ) -> Iterator[tuple[str, bytes]]:
-    """Keys below the app, and their values. Of equal keys the last counts: that of the current or newest release. Pure."""
+    """Keys below the app, and their values. Of equal keys the last one counts. Pure."""
     for number, one in sorted(releases.items(), key=lambda pair: (pair[0] == app.current, pair[0])):
         about = {"number": number, "digest": one.digest, "source": one.source, "current": number == app.current}
         yield f"version/{one.name}", msgspec.json.encode(about)
         if one.source.startswith(ARCHIVE):
-            yield f"deploy/{one.source.removeprefix(ARCHIVE)}", msgspec.json.encode({"release": one.name, "digest": one.digest})
+            yield (
+                f"deploy/{one.source.removeprefix(ARCHIVE)}",
+                msgspec.json.encode({"release": one.name, "digest": one.digest}),
+            )
     rollout, numbers = app.rollout, (0, 0)
     if rollout is not None:
         numbers = (rollout.old, rollout.new)
