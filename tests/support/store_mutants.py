@@ -188,6 +188,31 @@ class ElectsTwo(Mutant):
         return await super().txn(msgspec.structs.replace(txn, cmp=()), timeout_s)
 
 
+class Through:
+    """Any engine that is open, as a class from which a liar can be made."""
+
+    def __init__(self, engine: Any) -> None:
+        self.engine, self.limits = engine, engine.limits
+
+    def get(self, key: str) -> Any:
+        return self.engine.get(key)
+
+    def list(self, want: List) -> Any:
+        return self.engine.list(want)
+
+    def txn(self, txn: Txn, timeout_s: float) -> Any:
+        return self.engine.txn(txn, timeout_s)
+
+    def watch(self, prefix: str, since: Token | None) -> Any:
+        return self.engine.watch(prefix, since)
+
+    def lease(self, ask: Grant | KeepAlive | Revoke) -> Any:
+        return self.engine.lease(ask)
+
+    def status(self) -> Any:
+        return self.engine.status()
+
+
 def lying(mutant: type[Mutant], engine: type[Any]) -> type[Any]:
     """This engine with that lie."""
     return type(mutant.__name__, (mutant, engine), {})

@@ -9,7 +9,7 @@ from headworks.store.sqlite.engine import Options, Sqlite
 from support import store_workload
 from support.store import LEASE_TTL_S_MIN, Engines, asynchronous, history, quick_folder
 from support.store_history import check
-from support.store_mutants import MUTANTS, Mutant, lying
+from support.store_mutants import MUTANTS, Mutant, Through, lying
 
 
 @pytest.mark.parametrize("workload", ["transact", "hold", "lead"])
@@ -35,3 +35,14 @@ async def test_every_lying_engine_is_caught(mutant: type[Mutant]) -> None:
         found = check(seen, await history(honest))
         await honest.close()
     assert found, f"{mutant.__name__} got through"
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("engines", ["remote", "pgbouncer", "etcd", "zookeeper"], indirect=True)
+@pytest.mark.parametrize("mutant", MUTANTS)
+@asynchronous
+async def test_every_lie_is_caught_on_the_engines_that_nodes_share(engines: Engines, mutant: type[Mutant]) -> None:
+    async with engines.open() as honest:
+        store, workload = Store(lying(mutant, Through)(honest.engine)), getattr(store_workload, mutant.workload)
+        seen = await (workload(store, patience_s=3.0) if mutant.workload == "transact" else workload(store))
+        assert check(seen, await history(honest)), f"{mutant.__name__} got through"

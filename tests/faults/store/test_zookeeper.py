@@ -57,7 +57,8 @@ def engines(server: Ensemble) -> ZookeeperEngines:
 
 
 @asynchronous
-async def test_zookeepers_own_client_shows_the_tree_of_an_app(server: Ensemble) -> None:
+async def test_zookeepers_own_client_shows_the_entries(server: Ensemble) -> None:
+    """Those that real nodes write: tests/system/nodes/test_store_servers.py."""
     store = await open_shared(server.url(), "/headworks/plant")
     app = "/headworks/plant/app/murmur"
     shown = {"deploy/murmur-0.1.zip": b"sha256:1f", "version/murmur-0.1": b'{"state": "running"}'}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import subprocess
 import tarfile
@@ -15,10 +16,10 @@ from typing import NamedTuple
 import pytest
 
 from headworks.client import Client
-from support.cli import Site, troubles
+from support.cli import SLEEPER, Site, troubles
 from support.etcd import etcd_cluster
 from support.machines import machines, power_off
-from support.postgresql import USER, postgresql, program
+from support.postgresql import USER, Server, postgresql, program
 from support.waiting import wait_for
 from support.zookeeper import Ensemble, zookeeper
 
@@ -40,6 +41,8 @@ services:
 {more}
 """
 WRITER = '  writer: {command: [sleep, "86400"], node: any, exclusive: true, lease: 30s, ready: spawned}'
+DOCS = Path(__file__).parents[3] / "docs"
+HOW_TO, REFERENCE = DOCS / "how-to/move-to-postgresql.md", DOCS / "reference/shared-store.md"
 RESTORED = "keeps what it runs, and does not follow the shared store: it was restored from a backup"
 
 
@@ -64,6 +67,43 @@ def folder_of(pid: int) -> str:
 
 def releases(machine: Site) -> dict[str, str]:
     return {one["name"]: one["release"] for one in machine.hw("app", "ls", "--json").good().json["apps"]}
+
+
+def follow(page: Path, begin: str, server: Server, typed: str = "", **variables: str) -> None:
+    """Run the line of a page that begins so. It has no terminal, so it reads what is `typed`."""
+    (line,) = [line for line in page.read_text().splitlines() if line.startswith(begin)]
+    variables |= {"PGHOST": "127.0.0.1", "PGPORT": str(server.port), "PGUSER": USER}
+    variables["PATH"] = f"{Path(program('psql')).parent}:/usr/bin:/bin"
+    done = subprocess.run(
+        ["sh", "-c", line], env=variables, cwd=server.folder, input=typed.encode(), capture_output=True,
+        check=False, start_new_session=True,
+    )  # fmt: skip
+    assert done.returncode == 0, done.stderr
+
+
+def test_the_page_on_moving_to_postgresql() -> None:
+    password = "p@ss/w %rd\n"
+    with postgresql() as server, machines("first", "edge") as nodes:
+        first, edge = nodes
+        rules = f"host all {USER} 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n"
+        (server.folder / "data/pg_hba.conf").write_text(rules)
+        server.ask("SELECT pg_reload_conf()")
+        deploy(first, "shop", "1.0")
+        before = running(nodes)
+        follow(HOW_TO, "createuser", server, 2 * password)
+        follow(HOW_TO, "createdb", server)
+        assert first.hw("status", "--json").json["home"] == str(first.home)
+        follow(HOW_TO, "install", server, password, HEADWORKS_HOME=str(first.home))
+        text = HOW_TO.read_text().replace("db.example.com", f"127.0.0.1:{server.port}")
+        (lines,), (told,) = re.findall(r"```yaml\n(.*?)```", text, re.DOTALL), re.findall(r"`(they share .*?)`", text)
+        first.write(SLEEPER + lines)
+        first.hw("apply", str(first.folder)).good()
+        assert all(machine.hw("node", "ls").good().err.strip().endswith(told) for machine in nodes)
+        first.write(SLEEPER)
+        first.hw("apply", str(first.folder)).good()
+        server.kill()
+        edge.hw("store", "put", "/shared/user/a", "1").good()
+        assert running(nodes) == before
 
 
 def shown(server: Ensemble, path: str) -> set[str]:
@@ -111,18 +151,11 @@ class Backed(NamedTuple):
 @contextmanager
 def in_postgresql() -> Iterator[Backed]:
     """With the commands of docs/reference/shared-store.md."""
-    page = (Path(__file__).parents[3] / "docs/reference/shared-store.md").read_text().splitlines()
-    dump, restore = (next(line for line in page if word in line) for word in ("pg_dump ", "DROP SCHEMA"))
     with postgresql() as server:
-        place = {"PGHOST": "127.0.0.1", "PGPORT": str(server.port), "PGUSER": USER}
-        environment = {**place, "PATH": f"{Path(program('psql')).parent}:/usr/bin:/bin"}
-
-        def shell(line: str) -> None:
-            subprocess.run(["sh", "-c", line], env=environment, cwd=server.folder, check=True, capture_output=True)
 
         def backup() -> Callable[[], None]:
-            shell(dump)
-            return lambda: shell(restore)
+            follow(REFERENCE, "pg_dump ", server)
+            return lambda: follow(REFERENCE, '(echo "DROP SCHEMA', server)
 
         yield Backed(server.url("plant"), backup)
 
@@ -197,7 +230,8 @@ def test_a_failover_of_postgresql_ends_no_process(is_lossless: bool) -> None:
         old.ask("ALTER SYSTEM SET synchronous_standby_names = '*'")
         old.ask("SELECT pg_reload_conf()")
         first.hw("store", "move", f"postgresql://{USER}@127.0.0.1:{old.port},127.0.0.1:{new.port}/plant").good()
-        old.ask(f"UPDATE headworks.meta SET lossless_failover = {is_lossless}", "plant")
+        if is_lossless:
+            follow(REFERENCE, 'psql -c "UPDATE', old)
         deploy(first, "shop", "1.0", WRITER)
         before = running(nodes)
         assert "shop/writer" in before

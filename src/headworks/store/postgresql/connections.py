@@ -190,7 +190,7 @@ class Connections:
         if isinstance(error, errors.InsufficientPrivilege):
             return Denied(f"cannot use {self.name}: {text}", hint="CREATE SCHEMA headworks AUTHORIZATION the_user")
         if isinstance(error, NO_TABLES):
-            hint = "restore a backup; a node that is started again would make an empty store"
+            hint = "restore a backup; the nodes keep what they run meanwhile"
             return Unavailable(f"cannot use {self.name}: the tables of the store are gone", hint=hint)
         if isinstance(error, STANDBY):
             return Unavailable(f"cannot use {self.name}: it is a standby", hint="name all servers in the address")

@@ -1,6 +1,6 @@
 """What is in ZooKeeper, beside the readable tree: the log of all commits, from which every process has the same state.
 
-    <root>/app/shop/version/3                   an entry, as ZooKeeper's own client shows it
+    <root>/app/shop/version/1.4                 an entry, as ZooKeeper's own client shows it
     <root>/.store/head                          the newest revision; each commit sets it, in the version it has read
     <root>/.store/log/00000000000000000017      the commits from revision 17 on that were written together
     <root>/.store/parts/…                       what is too large for one znode; a checkpoint of all entries
