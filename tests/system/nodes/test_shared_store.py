@@ -6,13 +6,17 @@ has left them.
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Iterator
 from typing import NamedTuple
 
 import pytest
+from websockets.exceptions import ConnectionClosed
 
 from headworks.client import Client
+from headworks.nodes.calls import connect
+from headworks.nodes.identity import Peer, load
 from support.cli import SLEEPER, Site, site, troubles
 from support.etcd import etcd_cluster
 from support.machines import machines, power_off
@@ -70,6 +74,19 @@ def test_entries_below_shared_are_those_of_all_nodes(plant: Plant) -> None:
     refused = plant.edge.hw("store", "put", "/shared/node/edge", "x")
     assert refused.code == 8 and "it is not one of yours" in refused.err
     assert plant.edge.hw("store", "ls").good().out == "there are no such entries\n"
+
+
+def test_a_node_that_lacks_the_store_does_not_say_that_the_caller_was_removed(plant: Plant) -> None:
+    """During a move, a node may come to the new place before the node there has arrived itself."""
+    first, edge = load(plant.first.home), load(plant.edge.home)
+    assert first is not None and edge is not None
+
+    async def ask() -> None:
+        connection = await connect(first, Peer(edge.name, edge.address))
+        with pytest.raises(ConnectionClosed, match="does not keep the shared store"):
+            await connection.recv()
+
+    asyncio.run(ask())
 
 
 def test_a_place_that_nodes_cannot_use_changes_nothing(plant: Plant) -> None:

@@ -19,12 +19,12 @@ def endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None]]:
     async def store(socket: WebSocket) -> None:
         own = context.nodes.shared_store
         engine = await own.served() if own is not None else None
+        await socket.accept()  # a refusal would have the status 403, which tells a node that it was removed
         if engine is None:
             await socket.close(NOT_HERE, "this node does not keep the shared store")
             return
         from headworks.store.served import serve
 
-        await socket.accept()
         await serve(engine, _Messages(socket))
 
     return store

@@ -70,7 +70,8 @@ class OwnShare:
         self._accepts = False  # an operator wants whatever the store says
         self.with_moving: Callable[[str, AppShare | None], AppShare | None] = lambda app, share: share
         self._problems: dict[str, tuple[str, str]] = {}  # by app: a request that could not begin, and why
-        self._reported: tuple[tuple[str, int] | None, NodeReport] | None = None
+        self._reported: NodeReport | None = None
+        self._reported_to = self._mirror.history
         self._ending: tuple[str, ...] = ()
 
     def on_commit(self, _: State, keys: set[str]) -> None:
@@ -204,9 +205,10 @@ class OwnShare:
             memory // ROUND_BYTES * ROUND_BYTES, float(len(os.sched_getaffinity(0))),
             self._boot.ends_runs, self._ending, own_services(state, self.known) if self.known.share.draining else 0,
         )  # fmt: skip
-        if (reported := (self._mirror.history, report)) != self._reported:  # another history may lack the last one
+        history = self._mirror.history
+        if (report, history) != (self._reported, self._reported_to):  # another history may lack the last one
             await self._store.put(f"{REPORTS}/{self._name}", encode(report))
-            self._reported = reported
+            self._reported, self._reported_to = report, history
 
     async def tell_holds(self) -> None:
         """Wait until the leader can know what is held here, if the store answers: a drain may be the next command."""

@@ -162,8 +162,10 @@ class SharedStore:
 
     async def served(self) -> Engine | None:
         """What other nodes get here: the store, or the old one that says where it is now. None if it was never here."""
-        is_here = self.place.node == self.identity.name or (await state_of(self._served)).seal is not None
-        return self._served if is_here else None
+        if self.place.node == self.identity.name:
+            return self._served
+        state = await state_of(self._served)  # after a move to this node, others may arrive before it does
+        return self._served if state.seal is not None or state.origin is not None else None
 
     async def _follow_file(self) -> None:
         """Follow a platform.yaml that was applied while this node was down. `hw apply` does it before it returns."""
