@@ -169,7 +169,7 @@ def test_a_node_that_hangs_is_named_and_the_rest_is_shown(nodes: Nodes) -> None:
         assert AWAY.search(shown.err)
         alone = nodes["main"].hw("ps", "--node", "edge-2")
         assert alone.code == 69 and AWAY.search(alone.err)
-    assert took_s < 10  # it waits for 1.5 s, on a busy machine
+    assert took_s < 10  # it waits for 4 s at most, on a busy machine
     wait_for(lambda: listed(nodes["main"].hw("ps", "api")) == ["api", "api@edge-1", "api@edge-2"])
 
 

@@ -6,17 +6,21 @@ import asyncio
 import socket
 import ssl
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from headworks.errors import Error, Unavailable
 from headworks.nodes.identity import Identity
+from headworks.system.nodes import peers as module
 from headworks.system.nodes.members import Alive, Member, Seen
 from headworks.system.nodes.peers import ANSWER_S, Answer, Peers, Question
 from support.nodes import Authority
+from support.waiting import wait_for_async
 
 ASK = Question("GET", "/v1/units")
 ALIVE = Alive("1", 3, 0.0)
@@ -28,6 +32,7 @@ class Plant:
     def __init__(self, folder: Path) -> None:
         self._folder, self._authority = folder, Authority()
         self.identity, self.seen, self.connections = self._node("main"), dict[str, Seen](), 0
+        self.before_answer: Callable[[], Awaitable[object]] = lambda: asyncio.sleep(0)
         self.members = SimpleNamespace(seen=self.seen, cut_off_at=0.0, is_up=lambda name: bool(self.seen[name].alive))
 
     def _node(self, name: str) -> Identity:
@@ -46,6 +51,7 @@ class Plant:
             self.connections += 1
             try:
                 while await reader.readuntil(b"\r\n\r\n"):
+                    await self.before_answer()
                     writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(name), name.encode()))
             except (OSError, EOFError):
                 writer.close()
@@ -84,6 +90,7 @@ def test_ten_of_fifty_that_are_gone_take_as_long_as_one(tmp_path: Path) -> None:
     async def test() -> None:
         plant = Plant(tmp_path)
         up = [await plant.start(f"up-{number}") for number in range(40)]
+        plant.members.cut_off_at = 1.0  # the shared store cannot say who is up
         gone = [plant.hang(f"gone-{number}") for number in range(10)]
         async with asking(plant) as peers:
             answers, took_s = await asked(peers)
@@ -112,6 +119,49 @@ def test_a_node_that_is_down_is_not_waited_for(tmp_path: Path) -> None:
             assert isinstance(off := answers["off"], Unavailable) and off.message == "cannot ask off: it is down"
             server.close()  # it is replaced: the open connection breaks, and the next question gets a new one
             await peers.ask("edge", ASK, 10)
+        server.close()
+
+    asyncio.run(test())
+
+
+@pytest.mark.parametrize("who", ["the other node", "this node"])
+def test_a_stall_loses_no_answer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, who: str) -> None:
+    monkeypatch.setattr(module, "ANSWER_S", 0.4)
+
+    async def stall() -> None:
+        if who == "this node":
+            time.sleep(0.5)  # noqa: ASYNC251
+        else:
+            await asyncio.sleep(0.5)
+
+    async def test() -> None:
+        plant = Plant(tmp_path)
+        server = await plant.start("edge")
+        plant.before_answer, plant.members.cut_off_at = stall, float(who == "this node")
+        async with asking(plant) as peers:
+            assert (await asked(peers))[0] == {"edge": Answer(200, b"edge")}
+        server.close()
+
+    asyncio.run(test())
+
+
+def test_a_slow_node_is_heard_again_after_it_was_silent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, seconds in {"BUSY_S": 0.05, "SILENT_S": 0.01, "FORGIVEN_S": 3600.0}.items():
+        monkeypatch.setattr(module, name, seconds)
+
+    async def test() -> None:
+        plant = Plant(tmp_path)
+        server = await plant.start("edge")
+        plant.before_answer = asyncio.Event().wait
+        async with asking(plant) as peers:
+            assert isinstance((await asked(peers))[0]["edge"], Unavailable)
+            plant.before_answer = lambda: asyncio.sleep(0.1)
+            monkeypatch.setattr(module, "BUSY_S", 60.0)
+
+            async def is_heard() -> bool:
+                return isinstance((await asked(peers))[0]["edge"], Answer)
+
+            await wait_for_async(is_heard)
         server.close()
 
     asyncio.run(test())

@@ -1,7 +1,9 @@
 """Peers: what this node asks the others, all of them at once.
 
-A question of a person is answered with what is known after a second or two. Nodes that are down are not asked. One that
-is silent is waited for `ANSWER_S` once; after that it gets a moment only, until it answers again.
+A question of a person is answered with what is known after a few seconds. Nodes that are down are not asked. A machine
+has `ANSWER_S` to take the connection, and a node that is known to be up has `BUSY_S` to answer, since a slow disk may
+hold it up. One that stays silent gets a moment only, until it answers again. Time in which this process itself stands
+still does not count.
 
 Connections stay open for a while, so that the next question needs one round trip instead of three, and no handshake.
 
@@ -13,9 +15,9 @@ from __future__ import annotations
 import asyncio
 import socket
 import time
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 from urllib.parse import quote
 
@@ -23,6 +25,7 @@ from headworks.errors import NODE_AWAY, Error, NotFound, Unavailable
 from headworks.http_client import receive_head, request_head
 from headworks.nodes.calls import ASKED_BY, context_of, unreachable
 from headworks.nodes.identity import Identity, Peer, host_and_port, server_name
+from headworks.system.loop.tasks import start_task
 from headworks.system.nodes.members import not_found
 
 if TYPE_CHECKING:
@@ -32,9 +35,11 @@ if TYPE_CHECKING:
     from headworks.system.nodes.members import Members
 
 ANSWER_S = 1.5  # until the answer to a question of a person begins, and between two parts of it
+BUSY_S = 4.0  # … of a node that is up: it may stand still for so long, and keep its lease
 AT_ONCE_MAX = 100  # nodes: so many handshakes take this process less than a second
 SILENT_S = 0.25  # … of a node that has just given none
 FORGIVEN_S = 30.0
+TICK_S = 0.125
 IDLE_S = 20.0  # the other side hangs up after 30 s
 IDLE_MAX = 4  # connections to one node
 ADDRESS_S = 60.0  # so long the address of a host name is remembered
@@ -82,6 +87,7 @@ class Peers:
         self._nodes = nodes
         self._idle: dict[Peer, list[_Connection]] = {}
         self._silent: dict[str, float] = {}  # nodes that gave no answer in time, and when
+        self._probes: set[asyncio.Task[None]] = set()
         self._context: tuple[Identity, ssl.SSLContext] | None = None
         self._addresses: dict[str, tuple[float, str]] = {}  # of host names
         self._lookups = ThreadPoolExecutor(LOOKUPS_MAX, "addresses")  # a dead name server blocks only these
@@ -108,14 +114,36 @@ class Peers:
         began = time.monotonic()
         is_silent = began < self._silent.get(name, float("-inf")) + FORGIVEN_S
         try:
-            self._check_up(name)
-            answer = await self.ask(name, question, SILENT_S if is_silent else ANSWER_S)
+            answer = await self._ask_living(name, question, SILENT_S if is_silent else self._patience_s())
         except Error as error:
             if isinstance(error.__cause__, TimeoutError) and not is_silent:
                 self._silent[name] = began
+                start_task(self._probe(name), self._probes)
             return error
         self._silent.pop(name, None)
         return answer
+
+    async def _ask_living(self, name: str, question: Question, timeout_s: float) -> Answer:
+        """As `ask`, but no longer than the node counts as up."""
+        self._check_up(name)
+        asking = asyncio.ensure_future(self.ask(name, question, timeout_s, ANSWER_S))
+        try:
+            while not (await asyncio.wait([asking], timeout=SILENT_S))[0]:
+                self._check_up(name)
+            return asking.result()
+        finally:
+            asking.cancel()
+
+    async def _probe(self, name: str) -> None:
+        """Give a silent node its usual time again as soon as it answers: a moment may never be enough for it."""
+        with suppress(Error):
+            await self.ask(name, ALIVE, FORGIVEN_S)
+            self._silent.pop(name, None)
+
+    def _patience_s(self) -> float:
+        """While the shared store is away, a silent node is probably down."""
+        members = self._nodes.members
+        return BUSY_S if members is not None and not members.cut_off_at else ANSWER_S
 
     def _check_up(self, name: str) -> None:
         """Raises Unavailable when the shared store says that a node is down."""
@@ -123,19 +151,21 @@ class Peers:
         if members is not None and name in members.seen and not members.cut_off_at and not members.is_up(name):
             raise Unavailable(f"cannot ask {name}: it is down", hint="`hw node ls` shows since when", code=NODE_AWAY)
 
-    async def ask(self, name: str, question: Question, timeout_s: float) -> Answer:
-        """What one node answers. Raises Unavailable when that does not begin within this time, or stops for so long."""
+    async def ask(self, name: str, question: Question, timeout_s: float, connect_s: float | None = None) -> Answer:
+        """What one node answers. Raises Unavailable when that does not begin within this time, or stops for so long, or
+        when its machine does not take a new connection within `connect_s`.
+        """
         members = self._nodes.members
         if members is None or name not in members.seen:
             raise not_found(name)
         peer = Peer(name, members.seen[name].member.address)
         connection = None
         try:
-            async with asyncio.timeout(timeout_s):
-                connection, status, size = await self._begin(peer, question)
+            async with _awake_timeout(timeout_s):
+                connection, status, size = await self._begin(peer, question, connect_s or timeout_s)
             body = bytearray()
             while len(body) < size:
-                async with asyncio.timeout(timeout_s):
+                async with _awake_timeout(timeout_s):
                     part = await connection.reader.read(min(PART_BYTES, size - len(body)))
                 if not part:
                     raise EOFError
@@ -158,12 +188,12 @@ class Peers:
         asking = asyncio.ensure_future(self.ask(name, question, timeout_s))
         try:
             while not (await asyncio.wait([asking], timeout=ANSWER_S))[0]:
-                await self.ask(name, ALIVE, ANSWER_S)
+                await self._ask_living(name, ALIVE, self._patience_s())
             return asking.result()
         finally:
             asking.cancel()
 
-    async def _begin(self, peer: Peer, question: Question) -> tuple[_Connection, int, int]:
+    async def _begin(self, peer: Peer, question: Question, connect_s: float) -> tuple[_Connection, int, int]:
         """Send a question: the status and the size of the answer. The other side may just have closed a connection that
         was open: then it is sent on a new one. What changes something has an id, so it may come twice.
         """
@@ -175,23 +205,23 @@ class Peers:
                 continue
             with suppress(OSError, EOFError):
                 return connection, *await _sent(connection, question)
-        connection = await self._connect(peer)
+        connection = await self._connect(peer, connect_s)
         return connection, *await _sent(connection, question)
 
-    async def _connect(self, peer: Peer) -> _Connection:
+    async def _connect(self, peer: Peer, connect_s: float) -> _Connection:
         identity = self._nodes.identity
         if identity is None:
             raise NotFound("cannot ask other nodes: this platform has only this one", code="one_node")
         if self._context is None or self._context[0] != identity:
             self._context = identity, await asyncio.to_thread(context_of, identity)
         host, port = host_and_port(peer.address)
-        reader, writer = await asyncio.open_connection(
-            await self._address(host),
-            port,
-            limit=PART_BYTES,
-            ssl=self._context[1],
-            server_hostname=server_name(peer.name, identity.platform),
-        )
+        async with _awake_timeout(connect_s):
+            reader, writer = await asyncio.open_connection(await self._address(host), port, limit=PART_BYTES)
+        try:
+            await writer.start_tls(self._context[1], server_hostname=server_name(peer.name, identity.platform))
+        except BaseException:
+            writer.transport.abort()
+            raise
         return _Connection(reader, writer, time.monotonic())
 
     async def _address(self, host: str) -> str:
@@ -214,10 +244,34 @@ class Peers:
 
     def close(self) -> None:
         """Close the connections that are open, but not used."""
+        for probe in self._probes:
+            probe.cancel()
         for idle in self._idle.values():
             for connection in idle:
                 connection.writer.transport.abort()
         self._idle.clear()
+
+
+@asynccontextmanager
+async def _awake_timeout(timeout_s: float) -> AsyncIterator[None]:
+    """As `asyncio.timeout`, but counted in ticks: a stall of this process or its machine is one tick, however long. The
+    answer may have arrived meanwhile, or the question may not have left yet.
+    """
+    loop = asyncio.get_running_loop()
+
+    def tick(left_s: float) -> None:
+        nonlocal timer
+        if left_s > 0:
+            timer = loop.call_later(min(TICK_S, left_s), tick, left_s - TICK_S)
+        else:
+            limit.reschedule(loop.time())
+
+    async with asyncio.timeout(None) as limit:
+        timer = loop.call_soon(tick, timeout_s)
+        try:
+            yield
+        finally:
+            timer.cancel()
 
 
 async def _sent(connection: _Connection, question: Question) -> tuple[int, int]:
