@@ -4,24 +4,34 @@ from __future__ import annotations
 
 import json
 import os
+import resource
 import signal
 import socket
 import ssl
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
+import psutil
 import pytest
 
 from headworks.errors import Unavailable
 from headworks.http_client import request
 from headworks.nodes.calls import call, client_context, context_of, exchange
 from headworks.nodes.identity import Identity, host_and_port, load
-from headworks.system.nodes.listener import HANDSHAKES_MAX
+from headworks.system.nodes.listener import GUESTS_MAX, HANDSHAKES_MAX
 from support.cli import Site, site
 from support.nodes import Authority
 from support.ports import free_port
+from support.sizes import size
 from support.waiting import wait_for
+
+SERVER = "api.first.test.internal"
+CLIENTS = size("NODE_CLIENTS", 1000)
+SLOW = {  # what a client sends before it says no more
+    "a second head": b"GET /v1/nodes/authority HTTP/1.1\r\nHost: first\r\n\r\nGET /v1/no",
+    "a body": b"POST /v1/nodes HTTP/1.1\r\nHost: first\r\nContent-Length: 100\r\n\r\n{",
+}
 
 
 @pytest.fixture(scope="module")
@@ -79,7 +89,7 @@ def test_old_protocols_are_refused(own: Identity) -> None:
     with pytest.warns(DeprecationWarning):
         old.minimum_version = old.maximum_version = ssl.TLSVersion.TLSv1_1
     with connected(own) as plain, pytest.raises(ssl.SSLError):
-        old.wrap_socket(plain, server_hostname="api.first.test.internal")
+        old.wrap_socket(plain, server_hostname=SERVER)
     with connected(own) as plain:
         plain.sendall(b"GET /v1/nodes HTTP/1.1\r\nHost: first\r\n\r\n")
         assert b"HTTP" not in plain.recv(1000)
@@ -91,10 +101,64 @@ def test_silent_clients_keep_no_other_out(first: Site, own: Identity) -> None:
         for number in range(HANDSHAKES_MAX + 50):
             connection = silent.enter_context(connected(own))
             if number % 10 == 0:  # some are silent after their handshake
-                silent.enter_context(guest.wrap_socket(connection, server_hostname="api.first.test.internal"))
+                silent.enter_context(guest.wrap_socket(connection, server_hostname=SERVER))
         assert call(own, own.first_peer, "GET", "/v1/nodes")[0] == 200
         assert first.hw("ps").good().out
     assert len((first.home / "runtime/system/log").read_text()) < 1000
+
+
+def test_S5_slow_clients_keep_no_node_out(first: Site, own: Identity) -> None:
+    """They have no certificate, and each has begun a request. At night they are more than the server has room for."""
+    guest = client_context(Path(own.home, "runtime/node/authority.pem").read_text())
+    files = psutil.Process(first.pid("system")).num_fds()
+    with ExitStack() as slow:
+        for number in range(CLIENTS // 10 + 30):
+            secure = slow.enter_context(guest.wrap_socket(connected(own), server_hostname=SERVER))
+            secure.sendall(list(SLOW.values())[number % len(SLOW)])
+        assert psutil.Process(first.pid("system")).num_fds() < files + GUESTS_MAX + 15
+        assert call(own, own.first_peer, "GET", "/v1/nodes")[0] == 200
+        assert exchange(guest, own.platform, own.first_peer, request("GET", "/v1/nodes/authority"), 30)[0] == 200
+    assert len((first.home / "runtime/system/log").read_text()) < 1000
+
+
+def test_S5_thousands_of_connections_keep_no_node_out(first: Site, own: Identity) -> None:
+    """A node is answered while they come, although it is far away: many arrive during its handshake."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    system, context = psutil.Process(first.pid("system")), context_of(own)
+    with ExitStack() as many:
+        node = many.enter_context(context.wrap_socket(connected(own), False, False, server_hostname=SERVER))
+        node.setblocking(False)
+        system.suspend()
+        with suppress(ssl.SSLWantReadError):
+            node.do_handshake()  # only its first message
+        system.resume()
+        for _ in range(CLIENTS):
+            many.enter_context(connected(own))
+        assert call(own, own.first_peer, "GET", "/v1/nodes")[0] == 200
+        assert system.num_fds() < 4 * HANDSHAKES_MAX
+        node.setblocking(True)
+        node.do_handshake()
+        node.sendall(request("GET", "/v1/nodes"))
+        assert node.recv(100).startswith(b"HTTP/1.1 200")
+    assert first.pid("system") == system.pid and len((first.home / "runtime/system/log").read_text()) < 1000
+
+
+def test_S5_a_request_cannot_hide_another_one(own: Identity) -> None:
+    """Two lengths, which a proxy and the server might read differently."""
+    hidden = b"GET /v1/nodes/authority HTTP/1.1\r\nHost: first\r\n\r\n"
+    for lengths, body in (
+        (b"Content-Length: 0\r\nContent-Length: %d" % len(hidden), hidden),
+        (b"Content-Length: %d\r\nTransfer-Encoding: chunked" % (len(hidden) + 5), b"0\r\n\r\n" + hidden),
+        (b"Content-Length: 0\r\nTransfer-Encoding: xchunked", hidden),
+    ):
+        with context_of(own).wrap_socket(connected(own), server_hostname=SERVER) as secure:
+            secure.sendall(b"POST /v1/nodes HTTP/1.1\r\nHost: first\r\n%s\r\n\r\n%s" % (lengths, body))
+            secure.sendall(b"GET /livez HTTP/1.1\r\nHost: first\r\nConnection: close\r\n\r\n")
+            answers = b""
+            with suppress(OSError):
+                while more := secure.recv(4096):
+                    answers += more
+        assert b"BEGIN CERTIFICATE" not in answers and not answers.startswith(b"HTTP/1.1 2"), lengths
 
 
 def test_calls_wait_while_the_system_process_is_replaced(first: Site, own: Identity) -> None:

@@ -2,8 +2,10 @@
 
 The certificate of a caller says which node it is, and the members say whether it still belongs to the platform. A
 program without a certificate may only ask to join (`api/application.py`). A certificate of another authority fails in
-the handshake. A slow or malformed client affects only its own connection: when too many are in their handshake, the
-oldest has to go.
+the handshake.
+
+Slow or malformed clients keep no node out. Those that have sent nothing yet, those in their handshake and guests each
+have a limit of their own, at which the oldest of that kind has to go.
 
 Boot keeps a duplicate of the listening socket. So calls that come while this process is replaced wait for the next one.
 """
@@ -27,8 +29,9 @@ from headworks.system.boot.messages import NODE_SOCKET
 if TYPE_CHECKING:
     from headworks.system.api.server import Server
 
-HANDSHAKES_MAX = 100
+SILENT_MAX = HANDSHAKES_MAX = GUESTS_MAX = 100
 HANDSHAKE_S = 5.0
+GUEST_S = 30.0  # a machine that joins asks once on each connection
 SHUTDOWN_S = 2.0
 PAUSE_S = 1.0  # after an error, such as too many open files
 PORTS = 100  # that are tried when none is named
@@ -94,7 +97,9 @@ class NodeListener:
         self.sock = sock
         self._server, self._is_member = server, is_member
         self._context = _context(identity)
-        self._greeted: dict[asyncio.Task[None], None] = {}  # callers in their handshake, the oldest first
+        self._silent: dict[socket.socket, asyncio.TimerHandle] = {}  # in all three the oldest is the first
+        self._greeted: dict[asyncio.Task[None], None] = {}
+        self._guests: dict[asyncio.Transport, asyncio.TimerHandle] = {}
         sock.setblocking(False)
         self._accepting = asyncio.get_running_loop().create_task(self._accept())
 
@@ -106,13 +111,37 @@ class NodeListener:
             except OSError:
                 await asyncio.sleep(PAUSE_S)
                 continue
-            if len(self._greeted) >= HANDSHAKES_MAX:
-                oldest = next(iter(self._greeted))
-                del self._greeted[oldest]
-                oldest.cancel()
-            task = loop.create_task(self._greet(client))
-            self._greeted[task] = None
-            task.add_done_callback(lambda done: self._greeted.pop(done, None))
+            if len(self._silent) >= SILENT_MAX:
+                self._hang_up(next(iter(self._silent)))
+            self._silent[client] = loop.call_later(HANDSHAKE_S, self._hang_up, client)
+            loop.add_reader(client, self._begin, client)
+            await asyncio.sleep(0)  # `sock_accept` lets nothing else run while clients are waiting
+
+    def _unwatch(self, client: socket.socket) -> None:
+        self._silent.pop(client).cancel()
+        asyncio.get_running_loop().remove_reader(client)
+
+    def _hang_up(self, client: socket.socket) -> None:
+        self._unwatch(client)
+        client.close()
+
+    def _begin(self, client: socket.socket) -> None:
+        """A client has sent something, or has hung up."""
+        try:
+            has_spoken = bool(client.recv(1, socket.MSG_PEEK))
+        except OSError:
+            has_spoken = False
+        if not has_spoken:
+            self._hang_up(client)
+            return
+        self._unwatch(client)
+        if len(self._greeted) >= HANDSHAKES_MAX:
+            oldest = next(iter(self._greeted))
+            del self._greeted[oldest]
+            oldest.cancel()
+        task = asyncio.get_running_loop().create_task(self._greet(client))
+        self._greeted[task] = None
+        task.add_done_callback(lambda done: self._greeted.pop(done, None))
 
     async def _greet(self, client: socket.socket) -> None:
         """Find out who calls, and pass the connection on to the server."""
@@ -125,8 +154,21 @@ class NodeListener:
                 transport.abort()
                 raise
             if not transport.is_closing():
+                if not caller.startswith("node:"):
+                    self._add_guest(transport)
                 self._server.adopt(transport, caller)
                 transport.resume_reading()
+
+    def _add_guest(self, transport: asyncio.Transport) -> None:
+        for gone in [one for one in self._guests if one.is_closing()]:
+            self._guests.pop(gone).cancel()
+        if len(self._guests) >= GUESTS_MAX:
+            self._end_guest(next(iter(self._guests)))
+        self._guests[transport] = asyncio.get_running_loop().call_later(GUEST_S, self._end_guest, transport)
+
+    def _end_guest(self, transport: asyncio.Transport) -> None:
+        self._guests.pop(transport).cancel()
+        transport.abort()
 
     async def _handshake(self, client: socket.socket) -> asyncio.Transport:
         try:
@@ -159,6 +201,8 @@ class NodeListener:
     async def close(self) -> None:
         """Accept no more callers, and give requests that are under way a moment. Boot may still keep the socket."""
         self._accepting.cancel()
+        for client in list(self._silent):
+            self._hang_up(client)
         for task in list(self._greeted):
             task.cancel()
         self.sock.close()
