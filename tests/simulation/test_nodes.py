@@ -1,5 +1,6 @@
 """Units move between nodes, while everything on the nodes and between them fails: no exclusive unit ever runs on
-two of them, and each scheduled time is run once.
+two of them, and each scheduled time is run once. Units that wait for those of other nodes never start too early or
+twice, and do not wait for ever.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import pytest
 
 from headworks.model.placement import NodeChoice
 from headworks.model.specs import Restart, UnitSpec
-from headworks.model.triggers import Every, OnStart
+from headworks.model.triggers import After, Every, OnStart
 from support.simulated_nodes import WALL_S, Behaviour, Process, World, simulated_time, violations
 from support.sizes import SIMULATIONS, seeds
 
@@ -32,6 +33,11 @@ UNITS = {
         UnitSpec("a", "again", "task", ("x",), "/", node=ANY, triggers=(ALL,), rerun_safe=True),
         UnitSpec("a", "alone", "task", ("x",), "/", node=ANY, triggers=(ALL,), rerun_safe=True, exclusive=True,
                  lease_s=4.0),
+        UnitSpec("a", "next", "task", ("x",), "/", node=ANY,
+                 triggers=(After({"a/once": "succeeded"}, overlap="buffer_all"),)),
+        UnitSpec("a", "setup", "task", ("x",), "/", node=ANY, triggers=(OnStart(),), rerun_safe=True),
+        UnitSpec("a", "reader", "service", ("x",), "/", node=ANY, triggers=(OnStart(),),
+                 depends_on={"a/setup": "succeeded", "a/writer": "started"}, follows={"a/writer": "end"}),
     )
 }  # fmt: skip
 BEHAVIOURS = {
@@ -40,6 +46,9 @@ BEHAVIOURS = {
     "a/once": Behaviour(lambda rng: rng.uniform(0.05, 3)),
     "a/again": Behaviour(lambda rng: rng.uniform(0.05, 3)),
     "a/alone": Behaviour(lambda rng: rng.uniform(0.05, 3)),
+    "a/next": Behaviour(lambda rng: rng.uniform(0.05, 1)),
+    "a/setup": Behaviour(lambda rng: rng.uniform(1, 15)),
+    "a/reader": Behaviour(lambda _: 1e9),
 }
 
 
@@ -52,6 +61,7 @@ class Trouble:
         self.gone_at: dict[str, float] = {}
 
     async def happen(self) -> None:
+        await self.world.admit()
         for node in self.world.nodes.values():
             node.power_on()
         for unit in UNITS:
@@ -109,9 +119,12 @@ class Trouble:
 def broken(seed: int) -> list[str]:
     """What went wrong with this seed."""
     with simulated_time() as loop:
-        world = World(seed, UNITS, BEHAVIOURS, loop, deaths=random.Random(seed).choice((0.0, 0.001)))
+        rng = random.Random(seed)
+        world = World(
+            seed, UNITS, BEHAVIOURS, loop, deaths=rng.choice((0.0, 0.001)), clocks_differ_s=rng.choice((0, 20))
+        )
         loop.run_until_complete(Trouble(world).happen())
-        return [*violations(world), *unfinished(world)]
+        return [*violations(world), *unfinished(world), *left_behind(world)]
 
 
 def unfinished(world: World) -> Iterator[str]:
@@ -120,8 +133,20 @@ def unfinished(world: World) -> Iterator[str]:
         mine = [one for one in world.processes if one.run.partition("#")[0] == name]
         if unit.kind == "service" and not any(one.ended_at is None or one.ended_at > world.now - 15 for one in mine):
             yield f"{name} does not run"
-        if unit.kind == "task":
+        if ALL in unit.triggers:
             yield from _forgotten(world, unit, mine)
+
+
+def left_behind(world: World) -> Iterator[str]:
+    """Once all is well, `after` answers each run, and a service is younger than the one with which it ends."""
+    answered = {run.partition("@")[0] for one in world.processes for run in one.after}
+    for one in world.processes:
+        if one.run.startswith("a/once#") and -25 < (one.ended_at or 0) - world.now < -10 and one.run not in answered:
+            yield f"nothing ran after {one.run}"
+    living = {one.run.partition("#")[0]: one for one in world.processes if one.ended_at is None}
+    reader, writer = living.get("a/reader"), living.get("a/writer")
+    if reader and writer and reader.started_at < writer.started_at and not reader.is_blind:
+        yield f"{reader.run} has not followed {writer.run}"
 
 
 def _forgotten(world: World, unit: UnitSpec, processes: list[Process]) -> Iterator[str]:

@@ -1,8 +1,8 @@
 """Several simulated nodes of one platform, with one shared store, in simulated time: all from one seed.
 
-On each node the production loop runs, with the leases and task records of `system/nodes/`. Around them everything
-fails: system processes and whole nodes die, boot freezes, links to the shared store break or lose answers, and the
-units move from node to node.
+On each node the production loop runs, with the members, leases, task records and awaited units of `system/nodes/`.
+Around them everything fails: system processes and whole nodes die, boot freezes, links to the shared store break or
+lose answers, wall clocks differ, and the units move from node to node.
 
 `World` keeps its own record of every process that ever existed. `violations` reads the promises off that record.
 """
@@ -19,6 +19,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import pairwise
+from pathlib import Path
 from typing import Any, TypeVar
 
 from headworks.core.apply_config import with_derived
@@ -31,18 +32,23 @@ from headworks.model import events as e
 from headworks.model.leases import StartPermit, UnitHolder
 from headworks.model.placement import Here, Shares
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.state import Exit, Now, State
+from headworks.model.state import Exit, Now, Run, State
 from headworks.names import unit_of
 from headworks.store import Store
 from headworks.store.errors import Unknown
 from headworks.store.types import Batch, Grant, GrantedLease, KeepAlive, Revoke, Token, Txn
 from headworks.system.loop.loop import run
+from headworks.system.nodes.app_registry import ThisNode
+from headworks.system.nodes.awaited_units import AwaitedUnits
+from headworks.system.nodes.members import ALIVE, NODES, Alive, Member, Members, node_key
+from headworks.system.nodes.mirror import encode
 from headworks.system.nodes.unit_leases import UnitLeases
 from headworks.system.runs.start_permits import LeasedStarts
 from support.store_memory import Memory
 
 APP = "a"
 WALL_S = 1_700_000_000.0  # what clocks on walls show in the beginning
+NO_HOME = Path("/dev/null")  # what a node would keep there, the store tells it again
 FROZEN_S = 0.8  # so long after a missed deadline Linux ends boot
 T = TypeVar("T")
 
@@ -148,7 +154,9 @@ class Link:
 
 @dataclass(eq=False)
 class Process:
-    """One process that existed. `until`: the end of its lease; 0: it has none."""
+    """One process that existed. `until`: the end of its lease; 0: it has none. `after`: the runs that have started it.
+    `is_blind`: its node knew nothing of the others.
+    """
 
     node: str
     run: str
@@ -156,6 +164,8 @@ class Process:
     nominal_at: float | None
     token: int
     until: float
+    after: tuple[str, ...] = ()
+    is_blind: bool = False
     ended_at: float | None = None
     exit: Exit | None = None
     lease_is_over: bool = False  # it was killed for that
@@ -179,6 +189,7 @@ class SimulatedNode:
         self.link = Link(world.store, self.random)
         self.remembered: dict[str, Process] = {}
         self.ahead_s = self.random.uniform(-1000, 1000)  # of its steady clock
+        self.wall_ahead_s = self.random.uniform(-world.clocks_differ_s, world.clocks_differ_s) / 2
         self.starts, self.is_on = 0, False  # of the machine
         self.boots = 0  # processes of boot that have died: what they were asked for is lost
         self.share: dict[str, Here] = {}
@@ -249,11 +260,13 @@ class SimulatedNode:
             if one.ended_at is not None:
                 yield self._end_event(one)
 
-    def spawn(self, run_id: str, nominal_at: float | None, permit: StartPermit | None) -> None:
+    def spawn(self, run_id: str, run: Run | None, permit: StartPermit | None, *, is_blind: bool) -> None:
         known = self.remembered.get(run_id)
         if known is None:
             token, until = permit or (0, 0.0)
-            known = self.remembered[run_id] = Process(self.name, run_id, self.world.now, nominal_at, token, until)
+            nominal_at, after = (run.nominal_at, run.after) if run is not None else (None, ())
+            known = Process(self.name, run_id, self.world.now, nominal_at, token, until, after, is_blind)
+            self.remembered[run_id] = known
             self.world.processes.append(known)
             behaviour = self.world.behaviours[unit_of(run_id)]
             code = 1 if self.random.random() < behaviour.fails else 0
@@ -317,6 +330,7 @@ class SimulatedSystem:
         self._arrived = asyncio.Event()
         self._arrived.set()
         self.begun: set[str] = set()
+        self._was_blind = False
         self.history = self.world.history
         me = UnitHolder(node.name, f"{node.name}:{node.starts}")
         self.leases = UnitLeases(me, Store(node.link), self)
@@ -325,8 +339,20 @@ class SimulatedSystem:
         self._tasks: set[asyncio.Future[Any]] = set()
         self._begin(run(self, self.state))
         self._begin(self.leases.follow())
+        self._awaited = self._join()
         self._share: dict[str, Here] | None = None
         self._apply_share()
+
+    def _join(self) -> AwaitedUnits:
+        """As `system/nodes/membership.py`. This object is the controller."""
+        node, store = self.node, Store(self.node.link)
+        alive = Alive("1", 0, self.world.now, place=f"{node.starts}:{node.name}")
+        members = Members(NO_HOME, node.name, store, lambda: alive)
+        awaited = AwaitedUnits(ThisNode("", node.name, store, members, self, None), alive.started_at)  # type: ignore[arg-type]
+        members.on_change = lambda _: awaited.members_changed()
+        for work in (members.stay_alive(), members.follow(NODES), members.follow(ALIVE), awaited.follow()):
+            self._begin(work)
+        return awaited
 
     def kill(self) -> None:
         for task in list(self._tasks):
@@ -373,7 +399,7 @@ class SimulatedSystem:
         self.node.renew(until)
 
     def now(self) -> Now:
-        return Now(self.world.now + self.node.ahead_s, self.world.wall)
+        return Now(self.world.now + self.node.ahead_s, self.world.wall + self.node.wall_ahead_s)
 
     # --- the loop
 
@@ -408,7 +434,9 @@ class SimulatedSystem:
 
     def publish(self, turn: Turn) -> None:
         self.state = turn.state
+        self._was_blind |= turn.state.elsewhere.source == "away"
         self.leases.on_commit(turn.state, turn.writes)
+        self._awaited.on_commit(turn.state, turn.writes)
         self._apply_share()
 
     def perform(self, turn: Turn) -> None:
@@ -444,7 +472,7 @@ class SimulatedSystem:
             self._leased.put_back(effect.run)
             self.mail(e.StartWithheld(effect.run, "its lease was over before it could start"))
             return
-        self.node.spawn(effect.run, run.nominal_at if run is not None else None, permit)
+        self.node.spawn(effect.run, run, permit, is_blind=self._was_blind)
 
 
 @dataclass
@@ -461,6 +489,7 @@ class World:
     planned: dict[str, float | None] = field(default_factory=dict)  # by run: its planned time
     errors: list[BaseException] = field(default_factory=list)  # that would have ended a system process
     deaths: float = 0.0  # chance that a system process dies at a step
+    clocks_differ_s: float = 0.0  # at most
 
     def __post_init__(self) -> None:
         self.random = random.Random(self.seed)
@@ -478,6 +507,11 @@ class World:
 
     def later(self, wait_s: float, do: Callable[[], Any]) -> None:
         self.loop.call_later(max(0.0, wait_s), do)
+
+    async def admit(self) -> None:
+        """All nodes become members."""
+        for name in self.names:
+            await Store(self.store).put(node_key(name), encode(Member(name, "0A", 0.0)))
 
     def move(self, unit: str, node: str) -> None:
         """The leader gives a unit to another node."""
@@ -512,6 +546,21 @@ def violations(world: World) -> Iterator[str]:
             yield from _tokens(processes)
         if unit.kind == "task":
             yield from _repeated(unit, processes)
+        yield from _too_early(unit, processes, by_unit)
+
+
+def _too_early(unit: UnitSpec, processes: list[Process], by_unit: Mapping[str, list[Process]]) -> Iterator[str]:
+    """`depends_on` and `after` wait for a run that has succeeded, and `after` answers each once."""
+    well = {one.run: one.ended_at for some in by_unit.values() for one in some if one.exit == Exit(code=0)}
+    needed = [name for name, condition in unit.depends_on.items() if condition == "succeeded"]
+    answered = Counter(run.partition("@")[0] for one in processes for run in one.after)
+    yield from (f"{unit.full_name} ran {many} times after {run}" for run, many in answered.items() if many > 1)
+    for one in processes:
+        before = {run for run, at in well.items() if at is not None and at <= one.started_at}
+        if early := [run for run in one.after if run.partition("@")[0] not in before]:
+            yield f"{one.run} began after {early}, which had not succeeded"
+        if not one.is_blind and (missing := set(needed) - set(map(unit_of, before))):
+            yield f"{one.run} began on {one.node} before {missing} had succeeded"
 
 
 def _overlaps(processes: list[Process]) -> Iterator[str]:

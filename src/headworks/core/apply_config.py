@@ -92,6 +92,10 @@ def use_spec(draft: Draft, spec: PlatformSpec, now: Now) -> None:
             _finish(draft, old[name], trigger_state, (), now)
             _become(draft, unit, now)
             trigger_state = TriggerState(name)
+        elif name in old and old[name].leased and not unit.instance_names():
+            # It has left, and is only needed by others here. When it returns, the record of its last node counts.
+            trigger_state = TriggerState(name, untold=trigger_state.untold)
+            draft.leases.pop(name, None)
         elif name in old and old[name].triggers != unit.triggers:
             _finish(draft, old[name], trigger_state, unit.triggers, now)
             trigger_state = rearmed(trigger_state, old[name].triggers, unit.triggers, now)

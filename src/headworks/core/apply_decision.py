@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from headworks.core import apply_upgrade, elsewhere, finish_by, operator_requests
+from headworks.core import apply_upgrade, elsewhere, finish_by, followed, operator_requests
 from headworks.core.draft import (
     Draft,
     change_status,
@@ -47,6 +47,8 @@ def _start_run(draft: Draft, decision: a.StartRun, now: Now) -> None:
     instance, start = draft.instances[decision.instance], decision.start
     spec = draft.unit(instance.unit)
     assert spec is not None and instance.run is None
+    for name in spec.follows:  # this run knows their newest ones
+        followed.look_again(draft, name, now)
     number, digest = instance.number + 1, draft.next_digest(instance)
     run = Run(
         f"{instance.name}#{number}", number, start.cause, digest, draft.platform_start,
@@ -68,6 +70,7 @@ def _start_run(draft: Draft, decision: a.StartRun, now: Now) -> None:
     change_status(draft, instance, "start", f"starting: {start.cause}", now, **changes)
     if instance.last is not None and instance.last.platform_start == draft.platform_start:
         _restart_others(draft, instance, now, by_itself=start.cause.startswith("restart: "))
+    followed.look_again(draft, instance.unit, now)
 
 
 def _skip_run(draft: Draft, decision: a.SkipRun, now: Now) -> None:
@@ -306,6 +309,7 @@ def _remove_instance(draft: Draft, decision: a.RemoveInstance, now: Now) -> None
         draft.writes.add(retired_key(decision.instance))
     draft.timers.drop(decision.instance)
     draft.writes.add(instance_key(decision.instance))
+    followed.look_again(draft, gone.unit, now)
     record_event(
         draft,
         "UnitRemoved",

@@ -16,6 +16,7 @@ from graphlib import TopologicalSorter
 from msgspec import Struct
 
 from headworks.core.deployed_apps import release_of
+from headworks.model.elsewhere import OtherInstance
 from headworks.model.placement import same_place
 from headworks.model.specs import DEPENDS, PlatformSpec, UnitSpec, run_digest
 from headworks.model.state import Dependents, Instance, State, Status, UnitLease
@@ -113,16 +114,33 @@ def ended_needs(state: State, spec: UnitSpec) -> str:
         target = state.unit(name)
         if follow == "restart" or target is None:
             continue
-        instances = [state.instances[each] for each in target.instance_names()]
-        if not instances:  # it runs on other nodes
-            continue
+        instances, others = [state.instances[each] for each in target.instance_names()], others_of(state, target)
+        if not others and len(instances) < ((target.instances or 1) if target.awaited else 1):
+            continue  # nothing is known of the others
         if any(one.run is not None and one.run.stop_at is None for one in instances):
+            continue
+        if not all(one.has_ended for one in others):
             continue
         if follow == "end":
             return f"{name} has ended"
-        if all(one.held or not one.up or one.status is Status.SKIPPED for one in instances):
+        if all(map(is_stopped, instances)) and all(one.is_stopped for one in others):
             return f"{name} is stopped"
     return ""
+
+
+def others_of(state: State, target: UnitSpec) -> tuple[OtherInstance, ...]:
+    """The instances that other nodes have of a unit on which one of this node depends."""
+    return state.elsewhere.instances.get(target.full_name, ()) if DEPENDS in target.awaited else ()
+
+
+def is_stopped(instance: Instance) -> bool:
+    """Whether nothing starts it by itself."""
+    return instance.held or not instance.up or instance.status is Status.SKIPPED
+
+
+def is_changing(instance: Instance) -> bool:
+    """Whether it waits for its update or restart."""
+    return bool(instance.keeps) or any(start.replace != "no" for start in instance.starts)
 
 
 def outlived(state: State, instance: Instance) -> bool:
@@ -164,7 +182,8 @@ def settled(state: State, spec: UnitSpec) -> bool:
     """Whether all dependencies hold, and no instance of a followed unit still waits for its update or restart."""
     followed = [unit for name in spec.follows if (unit := state.unit(name)) is not None]
     instances = (state.instances[name] for unit in followed for name in unit.instance_names())
-    changing = any(one.keeps or any(start.replace != "no" for start in one.starts) for one in instances)
+    others = (one for unit in followed for one in others_of(state, unit))
+    changing = any(map(is_changing, instances)) or any(one.is_changing for one in others)
     return not changing and unmet(state, spec) is None
 
 

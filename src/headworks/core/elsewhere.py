@@ -7,6 +7,8 @@ An `after` trigger hears of such a unit only through the shared store, also whil
 runs, so none is answered twice when a unit moves. `draft.notify_followers` notes a run with the commit of its end, and
 the note stays until the store has it (`reached_stored`).
 
+What `follow` makes of the picture: `followed.py`.
+
 Who calls this: `fold.py`, `fire_triggers.py`, `system/nodes/awaited_units.py`. The values: `model/elsewhere.py`.
 """
 
@@ -18,7 +20,8 @@ from typing import get_args
 from msgspec.structs import replace
 
 from headworks.core import dependencies
-from headworks.core.draft import Draft, instances_of, put_trigger_state, trigger_name
+from headworks.core.draft import Draft, instances_of, is_running, put_trigger_state, trigger_name
+from headworks.core.followed import look_again, newest_run
 from headworks.core.upgrade_gate import run_once
 from headworks.model.elsewhere import Elsewhere, NodeInstances, OtherInstance, Reached, reached_name
 from headworks.model.events import OthersSeen, ReachedTold
@@ -29,6 +32,7 @@ from headworks.model.triggers import After, Condition
 from headworks.names import unit_of
 
 ENDS: tuple[Condition, ...] = ("succeeded", "failed", "completed")  # they stay true when the node has gone
+CLOCKS_S = 60.0  # so much the clocks of nodes may differ
 ALONE = OthersSeen(Elsewhere("none"))  # for a home that is no node
 
 
@@ -43,7 +47,12 @@ def own_instances(state: State, units: list[str], node: str) -> tuple[OtherInsta
         for instance in instances_of(state, name):
             holds = tuple(one for one in get_args(Condition) if dependencies.holds(one, instance, state.platform_start))
             standing = dependencies.standing(instance, unit, state.platform_start)
-            found.append(OtherInstance(instance.name, node, holds, *standing, version))
+            found.append(
+                OtherInstance(
+                    instance.name, node, holds, *standing, version, newest_run(instance),
+                    not is_running(instance), dependencies.is_stopped(instance), dependencies.is_changing(instance),
+                )
+            )  # fmt: skip
     return tuple(found)
 
 
@@ -62,7 +71,8 @@ def picture(told: Mapping[str, NodeInstances], living: Mapping[str, float]) -> d
             elif one.name not in alive:
                 why = ", but its node is down" if node not in living else "; its node has not said yet how it is"
                 ends = tuple(condition for condition in one.holds if condition in ENDS)
-                found.setdefault(unit_of(one.name), []).append(OtherInstance(one.name, node, ends, why))
+                silent = OtherInstance(one.name, node, ends, why, has_ended=one.has_ended or node not in living)
+                found.setdefault(unit_of(one.name), []).append(replace(silent, is_stopped=one.is_stopped))
     return {unit: tuple(some) for unit, some in found.items()}
 
 
@@ -74,7 +84,8 @@ def others_seen(draft: Draft, event: OthersSeen, now: Now) -> None:
     if old.source != new.source and draft.spec is not None:
         changed |= {name for name, unit in draft.spec.units.items() if unit.awaited}
     changed |= {unit_of(name.rpartition("/")[0]) for name, one in new.reached.items() if old.reached.get(name) != one}
-    for name in changed:
+    for name in sorted(changed):
+        look_again(draft, name, now)
         waiting = (*draft.index.dependents.get(name, ()), *map(trigger_name, draft.index.followers.get(name, ())))
         draft.touched.update(waiting)
         if waiting and name in draft.trigger_states:
@@ -103,15 +114,29 @@ def unanswered_run(state: State, spec: UnitSpec, trigger_state: TriggerState, na
     to its node. A service takes any, since it may have moved here.
     """
     one, heard = state.elsewhere.reached.get(name), trigger_state.heard.get(name)
-    if one is None or one.id == heard:
+    if one is None or (heard is not None and _is_answered(one, heard)):
         return None
     return one if heard is not None or spec.kind == "service" or one.version == spec.version else None
+
+
+def _is_answered(one: Reached, heard: str) -> bool:
+    """This run, or a later one: a task may come to a node whose news are older than those of its last one. A restored
+    store counts from an earlier serial, which the clock gives away.
+    """
+    run, at, *serial = heard.split()
+    return one.id == f"{run} {at}" or (one.serial < int(serial[0] if serial else 0) and one.at < float(at) + CLOCKS_S)
 
 
 def answered(state: State, spec: UnitSpec, trigger: After) -> dict[str, str]:
     """What a trigger has to remember when it has fired."""
     known = state.elsewhere.reached
-    return {name: known[name].id for _, name in followed(state, spec, trigger) if name in known}
+    new = (name for _, name in followed(state, spec, trigger) if name in known)
+    heard = state.trigger_states[spec.full_name].heard
+    return {
+        name: f"{known[name].id} {known[name].serial}"
+        for name in new
+        if name not in heard or not _is_answered(known[name], heard[name])
+    }
 
 
 def waits_for(state: State, app: str) -> tuple[str, ...]:

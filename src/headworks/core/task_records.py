@@ -50,7 +50,8 @@ def continue_task(draft: Draft, spec: UnitSpec, record: TaskRecord, tenure: str,
     watched = {place: replace(one, last_at=one.last_at + ahead_s) for place, one in known.watched.items()}
     has_begun = then.platform_start == record.platform_start  # else its `on-start` trigger has not fired yet
     started = draft.platform_start if has_begun else 0
-    put_trigger_state(draft, replace(known, watched=watched, platform_start=started, tenure=tenure))
+    untold = {name: replace(one, node=one.node or record.node) for name, one in known.untold.items()}
+    put_trigger_state(draft, replace(known, watched=watched, platform_start=started, tenure=tenure, untold=untold))
     for request in record.requests:
         if request.id not in draft.requests:
             put_request(draft, request)

@@ -197,7 +197,7 @@ class TriggerState(msgspec.Struct, frozen=True):
     pause: Pause | None = None  # what is known of the pause until `paused_until`
     tenure: str = ""  # of a task that may move: since when this node has it (core/task_records.py)
     untold: dict[str, Reached] = {}  # its runs that other nodes have not been told of (core/elsewhere.py) …
-    heard: dict[str, str] = {}  # … and the ids of those of other units that its `after` triggers have answered
+    heard: dict[str, str] = {}  # … and those of other units that it has answered: with `after`, or with `follow`
 
 
 REQUEST_TTL = 16  # how many requests in a row may follow from each other

@@ -53,6 +53,7 @@ SMALL: dict[str, tuple[str, ...]] = {  # what to run: lines that must be in the 
     "streams --alone --rounds 1 --records 2000": ("| read, 1 KB |",),
     "streams_engine --seconds 0.1": ("compaction",),
     "conversion --records 1000 --rounds 1": ("| two converters |",),
+    "failover --failures 2": ("| PostgreSQL, the leader fails: exclusive service |",),
     "placement --nodes 20 --units 500": ("| one more unit |",),
     "shared_store --rounds 1": ("| writers | transactions ÷ inserts |", "| 16 |"),
     "store_faults --events 20000 --faults 12 --in-pairs": ("| embedded |", "| postgresql ", "| etcd ", "| zookeeper "),

@@ -32,7 +32,7 @@ app: plant
 services:
   web:
     command: [sleep, "86400"]
-    depends_on: {{db: ready}}
+    depends_on: {{db: {{condition: ready, follow: stop}}}}
     ready: spawned
     upgrade: {{healthy_for: 100ms, deadline: 10m}}
   db:
@@ -103,6 +103,17 @@ def test_a_service_waits_for_one_on_another_node_which_gets_the_release_meanwhil
             (first.root / "open").touch()
         done.result().good()
     assert programs(first, "plant") == {"web"}
+
+
+def test_a_service_restarts_and_stops_with_the_one_of_another_node(nodes: list[Site]) -> None:
+    first, edge = nodes
+    assert first.units()["web"]["run"] == "plant/web#1"
+    edge.hw("restart", "plant/db").good()
+    wait_for(lambda: first.until("web", "ready")["run"] == "plant/web#2", "its restart")
+    edge.hw("stop", "plant/db").good()
+    wait_for(lambda: not programs(first, "plant"), "its stop")
+    edge.hw("start", "plant/db").good()
+    assert first.until("web", "ready")["run"] == "plant/web#3"
 
 
 def test_a_task_starts_once_after_each_run_on_another_node_also_when_it_moves(nodes: list[Site]) -> None:

@@ -1,4 +1,4 @@
-"""`depends_on` and `after` between nodes: what one node tells, and what another one makes of it."""
+"""`depends_on`, `after` and `follow` between nodes: what one node tells, and what another one makes of it."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from headworks.model.elsewhere import Elsewhere, NodeInstances, OtherInstance, R
 from headworks.model.placement import Here, NodeChoice, Shares
 from headworks.model.releases import Deployment, Release, Rollout
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.state import Exit, Now, State, Status
+from headworks.model.state import Exit, Now, Request, State, Status
 from headworks.model.triggers import After, OnStart
 
 ANY, NOW = NodeChoice(), Now(1000.0, 1000.0)
@@ -50,8 +50,8 @@ def seen(*instances: OtherInstance, lives: bool = True) -> e.OthersSeen:
     return e.OthersSeen(Elsewhere("store", picture(told, dict.fromkeys(told, 1.0) if lives else {})))
 
 
-def reached(run: str, at: float = 1000.0, version: str = "1.0") -> e.OthersSeen:
-    return e.OthersSeen(Elsewhere("store", reached={FETCHED: Reached(run, at, version)}))
+def reached(run: str, at: float = 1000.0, version: str = "1.0", serial: int = 0) -> e.OthersSeen:
+    return e.OthersSeen(Elsewhere("store", reached={FETCHED: Reached(run, at, version, serial=serial)}))
 
 
 def ran(state: State, run: str) -> State:
@@ -145,6 +145,22 @@ def test_a_task_answers_each_run_once_also_after_it_has_moved() -> None:
     assert after(moved, reached("a/fetch#2", 900.0)).instances["a/count"].run is not None  # whatever the clocks show
 
 
+def test_a_task_does_not_answer_older_news_unless_the_store_was_restored() -> None:
+    state = after(node([FETCH, COUNT], count=None), e.UnitLeased("a/count", 1), reached("a/fetch#5", serial=5))
+    state = ran(state, "a/count#1")
+    assert after(state, reached("a/fetch#4", 1010.0, serial=4)).instances["a/count"].run is None
+    assert after(state, reached("a/fetch#6", 2000.0, serial=2)).instances["a/count"].run is not None
+
+
+def test_a_task_that_has_left_but_is_awaited_here_forgets_its_tenure() -> None:
+    """Else it would not take over its record when it returns, and lose the planned times in between."""
+    units = [replace(FETCH, node=ANY), COUNT]
+    state = after(node(units, count=None, fetch=None), e.UnitLeased("a/fetch", 1, "n1:0"))
+    without = node(units, count=None).spec
+    assert without is not None and state.trigger_states["a/fetch"].tenure
+    assert not after(state, e.ConfigApplied(without)).trigger_states["a/fetch"].tenure
+
+
 def test_on_the_same_node_it_hears_of_a_run_only_once() -> None:
     state = ran(after(node([FETCH, COUNT], count=None, fetch=None), e.UnitLeased("a/count", 1)), "a/fetch#1")
     assert state.instances["a/count"].run is None
@@ -155,3 +171,92 @@ def test_on_the_same_node_it_hears_of_a_run_only_once() -> None:
 def test_a_new_task_does_not_answer_a_run_of_an_earlier_release() -> None:
     state = after(node([FETCH, COUNT], count=None), e.UnitLeased("a/count", 1), reached("a/fetch#1", version="0.9"))
     assert state.instances["a/count"].run is None
+
+
+# --- `follow`
+
+
+def following(follow: Any, db: UnitSpec = DB) -> tuple[State, State]:
+    """A node on which `api` runs, and the one of the `db` that it follows."""
+    units = [db, replace(API, follows={"a/db": follow})]
+    there = ready(node(units, db=None), "a/db")
+    return ready(after(node(units, api=None), told(there)), "a/api"), there
+
+
+def ready(state: State, name: str) -> State:
+    run = state.instances[name].run
+    assert run is not None
+    return after(state, e.RunStarted(run.id, 5, 1000.0), e.RunReady(run.id))
+
+
+def told(there: State, name: str = "edge", *, lives: bool = True) -> e.OthersSeen:
+    return seen(*own_instances(there, ["a/db"], name), lives=lives)
+
+
+def asked(state: State, verb: Any) -> State:
+    """The request is made for `db`, and its run ends."""
+    state = after(state, e.Requested(Request("r", verb, ("a/db",), "ann", 1000.0)))
+    return after(state, e.RunEnded("a/db#1", Exit(signal="TERM"), 1.0))
+
+
+def crashed(state: State) -> State:
+    """`db` is running again."""
+    state = after(state, e.RunEnded("a/db#1", Exit(code=1), 100.0))
+    return ready(step(state, (), Now(1100.0, 1100.0)).state, "a/db")
+
+
+def why_stopped(state: State) -> str:
+    run = state.instances["a/api"].run
+    assert run is not None
+    return run.stop_cause
+
+
+@pytest.mark.parametrize("follow", ["restart", "stop"])
+def test_a_service_restarts_once_when_the_one_of_another_node_is_ready_again(follow: str) -> None:
+    here, there = following(follow)
+    here = after(here, told(there := asked(there, "restart")))
+    assert not why_stopped(here)
+    here = after(here, told(there := ready(there, "a/db")))
+    assert why_stopped(here) == "makes room: a/db was restarted"
+    here = ready(after(here, e.RunEnded("a/api#1", Exit(signal="TERM"), 1.0)), "a/api")
+    assert not why_stopped(after(here, told(there, lives=False), told(there)))
+
+
+@pytest.mark.parametrize(
+    ("follow", "stopped", "down", "crash"),
+    [
+        ("restart", "", "", ""),
+        ("stop", "a/db is stopped", "", ""),
+        ("end", "a/db has ended", "a/db has ended", "makes room: a/db has ended"),
+    ],
+)
+def test_a_service_stops_with_the_one_of_another_node(follow: str, stopped: str, down: str, crash: str) -> None:
+    here, there = following(follow)
+    assert why_stopped(after(here, told(asked(there, "stop")))) == stopped
+    assert why_stopped(after(here, told(there, lives=False))) == down
+    assert why_stopped(after(here, told(crashed(there)))) == crash
+
+
+def test_a_new_system_process_on_either_node_stops_nothing_and_misses_nothing() -> None:
+    here, there = following("end")
+    old = {"edge": NodeInstances(1.0, own_instances(there, ["a/db"], "edge"))}
+    assert not why_stopped(after(here, e.OthersSeen(Elsewhere("store", picture(old, {"edge": 2.0})))))
+    here = after(replace(here, elsewhere=Elsewhere()), e.OthersSeen(Elsewhere("away")))
+    assert not why_stopped(after(here, told(there)))
+    assert why_stopped(after(here, told(ready(asked(there, "restart"), "a/db")))) == "makes room: a/db was restarted"
+
+
+def test_a_service_restarts_when_the_other_one_has_moved() -> None:
+    here, there = following("restart")
+    here = after(here, seen(*(one for name in ("edge", "north") for one in own_instances(there, ["a/db"], name))))
+    assert not why_stopped(here), "it still runs on the old node, too"
+    assert why_stopped(after(here, told(there, "north"))) == "makes room: a/db was restarted"
+
+
+def test_a_service_restarts_when_the_other_one_has_come_to_its_node() -> None:
+    here, there = following("restart")
+    both = node([DB, replace(API, follows={"a/db": "restart"})], api=None, db=None).spec
+    assert both is not None
+    here = after(here, told(there, lives=False), e.ConfigApplied(both))
+    assert not why_stopped(here)
+    assert why_stopped(ready(here, "a/db")) == "makes room: a/db was restarted"

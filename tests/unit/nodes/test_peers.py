@@ -130,7 +130,7 @@ def test_a_stall_loses_no_answer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 
     async def stall() -> None:
         if who == "this node":
-            time.sleep(0.5)  # noqa: ASYNC251
+            time.sleep(0.5)
         else:
             await asyncio.sleep(0.5)
 

@@ -40,7 +40,6 @@ def told(node: NodeChoice | None, db: NodeChoice | None = None, **more: Any) -> 
         (ANY, None, {"triggers": (StoreChange("/user/a"),)}, "each node has its own /user/a"),
         (ANY, EACH, {"triggers": AFTER_DB}, "starts after db, which runs on every node"),
         (ANY, None, {"triggers": AFTER_DB, "instances": 2}, "would run again when it moves"),
-        (ANY, None, {"depends_on": {"shop/db": "ready"}, "follows": {"shop/db": "restart"}}, "follows db"),
         (ANY, None, {"depends_on": {"main/db": "ready"}}, "needs main/db, which is no part of the app"),
     ],
 )
@@ -55,6 +54,7 @@ def test_what_would_happen_twice_or_never_is_refused(
     ("node", "db", "more"),
     [
         (ANY, None, {"depends_on": {"shop/db": "ready"}}),
+        (ANY, None, {"depends_on": {"shop/db": "ready"}, "follows": {"shop/db": "restart"}}),
         (ANY, None, {"exclusive": True}),
         (ANY, None, {"triggers": HOURLY}),
         (ANY, None, {"triggers": HOURLY, "concurrency": 3}),

@@ -3,6 +3,10 @@
 Only units that another unit names in `depends_on` or `after`, and that may run on another node than that one, are told
 of. So a platform without them writes nothing here.
 
+A run may be told again: by the next system process, by the next node of its task, or by a write that arrives late. It
+must not replace a newer one then, or `after` would answer it twice. So the store knows what it was told, in an entry
+that takes turns at two keys, as the record of a task does (`task_store.py`).
+
 The keys: `model/elsewhere.py`. What follows from them: `core/elsewhere.py`.
 """
 
@@ -13,18 +17,20 @@ import asyncio
 from msgspec.structs import replace
 
 from headworks.core.elsewhere import own_instances, picture
-from headworks.model.elsewhere import AWAITED, REACHED, Elsewhere, NodeInstances, Reached
+from headworks.model.elsewhere import AWAITED, REACHED, TOLD, Elsewhere, NodeInstances, Reached, Told
 from headworks.model.events import OthersSeen, ReachedTold
 from headworks.model.keys import names_in
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import State
-from headworks.names import unit_of
+from headworks.names import run_number, unit_of
+from headworks.store import CreateRev, Delete, Op, Put, Store
 from headworks.system.loop.tasks import repeat
 from headworks.system.nodes.app_registry import ThisNode
 from headworks.system.nodes.mirror import Mirror, decode, encode
 
 GATHER_S = 0.05  # changes that come together are told together
 AGAIN_S = 0.5  # until the shared store has answered
+TOLD_NODES_MAX = 100
 
 
 class AwaitedUnits:
@@ -78,7 +84,7 @@ class AwaitedUnits:
     async def _tell_reached(self) -> None:
         for name, one in list(self._untold.items()):
             if self._told.get(name) != one.id:
-                await self._node.store.put(f"{REACHED}/{name}", encode(replace(one, node=self._node.name)))
+                await _tell_once(self._node.store, name, replace(one, node=one.node or self._node.name))
                 self._told[name] = one.id
             self._node.controller.report(ReachedTold(unit_of(one.run), (one.id,)))
             if self._untold[name] == one:
@@ -104,3 +110,24 @@ class AwaitedUnits:
         if known != self._heard:
             self._heard = known
             self._node.controller.report(OthersSeen(known))
+
+
+async def _tell_once(store: Store, name: str, run: Reached) -> None:
+    """Write a run, unless the store has had it or a later one of its node. Both the number and the clock must say so:
+    either may go back.
+    """
+    number = run_number(run.run)
+    while True:
+        entries = sorted((await store.list(f"{TOLD}/{name}")).entries, key=lambda entry: entry.create_rev)
+        before = decode(entries[-1].value, Told) if entries else Told()
+        runs = dict(before.runs)
+        last = runs.pop(run.node, None)
+        if last is not None and number <= last[0] and run.at <= last[1]:
+            return
+        told = Told(dict([*runs.items(), (run.node, (number, run.at))][-TOLD_NODES_MAX:]), before.serial + 1)
+        created = {f"{TOLD}/{name}/{turn}": 0 for turn in (0, 1)} | {one.key: one.create_rev for one in entries}
+        free, old = sorted(created, key=created.__getitem__)
+        ops: list[Op] = [Put(f"{REACHED}/{name}", encode(replace(run, serial=told.serial))), Put(free, encode(told))]
+        ops += [Delete(old)] if created[old] else []
+        if (await store.txn([CreateRev(key, rev) for key, rev in created.items()], ops)).ok:
+            return

@@ -6,7 +6,7 @@ Each write of the leader is refused by the store once another one leads. Only no
 can lead: while the first node keeps it, a leader elsewhere would only be another way to lose both.
 
 A leader that has just connected to the store gives nodes some time to report before it counts them as gone: after a
-restart of the store all of them have to connect again.
+restart of the store all of them have to connect again. A node that it has seen go, even before its election, is gone.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from headworks.core.shares.cluster import Cluster
 from headworks.core.shares.leader import Plan, decide
 from headworks.errors import Error
 from headworks.host.process_log import log
-from headworks.model.elsewhere import AWAITED, REACHED
+from headworks.model.elsewhere import AWAITED, REACHED, TOLD
 from headworks.model.keys import name_in
 from headworks.model.placement import Node
 from headworks.model.shares import NodeReport, NodeShare, SharedApp
@@ -160,7 +160,7 @@ class Leader:
                 self._gone[name] = None
             elif name == self._name and self._members.connected_s() < AGAIN_S:  # as after a power cut: it is here
                 self._gone[name], again_at = None, min(again_at, now + AGAIN_S)
-            elif name not in self._gone and now < since + PATIENCE_S:
+            elif name not in self._gone and name not in self._members.were_up and now < since + PATIENCE_S:
                 again_at = min(again_at, since + PATIENCE_S)
             elif self._gone.get(name) is None:
                 self._gone[name] = now
@@ -176,8 +176,9 @@ class Leader:
         for name, app in plan.apps.items():
             if app != self._apps.get(name):
                 if not app.current and app.rollout is None:  # its runs must not start anything when it comes back
-                    for entry in (await self._store.list(f"{REACHED}/{name}")).entries:
-                        await self._txn(leadership, [Delete(entry.key)])
+                    for prefix in (REACHED, TOLD):
+                        for entry in (await self._store.list(f"{prefix}/{name}")).entries:
+                            await self._txn(leadership, [Delete(entry.key)])
                 old = _forgotten(app, self._registry.releases.get(name, ()))
                 ops: list[Op] = [Delete(release_key(name, number)) for number in old]
                 ops.append(Put(state_key(name), encode(app)))

@@ -88,6 +88,7 @@ class Members:
         self._copied_at = 0.0  # since when another home is seen to run as this node
         self._entries: dict[str, dict[str, bytes]] = {}  # by prefix, as the store has them now
         self.seen: dict[str, Seen] = self._read()
+        self.were_up: set[str] = set()  # as the store has said since this node is connected
         self.trouble = ""  # why nothing is known of others
         self.cut_off_at = time.time()  # since when; 0 while the shared store answers
         self._connected_at = 0.0
@@ -160,6 +161,7 @@ class Members:
                 continue
             stays = before is not None and (before.alive is None) == (alive is None)
             seen[name] = Seen(member, alive, before.since_at if before and stays else now)
+        self.were_up |= {name for name, one in seen.items() if one.alive is not None}
         if seen == self.seen:
             return
         removed, self.seen = self.seen.keys() - seen.keys(), seen
@@ -244,6 +246,7 @@ class Members:
         if not self.trouble:
             log(f"{reason}; this node works on alone, and tries again")
         self.trouble, self.cut_off_at = reason, self.cut_off_at or time.time()
+        self.were_up.clear()
 
     async def leave(self) -> None:
         """Tell others at once that this node goes down, if the store answers."""

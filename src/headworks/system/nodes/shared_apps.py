@@ -269,8 +269,6 @@ def problems(release: Release) -> Iterator[str]:
 
 def _bound_together(unit: UnitSpec, other: UnitSpec) -> str:
     """Why a unit cannot be on another node than one that it needs; empty if it can."""
-    if other.full_name in unit.follows:
-        return f"follows {other.name}, which may run on another node: give both the same `node:`"
     if other.full_name not in _started_by(unit):
         return ""
     if other.node is not None and other.node.every:

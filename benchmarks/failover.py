@@ -1,0 +1,143 @@
+"""Failover: how long after the failure of a node its programs run on another one.
+
+    python benchmarks/failover.py                      # 100 failures with each store: ten minutes
+    python benchmarks/failover.py --failures 5 --stores embedded
+
+Real nodes on this machine have an ordinary and an exclusive service, with the usual lease of 6 s. At a random moment
+all processes of the node that runs them are stopped with SIGSTOP. So it falls silent as after a power cut: its
+connections stay open, and nothing tells the others. Each program writes down when it has started, and the time counts
+from the signal until then. Then the node is killed and started again, and the other one fails.
+
+With the embedded store a third node keeps it, and never fails. With PostgreSQL there are two nodes, and the one that
+fails is the leader: the other one has to be elected first. Several platforms work side by side, since they mostly wait.
+"""
+
+from __future__ import annotations
+
+import argparse
+import math
+import random
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from statistics import median
+
+import machine
+import psutil
+
+sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
+
+from headworks.client import Client
+from support.cli import Site
+from support.machines import machines
+from support.postgresql import postgresql
+from support.processes import end
+from support.waiting import wait_for
+
+TARGET_S = 7.5
+RENEWED_S = 2.0  # a lease is renewed so often; the failure comes at any moment in between
+FAILURES_EACH = 34  # of one platform
+STORES = {"embedded": "the first node's store", "postgresql": "PostgreSQL, the leader fails"}
+UNITS = {"api": "service", "writer": "exclusive service"}
+PROGRAM = 'read now _ < /proc/uptime; echo "$HEADWORKS_HOME $now" >> "$1"; exec sleep 86400\n'
+APP = """
+version: 1
+app: shop
+services:
+  api:
+    command: [sh, started.sh, {root}/api]
+    node: [a, b]
+    ready: spawned
+    upgrade: {{healthy_for: 100ms}}
+  writer:
+    command: [sh, started.sh, {root}/writer]
+    node: [a, b]
+    exclusive: true
+    ready: spawned
+    upgrade: {{healthy_for: 100ms}}
+"""
+
+
+def deploy(node: Site) -> None:
+    """Both services run on the node `a`."""
+    folder = node.root / "shop"
+    folder.mkdir()
+    (folder / "started.sh").write_text(PROGRAM)
+    (folder / "app.yaml").write_text(APP.format(root=node.root))
+    node.hw("node", "drain", "b").good()
+    node.hw("deploy", str(folder)).good()
+    node.hw("node", "drain", "b", "--end").good()
+
+
+def fail(node: Site, other: Site, root: Path) -> dict[str, float]:
+    """By unit, the seconds until it has started on the other node."""
+    boot = psutil.Process(node.pid("boot"))
+    processes = [boot, *boot.children(recursive=True)]
+    failed_at = time.clock_gettime(time.CLOCK_BOOTTIME)
+    for process in processes:
+        with suppress(psutil.NoSuchProcess):
+            process.suspend()
+
+    def started_at(unit: str) -> float:
+        home, at = (root / unit).read_text().splitlines()[-1].split()
+        return float(at) if home == str(other.home) and float(at) > failed_at else 0.0
+
+    try:
+        return {unit: wait_for(lambda unit=unit: started_at(unit), unit) - failed_at for unit in UNITS}  # type: ignore[misc]
+    finally:
+        end(processes)
+
+
+def is_back(node: Site, other: Site) -> bool:
+    """Whether a node is up, and has ended what the other one runs by now."""
+    states = {one["state"] for one in Client(other.home).call("GET", "/v1/nodes")["nodes"]}
+    return states == {"up"} and not any(one["app"] == "shop" for one in node.units().values())
+
+
+def platform(store: str, failures: int) -> list[dict[str, float]]:
+    """So many failures in one platform."""
+    with ExitStack() as closing:
+        server = closing.enter_context(postgresql(())) if store == "postgresql" else None
+        nodes = closing.enter_context(machines(*(() if server else ("first",)), "a", "b"))
+        if server is not None:
+            nodes[0].hw("store", "move", server.url("plant")).good()
+        deploy(nodes[0])
+        found, (node, other) = [], nodes[-2:]
+        for _ in range(failures):
+            time.sleep(random.uniform(0, RENEWED_S))
+            found.append(fail(node, other, nodes[0].root))
+            node.hw("up", "-d").good()
+            wait_for(lambda node=node, other=other: is_back(node, other), "the return of the node")  # type: ignore[misc]
+            node, other = other, node
+        return found
+
+
+def row(title: str, seconds: list[float]) -> str:
+    """A line of the table."""
+    p99 = sorted(seconds)[math.ceil(0.99 * len(seconds)) - 1]
+    cells = f"{median(seconds):.1f} s", f"{p99:.1f} s{' ✗' if p99 > TARGET_S else ''}", f"{max(seconds):.1f} s"
+    return f"| {title} | {' | '.join(cells)} | ≤ {TARGET_S} s |"
+
+
+def main() -> None:
+    options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    options.add_argument("--failures", type=int, default=100)
+    options.add_argument("--stores", nargs="+", choices=STORES, default=list(STORES))
+    given = options.parse_args()
+    many = math.ceil(given.failures / FAILURES_EACH)
+    parts = [len(range(number, given.failures, many)) for number in range(many)]
+    with ThreadPoolExecutor(many * len(given.stores)) as threads:
+        working = {store: [threads.submit(platform, store, part) for part in parts] for store in given.stores}
+    print(f"{machine.describe()}\n\n| {given.failures} failures each | median | p99 | longest | target for p99 |")
+    print("|---|---|---|---|---|")
+    for store, futures in working.items():
+        found = [one for future in futures for one in future.result()]
+        for unit, title in UNITS.items():
+            print(row(f"{STORES[store]}: {title}", [one[unit] for one in found]))
+    print("\n✗ misses its target")
+
+
+if __name__ == "__main__":
+    main()
