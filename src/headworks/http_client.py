@@ -136,6 +136,11 @@ def is_chunked(fields: Fields) -> bool:
     return fields.get(b"transfer-encoding", b"").lower() == b"chunked"
 
 
+def has_two_lengths(fields: Fields) -> bool:
+    """Whether a proxy and a server might disagree where a body ends: then it may hide another request."""
+    return b"content-length" in fields and b"transfer-encoding" in fields
+
+
 def read_chunks(file: BufferedIOBase) -> Iterator[bytes]:
     """The body of an answer that is sent in chunks, as they come."""
     while True:

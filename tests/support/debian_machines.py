@@ -1,6 +1,6 @@
 """Machines of a test's own: each has the programs of this one, but its own disk, network, systemd and users.
 
-They reach each other through one cable, and nothing else. What they change is in memory, and gone with them.
+They reach each other through one cable, or through a router that hides the second one, and nothing else. What they change is in memory, and gone with them.
 
     with debian_machines(tmp_path) as (first, second), traffic(first) as seen:
         first.run("/opt/kit/boot.sh")
@@ -18,9 +18,26 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from support.processes import started
 from support.systemd import systemd
 
 ADDRESSES = "10.78.0.1", "10.78.0.2"
+HIDDEN = "10.79.0.2"  # behind the router
+ROUTER = """
+ip address add 10.78.0.2/24 dev outside; ip address add 10.79.0.1/24 dev inside
+ip link set outside up; ip link set inside up
+echo 1 > /proc/sys/net/ipv4/ip_forward
+nft 'add table ip router; add chain ip router out {type nat hook postrouting priority 100;}'
+nft 'add rule ip router out oifname outside masquerade'
+nft 'add chain ip router in {type filter hook input priority 0; policy drop;}'
+nft 'add chain ip router through {type filter hook forward priority 0;}'
+nft 'add rule ip router through iifname outside ct state != established drop'
+"""
+ONLY_443 = """
+nft 'add table inet wall; add chain inet wall in {type filter hook input priority 0; policy drop;}'
+nft 'add rule inet wall in iifname lo accept; add rule inet wall in ct state established accept'
+nft 'add rule inet wall in tcp dport 443 accept'
+"""
 ENVIRONMENT = ["env", "-i", "HOME=/root", "USER=root", "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"]
 LISTEN = """
 import json, signal, socket, sys
@@ -64,20 +81,44 @@ class Machine(NamedTuple):
 
 
 @contextmanager
-def debian_machines(folder: Path) -> Iterator[tuple[Machine, Machine]]:
+def debian_machines(folder: Path, *, behind_router: bool = False) -> Iterator[tuple[Machine, Machine]]:
     """Two machines. Skips the test where there can be none."""
     with ExitStack() as stack:
         found, pids = [], []
-        for name, address in zip(("node1", "node2"), ADDRESSES, strict=True):
+        for name, address in zip(
+            ("node1", "node2"), (ADDRESSES[0], HIDDEN) if behind_router else ADDRESSES, strict=True
+        ):
             (folder / name).mkdir()
             inside = stack.enter_context(systemd(folder / name))
             pids.append(next(word.partition("=")[2] for word in inside if word.startswith("--target=")))
             found.append(Machine(name, address, inside, Path(f"/proc/{pids[-1]}/root")))
-        ends = [["name", "eth0", "netns", pid] for pid in pids]
-        subprocess.run(["ip", "link", "add", *ends[0], "type", "veth", "peer", *ends[1]], check=True)
+        if behind_router:
+            stack.enter_context(_router(*pids))
+        else:
+            _cable(("eth0", pids[0]), ("eth0", pids[1]))
         for machine in found:
             machine.run(f"hostname {machine.name}; ip address add {machine.address}/24 dev eth0; ip link set eth0 up")
+        if behind_router:
+            found[0].run(f"ip route add default via {ADDRESSES[1]}")
+            found[1].run("ip route add default via 10.79.0.1")
         yield found[0], found[1]
+
+
+def _cable(*ends: tuple[str, str]) -> None:
+    """Each end has a name, in the network of a process."""
+    one, other = (["name", name, "netns", pid] for name, pid in ends)
+    subprocess.run(["ip", "link", "add", *one, "type", "veth", "peer", *other], check=True)
+
+
+@contextmanager
+def _router(outside: str, inside: str) -> Iterator[None]:
+    """It translates addresses, and drops what the inside has not asked for without a word."""
+    with started(["unshare", "--net", "sh", "-c", "echo; exec sleep 86400"], stdout=subprocess.PIPE) as router:
+        assert router.stdout is not None and router.stdout.readline()
+        _cable(("eth0", outside), ("outside", str(router.pid)))
+        _cable(("eth0", inside), ("inside", str(router.pid)))
+        subprocess.run(["nsenter", "--net", f"--target={router.pid}", "sh", "-ec", ROUTER], check=True)
+        yield
 
 
 @contextmanager

@@ -16,7 +16,8 @@ from random import Random
 import pytest
 
 from headworks.cli.exit_codes import Exit
-from support.debian_machines import Machine, debian_machines, traffic
+from support import exclusive
+from support.debian_machines import ONLY_443, Machine, debian_machines, traffic
 from support.debian_programs import fetched, unpacked
 from support.sizes import FIRST_SEED, size
 from support.tidy import ROOT
@@ -52,6 +53,25 @@ server = HTTPServer(("", 0), Shop, bind_and_activate=False)
 server.socket = socket.socket(fileno=3)
 server.serve_forever()
 """
+APP = f"""
+version: 1
+app: shop
+release: "%s"
+env: {{BEATS: /tmp/beats, VERSION: "%s"}}
+services:
+  web:
+    command: [python3, web.py]
+    node: any
+    instances: 2
+    listen: {{http: "tcp://127.0.0.1:8080"}}
+    publish: {{port: 8080, name: {NAME}}}
+    upgrade: {{healthy_for: 100ms}}
+  writer:
+    command: [python3, -IS, beats.py, "1e9"]
+    node: any
+    exclusive: true
+    upgrade: {{healthy_for: 100ms}}
+"""
 HOME = "var/lib/headworks"
 
 
@@ -70,8 +90,8 @@ def kit(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @contextmanager
-def pair(folder: Path, kit: Path) -> Iterator[tuple[Machine, Machine]]:
-    with debian_machines(folder) as both:
+def pair(folder: Path, kit: Path, *, behind_router: bool = False) -> Iterator[tuple[Machine, Machine]]:
+    with debian_machines(folder, behind_router=behind_router) as both:
         for machine in both:
             shutil.copytree(kit, machine.root / "opt/kit")
         yield both
@@ -93,6 +113,12 @@ def added(machine: Machine) -> tuple[set[str], set[str]]:
 
 def nodes(machine: Machine) -> dict[str, str]:
     return {one["name"]: one["state"] for one in json.loads(machine.run("hw node ls --json"))["nodes"]}
+
+
+def programs(machine: Machine) -> dict[str, int]:
+    """The instances that run on this machine, with their pids."""
+    units = json.loads(machine.run(f"hw ps --json --node {machine.name} 2>/dev/null"))["units"]
+    return {f"{one['name']}.{one['instance'] or ''}".rstrip("."): one["pid"] for one in units if one["pid"]}
 
 
 def interrupt(machine: Machine, word: str, file: str) -> None:
@@ -150,7 +176,7 @@ def a_service_that_all_reach(first: Machine, second: Machine) -> None:
             wait_for(lambda machine=machine, ask=ask: "shop" in machine.run(ask), ask)
     asking = second.start("sh", "-ec", f"for i in $(seq 30); do {by_name % first.address} > /dev/null; done")
     for _ in range(3):
-        first.run("pkill -9 -o -x -f 'python3 web.py'; sleep 0.2")
+        first.run(f"kill -9 {min(programs(first).values())}; sleep 0.2")
     asking.communicate()
     assert asking.returncode == 0, "a request failed"
 
@@ -221,3 +247,78 @@ def test_one_command_sets_up_a_bare_machine_over_ssh(tmp_path: Path, kit: Path) 
         first.run(f"SUDO_USER=ann hw node add root@{second.address} --ssh '{ssh}' --label site=north")
         wait_for(lambda: nodes(first) == {"node1": "up", "node2": "up"}, "both nodes")
         assert "site=north" in second.run("hw node ls")
+
+
+def join(first: Machine, second: Machine) -> None:
+    """Both become nodes, behind firewalls that let in port 443 only."""
+    if shutil.which("nft", path="/usr/sbin") is None:
+        pytest.skip("needs the package nftables")
+    for machine in (first, second):
+        machine.run(f"set -e; {ONLY_443}")
+    line = first.run("/opt/kit/boot.sh").splitlines()[-1].strip().removeprefix("sudo ")
+    second.run(f"cd /opt/kit && {line}")
+    wait_for(lambda: nodes(first) == {"node1": "up", "node2": "up"} == nodes(second), "both nodes")
+
+
+def deploy(machine: Machine, release: str) -> None:
+    folder = machine.root / "srv/shop"
+    folder.mkdir(exist_ok=True)
+    for name, text in {"app.yaml": APP % (release, release), "web.py": WEB, "beats.py": exclusive.PROGRAM}.items():
+        (folder / name).write_text(text)
+    machine.run("hw deploy /srv/shop")
+
+
+def serves(machine: Machine) -> bool:
+    """Whether a browser gets each of several answers there."""
+    ask = f"curl -skf -m 20 --resolve {NAME}:443:{machine.address} https://{NAME}/"
+    return machine.run(f"set -e; for i in 1 2 3 4; do {ask}; done") == "shop" * 4
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(900)
+def test_S3_N5_all_works_through_port_443_and_both_machines_serve_without_their_cable(
+    tmp_path: Path, kit: Path
+) -> None:
+    with pair(tmp_path, kit) as (first, second):
+        with traffic(first) as seen:
+            join(first, second)
+            deploy(first, "1.0")
+            first.run("hw node drain node1; hw node drain node1 --end")
+            deploy(second, "1.1")
+            first.run("hw restart shop/web && hw logs && hw events && hw why shop/writer && hw status")
+            assert all(wait_for(lambda one=one: serves(one), "answers") for one in (first, second))
+            assert "writer" in programs(second) and len(programs(first)) == 1
+            second.run("ip link set eth0 down")
+            assert serves(first) and serves(second)
+            wait_for(lambda: programs(first).keys() == {"web.1", "web.2", "writer"}, "the replacements")
+            assert serves(first) and serves(second) and "writer" not in programs(second)
+            second.run("ip link set eth0 up")
+            wait_for(lambda: not programs(second) and nodes(second) == nodes(first), "one place for each instance")
+            wait_for(lambda: serves(second), "answers of the other machine")
+        assert seen == {"tcp 443"}
+        beats = tmp_path / "beats"
+        beats.write_text("".join(lines_of(machine) for machine in (first, second)))
+    found = exclusive.lives(beats)
+    assert len({one.home for one in found}) == 2 and not list(exclusive.overlaps(found, "writer"))
+
+
+def lines_of(machine: Machine) -> str:
+    """What `writer` has written there. Both machines have the same home, and the clock of this one."""
+    text = (machine.root / "tmp/beats").read_text().rpartition("\n")[0]
+    return f"{text}\n".replace(f"/{HOME}", machine.name)
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(900)
+def test_a_machine_behind_a_router_is_a_node(tmp_path: Path, kit: Path) -> None:
+    """It reaches the first one, which cannot reach it."""
+    with pair(tmp_path, kit, behind_router=True) as (first, second):
+        join(first, second)
+        for release in ("1.0", "1.1"):
+            deploy(first, release)
+            assert all(len(programs(one).keys() - {"writer"}) == 1 for one in (first, second))
+        assert "@node1" in second.run("hw ps")
+        assert "cannot reach the node node2" in first.run("hw ps")
+        assert all(wait_for(lambda one=one: serves(one), "answers") for one in (first, second))
+        assert "node2 is empty" in first.run("hw node drain node2")
+        assert not programs(second) and wait_for(lambda: serves(second), "answers of the other machine")

@@ -19,6 +19,7 @@ from starlette.responses import Response
 from starlette.routing import Route, WebSocketRoute
 
 from headworks.errors import Denied, Error, NotFound, Refused
+from headworks.http_client import has_two_lengths
 from headworks.http_server import error_response, json_response
 from headworks.nodes.calls import NO_MEMBER, STORE_PATH
 from headworks.system.api import all_nodes, channel, live, node_answers
@@ -28,7 +29,6 @@ from headworks.system.api.request_body import is_for_units, unit_of
 from headworks.system.nodes import served_store
 
 ENDPOINTS = endpoints()  # all that they need is imported before the first call
-TWO_LENGTHS = {b"content-length", b"transfer-encoding"}
 
 
 def application(context: ApiContext) -> Any:
@@ -133,7 +133,7 @@ class _NodeGuard:
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
         kind, _, name = scope["client"][0].partition(":")
-        if scope["type"] == "http" and {name for name, _ in scope["headers"]} >= TWO_LENGTHS:  # it may hide another
+        if scope["type"] == "http" and has_two_lengths(dict(scope["headers"])):
             response = error_response(Refused("cannot read a request with Content-Length and Transfer-Encoding"))
             response.headers["connection"] = "close"
             await response(scope, receive, send)

@@ -258,6 +258,7 @@ async def _awake_timeout(timeout_s: float) -> AsyncIterator[None]:
     answer may have arrived meanwhile, or the question may not have left yet.
     """
     loop = asyncio.get_running_loop()
+    timer: asyncio.Handle
 
     def tick(left_s: float) -> None:
         nonlocal timer
