@@ -1,6 +1,7 @@
 """Machines of a test's own: each has the programs of this one, but its own disk, network, systemd and users.
 
-They reach each other through one cable, or through a router that hides the second one, and nothing else. What they change is in memory, and gone with them.
+They reach each other through one cable, or through a router that hides the second one, and nothing else. What they
+change is in memory, and gone with them.
 
     with debian_machines(tmp_path) as (first, second), traffic(first) as seen:
         first.run("/opt/kit/boot.sh")

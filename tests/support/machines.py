@@ -6,15 +6,21 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
 from support.cli import SLEEPER, Site, site
+from support.disks import mounted
 from support.ports import free_port
 from support.processes import end, end_tree, with_environment
 
 
 @contextmanager
-def machines(*names: str, alone: Callable[[Site], object] = lambda _: None) -> Iterator[list[Site]]:
-    """A site for each node. The first one has a platform.yaml and the shared store. It does `alone` at first."""
+def machines(*names: str, alone: Callable[[Site], object] = lambda _: None, disk: str = "") -> Iterator[list[Site]]:
+    """A site for each node. The first one has a platform.yaml and the shared store. It does `alone` at first.
+    `disk`: each home is a small disk with these options.
+    """
     with ExitStack() as closing:
         sites = [closing.enter_context(site()) for _ in names]
+        for machine in sites if disk else ():
+            closing.enter_context(mounted(machine.home, disk))
+            closing.callback(machine.hw, "down")
         sites[0].up(SLEEPER)
         alone(sites[0])
         invite = ("node", "invite", "--json")

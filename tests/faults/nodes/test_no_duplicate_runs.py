@@ -1,5 +1,6 @@
 """Three nodes on this machine, of which everything is killed or stopped in turn: no exclusive service ever lives twice,
-and each planned time is run once.
+and each planned time is run once. At night the same with PostgreSQL, so that the leader fails, too; then that server
+crashes or is replaced by its standby, disks fill up, and clocks differ.
 """
 
 from __future__ import annotations
@@ -7,18 +8,23 @@ from __future__ import annotations
 import math
 import random
 import signal
+import subprocess
 import time
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
 import psutil
+import pytest
 
 from support import exclusive
 from support.cli import Site
+from support.disks import fill
+from support.fake_time import FakeClock
 from support.machines import machines, power_off
+from support.postgresql import Server, postgresql, program
 from support.processes import with_environment
 from support.sizes import FIRST_SEED, size
 from support.waiting import wait_for
@@ -76,15 +82,19 @@ class Trouble:
     def round(self) -> None:
         free = [node for node in self.nodes if node not in self.stopped]
         if free:
-            edges = [node for node in free if node is not self.nodes[0]]  # the first one stops all others, too
-            node = self.random.choice(edges if edges and self.random.random() < 0.85 else free)
-            only_store = self.stop_system, self.kill_system
-            more = self.kill_boot, self.stop_boot, self.stop_node, self.lose_power
-            kind = self.random.choice(only_store if node is self.nodes[0] else (*only_store, *more))
+            node, kind = self.choose(free)
             self.done.append(f"{time.clock_gettime(time.CLOCK_BOOTTIME):.2f} {kind.__name__} {node.home}")
             kind(node)
         time.sleep(self.random.uniform(0.1, 0.6))
         self.go_on(time.monotonic())
+
+    def choose(self, free: list[Site]) -> tuple[Site, Callable[[Site], None]]:
+        edges = [node for node in free if node is not self.nodes[0]]  # the first one stops all others, too
+        node = self.random.choice(edges if edges and self.random.random() < 0.85 else free)
+        return node, self.random.choice(self.kinds()[:2] if node is self.nodes[0] else self.kinds())
+
+    def kinds(self) -> list[Callable[[Site], None]]:
+        return [self.stop_system, self.kill_system, self.kill_boot, self.stop_boot, self.stop_node, self.lose_power]
 
     def go_on(self, now: float) -> None:
         """Continue what was stopped for long enough."""
@@ -122,6 +132,46 @@ class Trouble:
         node.hw("up", "-d").good()
 
 
+class ServerTrouble(Trouble):
+    """With the store on a server, any node may fail. `clocks`: those of the nodes."""
+
+    def __init__(self, nodes: list[Site], server: Server, clocks: dict[Site, FakeClock]) -> None:
+        super().__init__(nodes)
+        self.server, self.clocks = server, clocks
+
+    def choose(self, free: list[Site]) -> tuple[Site, Callable[[Site], None]]:
+        more = self.crash_server, self.replace_server, self.fill_disk, self.advance_clock, self.stay_off
+        return self.random.choice(free), self.random.choice([*self.kinds(), *more])
+
+    def lose_power(self, node: Site, for_s: float = 0.0) -> None:
+        power_off(node)
+        time.sleep(for_s)
+        node.hw("up", "-d", env=self.clocks[node].environment).good()
+
+    def stay_off(self, node: Site) -> None:
+        self.lose_power(node, 8.0)  # another one leads then
+
+    def crash_server(self, _: Site) -> None:
+        self.server.kill()
+        self.server.start()
+
+    def replace_server(self, _: Site) -> None:
+        """It comes back as a standby that is promoted: on another timeline, which makes another epoch of the store."""
+        self.server.kill()
+        (self.server.folder / "data/standby.signal").touch()
+        self.server.start()
+        promote = program("psql"), self.server.url("plant"), "-c", "SELECT pg_promote()"
+        subprocess.run(promote, check=True, capture_output=True)
+
+    def fill_disk(self, node: Site) -> None:
+        fill(node.home / "filler")
+        time.sleep(self.random.choice((0.5, LEASE_S)))
+        (node.home / "filler").unlink()
+
+    def advance_clock(self, node: Site) -> None:
+        self.clocks[node].advance(2)
+
+
 def _process(node: Site, name: str) -> psutil.Process:
     """It may just be started again."""
     return wait_for(lambda: psutil.Process(node.pid(name)), f"{name} of {node.home}")
@@ -140,16 +190,41 @@ def test_exclusive_units_never_overlap_and_planned_times_are_run_once() -> None:
         nodes[0].hw("node", "drain", "edge-2").good()  # what moves in order must not overlap either
         assert not any(unit["pid"] for unit in nodes[2].units().values())
         nodes[0].hw("node", "drain", "edge-2", "--end").good()
-        trouble = Trouble(nodes)
+        check(Trouble(nodes), file)
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(3600)
+def test_the_same_while_leaders_postgresql_disks_and_clocks_fail() -> None:
+    with ExitStack() as closing:
+        server = closing.enter_context(postgresql())
+        nodes = closing.enter_context(machines("first", "edge-1", "edge-2", disk="size=64m,mode=700"))
+        nodes[0].hw("store", "move", server.url("plant")).good()
+        trouble = ServerTrouble(nodes, server, {node: FakeClock(node.root / "clock") for node in nodes})
+        for number, node in enumerate(nodes):
+            trouble.clocks[node].advance(5 * number)
+            trouble.lose_power(node)
+        deploy(nodes[0], nodes[0].root / "beats")
+        check(trouble, nodes[0].root / "beats")
+
+
+def check(trouble: Trouble, file: Path) -> None:
+    """Make the trouble, and read what the programs have written meanwhile."""
+    try:
         for _ in range(0, ROUNDS, TOGETHER):
             for _ in range(TOGETHER):
                 trouble.round()
             trouble.go_on(math.inf)
             now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
             wait_for(partial(_all_run, file, now), "all units to run again")
-        found = exclusive.lives(file)
-        told = [line for node in nodes for line in node.hw("events", "--kind", "RunFailed").out.splitlines()]
-    print(*trouble.done, sep="\n")
+    except AssertionError:
+        print(*(trouble.nodes[0].hw(*words).out for words in (("ps",), ("node", "ls"))), sep="\n")
+        raise
+    finally:
+        trouble.go_on(math.inf)
+        print(*trouble.done, sep="\n")
+    found = exclusive.lives(file)
+    told = [line for node in trouble.nodes for line in node.hw("events", "--kind", "RunFailed").out.splitlines()]
     for unit in WRITERS:
         assert not list(exclusive.overlaps(found, unit))
     for unit in TASKS:
@@ -163,11 +238,11 @@ def test_exclusive_units_never_overlap_and_planned_times_are_run_once() -> None:
 
 
 def _all_run(file: Path, since: str) -> bool:
-    return all(_has_run(file, name, since) for name in (*WRITERS, *TASKS))
+    now, found = time.clock_gettime(time.CLOCK_BOOTTIME), exclusive.lives(file)
+    return all(_has_run(found, name, since, now) for name in (*WRITERS, *TASKS))
 
 
-def _has_run(file: Path, unit: str, since: str) -> bool:
+def _has_run(found: list[exclusive.Life], unit: str, since: str, now: float) -> bool:
     """Whether a service lives, or a task was run for a time since then."""
-    now = time.clock_gettime(time.CLOCK_BOOTTIME)
-    mine = [one for one in exclusive.lives(file) if one.unit == unit]
+    mine = [one for one in found if one.unit == unit]
     return any(one.nominal_at > since or (one.nominal_at == "0" and one.last > now - 0.5) for one in mine)

@@ -255,7 +255,7 @@ def join(first: Machine, second: Machine) -> None:
         pytest.skip("needs the package nftables")
     for machine in (first, second):
         machine.run(f"set -e; {ONLY_443}")
-    line = first.run("/opt/kit/boot.sh").splitlines()[-1].strip().removeprefix("sudo ")
+    line = first.run("/opt/kit/boot.sh 2>&1").splitlines()[-1].strip().removeprefix("sudo ")
     second.run(f"cd /opt/kit && {line}")
     wait_for(lambda: nodes(first) == {"node1": "up", "node2": "up"} == nodes(second), "both nodes")
 
