@@ -101,6 +101,12 @@ class Link:
         self.is_down = False
         self.loses = 0.0  # chance that the answer to a write is lost
         self.on_their_way: list[asyncio.Future[None]] = []
+        self.holds_back: Callable[[Txn], bool] = lambda _: False  # such writes arrive when a test wants it
+        self.held_back: list[Txn] = []
+
+    def lead_to(self, engine: Memory) -> None:
+        """Another store answers from now on."""
+        self._engine = engine
 
     async def _call(self, work: Callable[[], Awaitable[T]], *, writes: bool = False) -> T:
         await asyncio.sleep(self._random.uniform(0.0005, 0.005))
@@ -121,6 +127,9 @@ class Link:
         return await self._call(lambda: self._engine.list(want))
 
     async def txn(self, txn: Txn, timeout_s: float) -> Any:
+        if self.holds_back(txn):
+            self.held_back.append(txn)
+            raise Unknown("the answer did not come")
         if self._random.random() < self.loses / 3:  # it arrives late, perhaps after the death of the caller
             late = asyncio.sleep(self._random.uniform(0.5, 12.0))
             self.on_their_way.append(asyncio.ensure_future(self._arrive(late, txn, timeout_s)))

@@ -6,13 +6,17 @@ The tests share the two nodes and the app, and leave both running.
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import msgspec
 import pytest
 
+from headworks.model.shares import FetchTask
 from headworks.nodes.calls import connect
 from headworks.nodes.download import download
 from headworks.nodes.identity import load
@@ -77,6 +81,15 @@ def test_an_app_is_spread_over_two_machines(nodes: list[Site]) -> None:
     for machine in nodes:
         (shop,) = [one for one in machine.hw("app", "ls", "--json").json["apps"] if one["name"] == "shop"]
         assert shop["instances"] == {"api.1": ["edge"], "api.2": ["first"], "db": ["first"]}
+
+
+def test_U5_a_node_refuses_a_source_with_another_digest(nodes: list[Site]) -> None:
+    identity = load(nodes[1].home)
+    assert identity is not None
+    task = FetchTask("shop", 99, "1.0", "0" * 64, "", "ann", 0.0, (("first", identity.first_peer.address),))
+    command = [sys.executable, "-m", "headworks.cli.releases.fetching", nodes[1].home, msgspec.json.encode(task)]
+    done = subprocess.run(command, env=nodes[1].environment(), capture_output=True, text=True, check=False)
+    assert done.returncode and "what was received is another release" in done.stderr
 
 
 def test_a_release_that_is_deployed_anywhere_reaches_all(nodes: list[Site]) -> None:

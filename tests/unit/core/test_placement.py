@@ -74,6 +74,21 @@ def test_a_unit_without_a_node_has_a_reason(choice: NodeChoice | None, needs: Ne
     assert shares.reasons == {"shop/api": reason} and not any(shares.by_node.values())
 
 
+def test_instances_are_spread_also_when_one_node_has_far_more_units() -> None:
+    own = NodeChoice(names=("n1",))
+    units = {f"a/u{n}": UnitSpec("a", f"u{n}", "service", ("x",), "/", node=own) for n in range(5)}
+    units["a/api"] = UnitSpec("a", "api", "service", ("x",), "/", node=NodeChoice(), instances=2)
+    shares = place(units, {name: Node(name) for name in ("n1", "n2")}, Shares(), 0.0)
+    assert all("a/api" in share for share in shares.by_node.values())
+
+
+def test_a_node_with_an_old_boot_gets_no_exclusive_unit() -> None:
+    writer = UnitSpec("a", "writer", "service", ("x",), "/", node=NodeChoice(), exclusive=True)
+    old = {"n1": Node("n1", ends_runs=False)}
+    assert "cannot end exclusive units in time" in place({"a/writer": writer}, old, Shares(), 0.0).reasons["a/writer"]
+    assert place({"a/writer": writer}, {**old, "n2": Node("n2")}, Shares(), 0.0).by_node["n2"] == {"a/writer": None}
+
+
 def test_a_reason_names_a_few_nodes() -> None:
     known = {f"n{number}": Node(f"n{number}", memory_bytes=(100 + number) * MB) for number in range(9)}
     shares = place(by_name(unit("api", needs=Needs(500 * MB))), known, Shares(), 0.0)

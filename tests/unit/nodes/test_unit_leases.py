@@ -1,0 +1,111 @@
+"""Leases and task records of simulated nodes, in orders of events that random faults seldom produce."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+import pytest
+
+from headworks.core.shares.own_share import KnownShare, refusal
+from headworks.model.leases import TASKS
+from headworks.model.placement import NodeChoice
+from headworks.model.shares import AppShare, NodeShare
+from headworks.model.specs import UnitSpec
+from headworks.model.triggers import Every, OnStart
+from headworks.store import Put
+from headworks.store.types import Txn
+from headworks.system.nodes.unit_leases import OLD_BOOT
+from support.simulated_nodes import Behaviour, SimulatedSystem, World, simulated_time, violations
+from support.store_memory import Memory
+
+ANY, ALL = NodeChoice(), Every(every_s=5.0, missed="all", overlap="buffer_all")
+WRITER = UnitSpec("a", "writer", "service", ("x",), "/", node=ANY, exclusive=True, lease_s=6.0, triggers=(OnStart(),))
+TASK = UnitSpec("a", "task", "task", ("x",), "/", node=ANY, triggers=(ALL,))
+
+
+def after(unit: UnitSpec, happen: Callable[[World], Awaitable[None]]) -> World:
+    """A world in which `n1` has had the unit for a while before this happened. No promise was broken in it."""
+
+    async def live(world: World) -> None:
+        await world.admit()
+        for node in world.nodes.values():
+            node.power_on()
+        world.move(unit.full_name, "n1")
+        await asyncio.sleep(12)
+        await happen(world)
+        await asyncio.sleep(20)
+
+    with simulated_time() as loop:
+        behaviour = Behaviour(lambda _: 1.0 if unit.kind == "task" else 1e9, stops_in_s=3.0)
+        world = World(0, {unit.full_name: unit}, {unit.full_name: behaviour}, loop, ("n1", "n2"))
+        loop.run_until_complete(live(world))
+        assert not list(violations(world))
+        return world
+
+
+def is_record(txn: Txn) -> bool:
+    return any(isinstance(op, Put) and op.key.startswith(TASKS) for op in txn.then)
+
+
+def test_a_planned_move_waits_for_the_end_of_the_run() -> None:
+    async def happen(world: World) -> None:
+        world.move("a/writer", "n2")
+
+    first, second = after(WRITER, happen).processes
+    assert not first.lease_is_over and second.node == "n2"
+
+
+def test_a_restored_store_does_not_know_who_runs_a_unit_so_its_lease_is_waited_for() -> None:
+    async def happen(world: World) -> None:
+        world.nodes["n1"].link.is_down = True
+        world.nodes["n2"].link.lead_to(Memory(store_id="s", epoch=2))
+        world.move("a/writer", "n2")
+
+    assert [one.node for one in after(WRITER, happen).processes] == ["n1", "n2"]
+
+
+def test_a_boot_that_cannot_end_runs_starts_no_exclusive_unit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(SimulatedSystem, "ends_runs", False)
+    world = after(WRITER, lambda _: asyncio.sleep(0))
+    system = world.nodes["n1"].system
+    assert not world.processes and system is not None and system.state.instances["a/writer"].reason == OLD_BOOT
+
+
+def test_a_record_that_arrives_late_repeats_no_planned_time() -> None:
+    async def happen(world: World) -> None:
+        link = world.nodes["n1"].link
+        link.holds_back = lambda txn: is_record(txn) and not link.held_back
+        await asyncio.sleep(20)
+        world.nodes["n1"].power_off()
+        assert not (await world.store.txn(link.held_back[0], 1.0)).ok
+        world.move("a/task", "n2")
+
+    assert after(TASK, happen).processes[-1].node == "n2"
+
+
+def test_a_node_that_has_lost_a_task_cannot_write_its_record() -> None:
+    async def happen(world: World) -> None:
+        link = world.nodes["n1"].link
+        link.holds_back = is_record
+        await asyncio.sleep(5)
+        world.nodes["n1"].power_off()
+        await asyncio.sleep(7)
+        assert not (await world.store.txn(link.held_back[0], 1.0)).ok
+
+    after(TASK, happen)
+
+
+@pytest.mark.parametrize(
+    ("found", "reason"),
+    [
+        (KnownShare("s", 1, 11, seen=21), ""),
+        (KnownShare("new", 1, 11, seen=21), "it is another store than before"),
+        (KnownShare("s", 2, 11, seen=21), "it was restored from a backup"),
+        (KnownShare("s", 1, 9, seen=21), "it is older than what this node has seen"),
+        (KnownShare("s", 1, 11, seen=19), "it is older than what this node has seen"),
+    ],
+)
+def test_only_a_newer_share_of_the_same_store_empties_a_node(found: KnownShare, reason: str) -> None:
+    known = KnownShare("s", 1, 10, NodeShare({"a": AppShare(1, {"writer": None}, "r")}), seen=20)
+    assert refusal(known, found) == reason
