@@ -38,7 +38,6 @@ from support.waiting import wait_for
 
 TARGET_S = 7.5
 RENEWED_S = 2.0  # a lease is renewed so often; the failure comes at any moment in between
-FAILURES_EACH = 34  # of one platform
 STORES = {"embedded": "the first node's store", "postgresql": "PostgreSQL, the leader fails"}
 UNITS = {"api": "service", "writer": "exclusive service"}
 PROGRAM = 'read now _ < /proc/uptime; echo "$HEADWORKS_HOME $now" >> "$1"; exec sleep 86400\n'
@@ -124,9 +123,10 @@ def row(title: str, seconds: list[float]) -> str:
 def main() -> None:
     options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     options.add_argument("--failures", type=int, default=100)
+    options.add_argument("--platforms", type=int, default=3, help="side by side, for each store")
     options.add_argument("--stores", nargs="+", choices=STORES, default=list(STORES))
     given = options.parse_args()
-    many = math.ceil(given.failures / FAILURES_EACH)
+    many = min(given.platforms, given.failures)
     parts = [len(range(number, given.failures, many)) for number in range(many)]
     with ThreadPoolExecutor(many * len(given.stores)) as threads:
         working = {store: [threads.submit(platform, store, part) for part in parts] for store in given.stores}
