@@ -56,6 +56,15 @@ def test_a_planned_move_waits_for_the_end_of_the_run() -> None:
     assert not first.lease_is_over and second.node == "n2"
 
 
+def test_a_node_that_is_cut_off_kills_its_run_a_second_before_the_next_one() -> None:
+    async def happen(world: World) -> None:
+        world.nodes["n1"].link.is_down = True
+        world.move("a/writer", "n2")
+
+    first, second = after(WRITER, happen).processes
+    assert first.lease_is_over and first.ended_at is not None and 1.0 <= second.started_at - first.ended_at < 1.5
+
+
 def test_a_restored_store_does_not_know_who_runs_a_unit_so_its_lease_is_waited_for() -> None:
     async def happen(world: World) -> None:
         world.nodes["n1"].link.is_down = True
