@@ -89,6 +89,12 @@ def fail(node: Site, other: Site, root: Path) -> dict[str, float]:
         end(processes)
 
 
+def has_both(node: Site) -> bool:
+    """Whether both services run on a node."""
+    units = node.units()
+    return all(units.get(unit, {}).get("pid") for unit in UNITS)
+
+
 def is_back(node: Site, other: Site) -> bool:
     """Whether a node is up, and has ended what the other one runs by now."""
     states = {one["state"] for one in Client(other.home).call("GET", "/v1/nodes")["nodes"]}
@@ -106,6 +112,8 @@ def platform(store: str, failures: int) -> list[dict[str, float]]:
         found, (node, other) = [], nodes[-2:]
         for _ in range(failures):
             time.sleep(random.uniform(0, RENEWED_S))
+            if not has_both(node):
+                sys.exit("the services have moved without a failure: is this machine too busy to renew leases?")
             found.append(fail(node, other, nodes[0].root))
             node.hw("up", "-d").good()
             wait_for(lambda node=node, other=other: is_back(node, other), "the return of the node")  # type: ignore[misc]

@@ -29,6 +29,7 @@ WHOLE_S = 30.0  # longer than a run takes
 NGINX = "nginx", "nginx-common", "libnginx-mod-stream"
 UNIT = "version: 1\nplatform: headworks\nservices: {own: {command: [sleep, '86321']}}\n"
 NAME = "shop.example.com"
+HOME = "var/lib/headworks"
 SHOP = f"""
 version: 1
 platform: headworks
@@ -57,7 +58,7 @@ APP = f"""
 version: 1
 app: shop
 release: "%s"
-env: {{BEATS: /tmp/beats, VERSION: "%s"}}
+env: {{BEATS: /{HOME}/beats, VERSION: "%s"}}
 services:
   web:
     command: [python3, web.py]
@@ -72,7 +73,6 @@ services:
     exclusive: true
     upgrade: {{healthy_for: 100ms}}
 """
-HOME = "var/lib/headworks"
 
 
 @pytest.fixture(scope="module")
@@ -304,7 +304,7 @@ def test_S3_N5_all_works_through_port_443_and_both_machines_serve_without_their_
 
 def lines_of(machine: Machine) -> str:
     """What `writer` has written there. Both machines have the same home, and the clock of this one."""
-    text = (machine.root / "tmp/beats").read_text().rpartition("\n")[0]
+    text = (machine.root / HOME / "beats").read_text().rpartition("\n")[0]
     return f"{text}\n".replace(f"/{HOME}", machine.name)
 
 
