@@ -223,3 +223,15 @@ async def test_a_candidate_whose_lease_ends_stops_waiting(engines: Engines) -> N
         with pytest.raises(LeaseNotFound):
             await candidate
         leading.release()
+
+
+@asynchronous
+async def test_no_key_can_be_put_under_a_lease_that_is_not_there(engines: Engines) -> None:
+    """Such a key would stay for ever."""
+    async with engines.open() as store:
+        lease = await store.lease(60, keep=False)
+        await lease.revoke()
+        for unknown in (lease.id, lease.id ^ 2):
+            with pytest.raises(LeaseNotFound):
+                await store.put("/a", b"", lease=unknown)
+        assert (await store.get("/a")).entry is None

@@ -120,6 +120,7 @@ async def test_reads_in_a_transaction_come_before_its_writes(engines: Engines) -
         assert isinstance(got, GetResult)
         assert [entry.value for entry in listed.entries] == [b"1"]
         assert got.value == b"1"
+        assert listed.rev == got.rev < done.rev
 
 
 @pytest.mark.parametrize(

@@ -21,6 +21,7 @@ from headworks.store.errors import Compacted, HistoryLost, NotSent, Unknown
 from headworks.store.lease import boottime
 from headworks.store.postgresql import connections, follower
 from headworks.store.postgresql.engine import TABLES, Postgresql, PostgresqlOptions
+from headworks.store.postgresql.requests import end_request
 from support import store_workload
 from support.postgresql import USER, postgresql
 from support.relay import relay
@@ -311,6 +312,21 @@ async def test_leases_need_no_common_clock(postgresql_engines: PostgresqlEngines
         assert len(seen.leases) == 4
         assert check(seen, await history(slow)) == []
         assert check(History(), await history(fast)) == []
+
+
+@asynchronous
+async def test_a_beat_in_the_last_moment_saves_its_lease(postgresql_engines: PostgresqlEngines) -> None:
+    """A node has decided to end it, and its request arrives after the next beat."""
+    async with postgresql_engines.open() as store:
+        lease = await store.lease(60, keep=False)
+        await store.put("/a", b"", lease=lease.id)
+        for is_renewed in (True, False):
+            ((beat,),) = postgresql_engines.execute("SELECT beat FROM headworks.lease")
+            if is_renewed:
+                await lease.keep_alive()
+            await store.engine._writer.do(partial(end_request, lease.id, beat), 0, 60.0)  # type: ignore[attr-defined]
+            assert bool((await store.get("/a")).entry) == is_renewed
+        lease.release()
 
 
 GATE = 4711  # a lock that the test holds
