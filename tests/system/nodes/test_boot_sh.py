@@ -293,13 +293,21 @@ def test_S3_N5_all_works_through_port_443_and_both_machines_serve_without_their_
             wait_for(lambda: programs(first).keys() == {"web.1", "web.2", "writer"}, "the replacements")
             assert serves(first) and serves(second) and "writer" not in programs(second)
             second.run("ip link set eth0 up")
-            wait_for(lambda: not programs(second) and nodes(second) == nodes(first), "one place for each instance")
+            wait_for(lambda: agree(first, second), "one place for each instance")
             wait_for(lambda: serves(second), "answers of the other machine")
         assert seen == {"tcp 443"}
         beats = tmp_path / "beats"
         beats.write_text("".join(lines_of(machine) for machine in (first, second)))
     found = exclusive.lives(beats)
     assert len({one.home for one in found}) == 2 and not list(exclusive.overlaps(found, "writer"))
+
+
+def agree(first: Machine, second: Machine) -> bool:
+    """Both are up, and each instance runs once. If not, the error says what they have."""
+    states, running = [nodes(first), nodes(second)], [sorted(programs(first)), sorted(programs(second))]
+    assert states == [{"node1": "up", "node2": "up"}] * 2, (states, running)
+    assert sorted(running[0] + running[1]) == ["web.1", "web.2", "writer"], running
+    return True
 
 
 def lines_of(machine: Machine) -> str:
