@@ -72,7 +72,7 @@ class Trouble:
             self._something()
         self.world.deaths = 0.0
         for name, node in self.world.nodes.items():
-            node.link.loses = 0.0
+            node.link.loses, node.is_full = 0.0, False
             self.world.reconnect(name)
             node.power_on()
         await asyncio.sleep(QUIET_S)
@@ -81,7 +81,7 @@ class Trouble:
     def _something(self) -> None:
         rng, name = self.random, self.random.choice(self.world.names)
         node = self.world.nodes[name]
-        what = rng.choice(("system", "boot", "freeze", "off", "link", "link", "store", "lose", "move", "move"))
+        what = rng.choice(("system", "boot", "freeze", "off", "link", "link", "store", "lose", "full", "move", "move"))
         if what == "system":
             node.kill_system(rng.choice((None, None, 8.0)))
         elif what == "boot":
@@ -96,18 +96,24 @@ class Trouble:
             for each in names:
                 self.world.nodes[each].link.is_down = True
                 self.world.later(rng.choice((0.3, 4.0, 15.0)), lambda each=each: self.world.reconnect(each))
+        elif what == "full":
+            node.is_full = True
+            self.world.later(rng.choice((1.5, 4.0, 9.0, 20.0)), lambda: setattr(node, "is_full", False))
         elif what == "lose":
             node.link.loses = rng.choice((0.0, 0.3))
         else:
             self.world.move(rng.choice(list(UNITS)), name)
 
     async def _lead(self) -> None:
-        """Move units away from nodes that are gone."""
+        """Move units away from nodes that are gone, or have given them up."""
         while True:
             await asyncio.sleep(1.0)
             for name, node in self.world.nodes.items():
                 if node.system is not None and not node.link.is_down:
                     self.gone_at.pop(name, None)
+                    if (kept := node.system.leases.stuck_with) is not None:
+                        for unit in sorted(node.share.keys() - kept):
+                            self.world.move(unit, self.random.choice(self.world.names))
                     continue
                 since = self.gone_at.setdefault(name, self.world.now)
                 others = [one for one in self.world.names if one not in self.gone_at]

@@ -204,6 +204,7 @@ class SimulatedNode:
         self.share: dict[str, Here] = {}
         self.system: SimulatedSystem | None = None
         self.is_frozen = False
+        self.is_full = False  # its disk
 
     # --- lives and deaths
 
@@ -339,6 +340,7 @@ class SimulatedSystem:
         self._arrived = asyncio.Event()
         self._arrived.set()
         self.begun: set[str] = set()
+        self.stuck = asyncio.Event()
         self._was_blind = False
         self.history = self.world.history
         me = UnitHolder(node.name, f"{node.name}:{node.starts}")
@@ -400,6 +402,11 @@ class SimulatedSystem:
 
     ends_runs, refuses = True, ""
 
+    async def alive(self) -> frozenset[str]:
+        found = frozenset(self.node.seen().alive)
+        await asyncio.sleep(0.001)
+        return found
+
     def report(self, *events: e.Event) -> None:
         self.mail(*events)
 
@@ -431,6 +438,10 @@ class SimulatedSystem:
 
     async def commit(self, turn: Turn) -> None:
         await asyncio.sleep(0.002)
+        while self.node.is_full:
+            self.stuck.set()
+            await asyncio.sleep(1.0)
+        self.stuck.clear()
         for key in sorted(turn.writes):
             value = codec.encode_entry(turn.state, key)
             if value is None:

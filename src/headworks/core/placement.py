@@ -304,7 +304,7 @@ class _Placement:
         siblings, had_before = Counter(places.values()), set(self.freed.get(name, {}).values())
         for number in _numbers(unit):
             had = places.get(number, "")
-            if had and self.nodes[had].is_open:
+            if had and self.nodes[had].is_open and not (self.nodes[had].has_given_up(name) and needs_lease(unit)):
                 continue
             waits = bool(had) and self.nodes[had].gone_at is not None and self.waits_until is not None
             if waits or (best := self._best(unit, siblings, had_before)) is None:
@@ -377,7 +377,7 @@ class _Placement:
 
     def _has_room(self, node: str, cost: Cost) -> bool:
         load, room = self.loads[node], self.rooms[node]
-        return self.nodes[node].is_open and load[1] + cost[1] <= room[0] and load[2] + cost[2] <= room[1]
+        return self.nodes[node].takes_more and load[1] + cost[1] <= room[0] and load[2] + cost[2] <= room[1]
 
     def _suits(self, unit: UnitSpec, node: str) -> bool:
         """Whether an instance that is on a node may be there; one without `node:` stays where it was applied."""
@@ -449,6 +449,8 @@ class _Placement:
             return f"{node} does not answer"
         if self.nodes[node].draining:
             return f"{node} is drained"
+        if self.nodes[node].stuck_with is not None:
+            return f"{node} cannot write anything down"
         load, room = self.loads[node], self.rooms[node]
         if load[1] + cost[1] > room[0]:
             return f"{node} has {size(room[0] - load[1])} left, it needs {size(cost[1])}"

@@ -63,11 +63,21 @@ class Node(msgspec.Struct, frozen=True):
     draining: bool = False  # an operator empties it
     gone_at: float | None = None  # since when it has not reported (steady); None: it is there
     ends_runs: bool = True  # its boot process is new enough for exclusive units
+    stuck_with: frozenset[str] | None = None  # as in `NodeReport`
 
     @property
     def is_open(self) -> bool:
-        """Whether units can come to it."""
+        """Whether units can be on it."""
         return not self.draining and self.gone_at is None
+
+    @property
+    def takes_more(self) -> bool:
+        """Whether units can come to it."""
+        return self.is_open and self.stuck_with is None
+
+    def has_given_up(self, unit: str) -> bool:
+        """Whether it leaves a unit to other nodes, if that unit needs a lease."""
+        return self.stuck_with is not None and unit not in self.stuck_with
 
 
 class Shares(msgspec.Struct, frozen=True):

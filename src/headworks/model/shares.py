@@ -205,7 +205,8 @@ class NodeReport(Struct, frozen=True, omit_defaults=True):
     run; `cannot`: why it cannot prepare others, by app and number, with the request that it has tried this for.
     `refuses`: why it keeps an earlier share. `ends_runs`: its boot process is new enough for exclusive units. `ending`:
     instances that its share does not name, and whose programs have not ended yet. `own`: while it is drained, how many
-    services it has that are no part of any share.
+    services it has that are no part of any share. `stuck_with`: while it cannot write anything down, the units whose
+    leases it keeps.
     """
 
     share: int = 0
@@ -218,6 +219,7 @@ class NodeReport(Struct, frozen=True, omit_defaults=True):
     ends_runs: bool = False
     ending: tuple[str, ...] = ()
     own: int = 0
+    stuck_with: frozenset[str] | None = None
 
 
 class FetchTask(Struct, frozen=True):

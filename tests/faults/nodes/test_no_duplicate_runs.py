@@ -193,6 +193,25 @@ def test_exclusive_units_never_overlap_and_planned_times_are_run_once() -> None:
         check(Trouble(nodes), file)
 
 
+def test_an_exclusive_service_that_ends_on_a_full_disk_comes_back_on_another_node() -> None:
+    def pids(node: Site) -> dict[str, int]:
+        return {name: one["pid"] for name, one in node.units().items() if name in WRITERS and one["pid"]}
+
+    with machines("first", "edge", disk="size=64m,mode=700") as (first, edge):
+        file = first.root / "beats"
+        deploy(first, file)
+        (ended, pid), (healthy, other) = wait_for(lambda: len(found := pids(edge)) == 2 and found).items()
+        fill(edge.home / "filler")
+        wait_for(lambda: "nothing can be written down on edge" in first.hw("status").out)  # by the runs of its task
+        psutil.Process(pid).kill()
+        wait_for(lambda: ended in pids(first), f"{ended} to start on the first node")
+        assert psutil.pid_exists(other) and healthy not in pids(first)
+        (edge.home / "filler").unlink()
+        wait_for(lambda: ended not in edge.units() and pids(edge) == {healthy: other})
+        lives = exclusive.lives(file)
+        assert not list(exclusive.overlaps(lives, ended)) and not any(exclusive.repeated(lives, one) for one in TASKS)
+
+
 @pytest.mark.nightly
 @pytest.mark.timeout(3600)
 def test_the_same_while_leaders_postgresql_disks_and_clocks_fail() -> None:

@@ -49,6 +49,16 @@ def test_an_instance_on_every_node() -> None:
     assert all(shares.by_node.values()) and not shares.reasons, "it has nowhere to go from a drained node"
 
 
+def test_a_node_that_cannot_write_loses_what_it_has_given_up_and_gets_nothing_new() -> None:
+    units = by_name(unit("runs", exclusive=True), unit("ended", exclusive=True), unit("plain"))
+    before = place(units, nodes(), Shares({"a": dict.fromkeys(units)}), 0.0)
+    stuck = {"stuck_with": frozenset({"shop/runs"})}
+    shares = place(units, nodes(a=stuck, b=stuck), before, 1.0)
+    assert shares.by_node == {"a": {"shop/runs": None, "shop/plain": None}, "b": {}, "c": {"shop/ended": None}}
+    shares = place(units, nodes(a=stuck, b=stuck, c=stuck), before, 1.0)
+    assert shares.by_node == before.by_node and "a cannot write anything down, but" in shares.reasons["shop/ended"]
+
+
 def test_runs_that_share_a_schedule_stay_together() -> None:
     loader = UnitSpec("shop", "load", "task", ("x",), "/", node=ANY, concurrency=4, needs=Needs(200 * MB))
     shares = place(by_name(loader, unit("big", needs=Needs(300 * MB))), nodes(), Shares(), 0.0)

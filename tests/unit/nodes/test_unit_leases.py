@@ -65,6 +65,39 @@ def test_a_node_that_is_cut_off_kills_its_run_a_second_before_the_next_one() -> 
     assert first.lease_is_over and first.ended_at is not None and 1.0 <= second.started_at - first.ended_at < 1.5
 
 
+def test_a_node_with_a_full_disk_keeps_a_service_until_it_ends() -> None:
+    async def happen(world: World) -> None:
+        node = world.nodes["n1"]
+        node.is_full = True
+        world.move("a/writer", "n2")
+        await asyncio.sleep(30)
+        assert [one.ended_at for one in world.processes] == [None]
+        node.end(world.processes[0].run, "KILL")
+        await asyncio.sleep(10)
+        assert len(world.processes) == 2
+        node.is_full = False
+
+    first, second = after(WRITER, happen).processes
+    assert not first.lease_is_over and second.node == "n2" and second.ended_at is None
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_task_leaves_a_full_disk_unless_the_end_of_its_run_is_not_written_down(is_running: bool) -> None:
+    async def happen(world: World) -> None:
+        for _ in range(500):  # once through its schedule
+            await asyncio.sleep(0.01)
+            last = world.processes[-1]
+            if (last.ended_at is None) == is_running and world.now > (last.ended_at or last.started_at) + 0.1:
+                break
+        world.nodes["n1"].is_full = True
+        world.move("a/task", "n2")
+        await asyncio.sleep(20)
+        assert world.processes[-1].node == ("n1" if is_running else "n2")
+        world.nodes["n1"].is_full = False
+
+    assert after(TASK, happen).processes[-1].node == "n2"
+
+
 def test_a_restored_store_does_not_know_who_runs_a_unit_so_its_lease_is_waited_for() -> None:
     async def happen(world: World) -> None:
         world.nodes["n1"].link.is_down = True

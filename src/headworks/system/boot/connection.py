@@ -150,13 +150,16 @@ class BootConnection:
             if event is not None and messages.is_accepted(self._controller.state, event):
                 self._controller.report(event)
 
+    async def alive(self) -> frozenset[str] | None:
+        """The runs that live according to boot; None while boot is away."""
+        try:
+            return frozenset(messages.boot_seen(self.hello, await self.boot.call("list")).alive)
+        except Error:
+            return None
+
     async def gone(self, state: State) -> frozenset[str]:
         """Runs that live in this state, but have ended according to boot; none while boot is away."""
-        if self._boot is None:
-            return frozenset()
-        try:
-            alive = messages.boot_seen(self.hello, await self.boot.call("list")).alive
-        except Error:
+        if (alive := await self.alive()) is None:
             return frozenset()
         runs = (each.run for each in state.instances.values())
         return frozenset(run.id for run in runs if run is not None and run.pid and run.id not in alive)

@@ -55,6 +55,7 @@ class Controller:
         self.turns = 0
         self.applying = asyncio.Lock()  # configurations and releases come one after the other
         self.first_turn_done = asyncio.Event()  # from then on the state reflects what boot has reported
+        self.stuck = asyncio.Event()  # set while a commit fails and is tried again, as on a full disk
         self.on_commit: list[Callable[[State, set[str]], None]] = []  # called with the state and its changed keys
         self._clock, self._state_store = clock, state_store
         self._inbox: deque[Event] = deque()
@@ -63,7 +64,7 @@ class Controller:
         self._turns_taken = self._turn_published = 0  # turns that took events from the inbox
         self._waiters: dict[asyncio.Future[None], Callable[[State], bool]] = {}
         self._askers: set[asyncio.Future[None]] = set()  # those of them whose own event is not committed yet
-        state_store.on_trouble = lambda trouble: self._refuse(_not_written(trouble))
+        state_store.on_trouble = self._on_trouble
 
     # --- for the host and users
 
@@ -123,6 +124,10 @@ class Controller:
             if not future.done():
                 future.set_exception(TimeoutError())
 
+    def _on_trouble(self, trouble: str) -> None:
+        self.stuck.set()
+        self._refuse(_not_written(trouble))
+
     def _refuse(self, error: Unavailable) -> None:
         """Callers whose request is not committed yet get this instead."""
         for future in self._askers:
@@ -158,6 +163,7 @@ class Controller:
         self.effects.prepare(turn)
         self.die("before_commit")
         await self._state_store.commit(turn)
+        self.stuck.clear()
         self.die("after_commit")
 
     def publish(self, turn: Turn) -> None:

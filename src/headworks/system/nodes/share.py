@@ -30,7 +30,7 @@ from headworks.core.shares.own_share import (
     report_of,
     still_ending,
 )
-from headworks.errors import Corrupt, Refused
+from headworks.errors import Corrupt, Error, Refused
 from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.model.events import HistoryEvent, ShareApplied, UpgradeControlled, UpgradeRequested
@@ -69,6 +69,7 @@ class OwnShare:
         self._seen = self.known.seen
         self._accepts = False  # an operator wants whatever the store says
         self.with_moving: Callable[[str, AppShare | None], AppShare | None] = lambda app, share: share
+        self.stuck_with: Callable[[], frozenset[str] | None] = lambda: None  # as in `NodeReport`
         self._problems: dict[str, tuple[str, str]] = {}  # by app: a request that could not begin, and why
         self._reported: NodeReport | None = None
         self._reported_to = self._mirror.history
@@ -89,11 +90,16 @@ class OwnShare:
         await asyncio.gather(self._mirror.follow(), repeat(self._turn, self._wake))
 
     async def _turn(self) -> float | None:
-        self._take()
         settled = True
-        for app in sorted(self.apps()):
-            share = self.with_moving(app, self.known.share.apps.get(app))
-            settled = await self._change(app, share) and settled
+        try:
+            self._take()
+            for app in sorted(self.apps()):
+                share = self.with_moving(app, self.known.share.apps.get(app))
+                settled = await self._change(app, share) and settled
+        except (Error, OSError):
+            if self.stuck_with() is not None:  # the leader has to know
+                await self._report(settled=False)
+            raise
         await self._report(settled=settled)
         await asyncio.sleep(GATHER_S)
         return None
@@ -204,6 +210,7 @@ class OwnShare:
             revision, dict(self._apps()), self._fetch.has(), self._fetch.cannot(), self.refuses,
             memory // ROUND_BYTES * ROUND_BYTES, float(len(os.sched_getaffinity(0))),
             self._boot.ends_runs, self._ending, own_services(state, self.known) if self.known.share.draining else 0,
+            stuck_with=self.stuck_with(),
         )  # fmt: skip
         history = self._mirror.history
         if (report, history) != (self._reported, self._reported_to):  # another history may lack the last one

@@ -43,12 +43,13 @@ from headworks.procfs import boot_id
 from headworks.system.nodes.app_registry import SEEN_S, AppRegistry, ThisNode
 from headworks.system.nodes.awaited_units import AwaitedUnits
 from headworks.system.nodes.leader import REPORTS, SHARES, Leader
+from headworks.system.nodes.lease_host import ThisHost
 from headworks.system.nodes.members import update
 from headworks.system.nodes.mirror import decode
 from headworks.system.nodes.release_fetch import ReleaseFetch
 from headworks.system.nodes.share import OwnShare
 from headworks.system.nodes.shared_tree import ProcessTree
-from headworks.system.nodes.unit_leases import ThisHost, UnitLeases
+from headworks.system.nodes.unit_leases import UnitLeases
 
 COMMIT_S = 60.0
 
@@ -73,6 +74,7 @@ class SharedApps:
         host = ThisHost(node.controller, node.boot, self.share)
         self.leases = UnitLeases(UnitHolder(node.name, f"{boot_id()}:{node.home}"), node.store, host)
         self.share.with_moving, self.leases.on_moved = self._with_moving, self.share.look_again
+        self.share.stuck_with = lambda: self.leases.stuck_with
         self.leases.is_removed = self._is_removed
         self.registry.mirror.on_change.append(self.share.look_again)
         self._store, self._members, self._controller = node.store, node.members, node.controller

@@ -7,6 +7,8 @@ Each unit has an entry in the shared store, which belongs to a lease of this nod
 lease (`kept_lease.py`). A new system process takes over what the last one of its home had. Tasks also have a record
 there, with which another node can continue (`task_store.py`).
 
+A node that cannot commit, as on a full disk, starts nothing. It keeps the units that run, and gives up the others.
+
 Who calls this: `shared_apps.py`; `system/runs/effects.py` before each start of such a unit.
 """
 
@@ -14,14 +16,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 import msgspec
 
 from headworks.errors import Error, Unavailable
-from headworks.model.events import Event, LeaseLost, StartWithheld, UnitLeased
+from headworks.model.events import LeaseLost, StartWithheld, UnitLeased
 from headworks.model.keys import PLATFORM_KEY, names_in
 from headworks.model.leases import LEASES, StartPermit, TaskRecord, UnitHolder, fencing_token
 from headworks.model.placement import UNIT_LEASE_S
@@ -30,13 +32,11 @@ from headworks.model.state import State, UnitLease
 from headworks.names import unit_of
 from headworks.store import CreateRev, Delete, Get, GetResult, LeaseIs, NotExists, Op, Put, Store, Token
 from headworks.store.lease import boottime
-from headworks.system.boot.connection import BootConnection
-from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat, start_task
-from headworks.system.nodes.kept_lease import KeptLease
+from headworks.system.nodes.kept_lease import MARGIN_S, KeptLease
+from headworks.system.nodes.lease_host import Host
 from headworks.system.nodes.mirror import Mirror, decode, encode
-from headworks.system.nodes.share import OwnShare
-from headworks.system.nodes.task_store import HasState, TaskStore, keys_of
+from headworks.system.nodes.task_store import TaskStore, keys_of
 
 AGAIN_S = 1.0
 LEAVE_S = 1.0
@@ -45,58 +45,8 @@ OLD_BOOT = "the boot process of this node is older than Headworks: `hw down` and
 OVER = "its lease has ended"
 SILENT = "the shared store does not answer"
 RESTORED = "the shared store was restored, and another node may still run it"
+STUCK = "this node could not write anything down"
 MOVES = UnitLease(0, "it moves to another node", is_elsewhere=True)
-
-
-class Host(HasState, Protocol):
-    """What this module needs of its node."""
-
-    @property
-    def ends_runs(self) -> bool:
-        """Whether boot can end runs at a deadline."""
-
-    @property
-    def refuses(self) -> str:
-        """Why this node does not follow the shared store, if so."""
-
-    @property
-    def history(self) -> tuple[str, int]:
-        """The shared store and its epoch, as this node knows them from before."""
-
-    def report(self, *events: Event) -> None:
-        """Tell the loop."""
-
-    async def renew(self, until: Mapping[str, float]) -> None:
-        """Tell boot until when these runs may live; 0: they end now."""
-
-
-class ThisHost:
-    """The `Host` of a system process."""
-
-    def __init__(self, controller: Controller, boot: BootConnection, share: OwnShare) -> None:
-        self._controller, self._boot, self._share = controller, boot, share
-        self.report, self.now = controller.report, controller.now
-        self.history = share.known.store, share.known.epoch
-
-    @property
-    def state(self) -> State:
-        """See `Host`."""
-        return self._controller.state
-
-    @property
-    def ends_runs(self) -> bool:
-        """See `Host`."""
-        return self._boot.ends_runs
-
-    @property
-    def refuses(self) -> str:
-        """See `Host`."""
-        return self._share.refuses
-
-    async def renew(self, until: Mapping[str, float]) -> None:
-        """See `Host`. A boot that is away has ended these runs, and Linux has seen to it."""
-        with suppress(Error):
-            await self._boot.boot.call("lease", runs=until)
 
 
 class Held(NamedTuple):
@@ -142,14 +92,18 @@ class UnitLeases:
         self._changed: set[str] = set()  # tasks whose records may be old
         self._write = asyncio.Event()
         self.is_removed: Callable[[str], bool] = lambda unit: False  # whether its app has no such unit any more
-        self.on_moved: Callable[[], None] = lambda: None  # a task was given back that `keep_for_now` had named
+        self.on_moved: Callable[[], None] = lambda: None  # a unit was given back, or `stuck_with` has changed
+        self.stuck_with: frozenset[str] | None = None  # while nothing can be committed: the units that it keeps
         self._see(host.state)
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
         try:
             await asyncio.gather(
-                self._holders.follow(), repeat(self._turn, self._wake), repeat(self._write_changed, self._write)
+                self._holders.follow(),
+                repeat(self._turn, self._wake),
+                repeat(self._write_changed, self._write),
+                self._watch_commits(),
             )
         finally:
             for task in self._tasks:
@@ -232,6 +186,8 @@ class UnitLeases:
         """Why this node must not ask for the lease of a unit now."""
         if unit.exclusive and not self._host.ends_runs:
             return OLD_BOOT
+        if self.stuck_with is not None and unit.full_name not in self.stuck_with:
+            return STUCK
         if self._changed_at and boottime() < self._changed_at + (unit.lease_s or UNIT_LEASE_S):
             return RESTORED
         return self._host.refuses
@@ -332,6 +288,53 @@ class UnitLeases:
             del self._held[name]
             self._leases[held.lease] -= 1
             self._wake.set()
+
+    # --- while nothing can be committed
+
+    async def _watch_commits(self) -> None:
+        """The loop learns nothing meanwhile, so boot is asked what still runs."""
+        while await self._host.stuck.wait():
+            await asyncio.sleep(AGAIN_S)  # the next try may succeed
+            while self._host.stuck.is_set():
+                with suppress(Error):
+                    await self._give_up_idle()
+                await asyncio.sleep(AGAIN_S)
+            self._set_stuck_with(None)
+
+    async def _give_up_idle(self) -> None:
+        """Give up the units of which nothing runs. A task stays while the end of its run is not written down: the next
+        node might repeat that run.
+        """
+        state = self._host.state
+        await asyncio.gather(*map(self._write_record, list(self._held)))
+        alive = await self._host.alive()
+        if alive is None or self._host.state is not state or not self._host.stuck.is_set():
+            return
+        runs = {one.run.id: one.unit for one in state.instances.values() if one.run is not None}
+        units = {name: held.unit for name, held in self._held.items()} | self._units
+        kept = {name for run, name in runs.items() if name in units and (run in alive or units[name].kind == "task")}
+        self._set_stuck_with(frozenset(kept))
+        for name in self._held.keys() - kept:
+            held = self._held[name]
+            self._forget(name, held)
+            self._tell(name, UnitLease(0, STUCK))
+            over_at = held.lease.until + MARGIN_S if name in runs.values() else 0.0
+            start_task(self._delete_at(over_at, name, held), self._tasks)
+
+    def _set_stuck_with(self, units: frozenset[str] | None) -> None:
+        if units != self.stuck_with:
+            self.stuck_with = units
+            self._wake.set()
+            self.on_moved()
+
+    async def _delete_at(self, at: float, name: str, held: Held) -> None:
+        """A start may be on its way to boot. So others get the unit only when boot would have killed that."""
+        await asyncio.sleep(max(0.0, at - boottime()))
+        while not held.lease.is_gone:
+            with suppress(Error):
+                return await self._delete(f"{LEASES}/{name}", held.created, held.lease.id)
+            await asyncio.sleep(AGAIN_S)
+        return None
 
     # --- tasks
 
