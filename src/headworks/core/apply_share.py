@@ -9,19 +9,20 @@ Who calls this: `fold.py`. Who reports these events: `system/nodes/share.py`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 
 from msgspec.structs import replace
 
 from headworks.core.apply_upgrade import use_release
 from headworks.core.deployed_apps import release_of
-from headworks.core.draft import Draft, put_deployment, put_instance, put_release, record_event
+from headworks.core.draft import Draft, put_deployment, put_instance, put_release, put_trigger_state, record_event
 from headworks.core.placement import share_of
 from headworks.model.events import ReleasePrepared, ShareApplied
-from headworks.model.placement import Here, Shares
+from headworks.model.placement import Here, Shares, may_move
 from headworks.model.releases import Deployment, Release
 from headworks.model.specs import UnitSpec
-from headworks.model.state import Now
+from headworks.model.state import Now, TriggerState
+from headworks.model.triggers import OnStart
 
 NAMED_MAX = 10  # instances in a text
 
@@ -66,14 +67,39 @@ def share_applied(draft: Draft, event: ShareApplied, now: Now) -> None:
     for number in numbers:
         if (release := release_of(draft, app, number)) is not None:
             put_release(draft, restricted(release, event.units))
-    new = [full for name in event.came_held if (full := f"{app}/{name}") not in draft.instances]
+    had = set(draft.instances)
+    new = [full for name in event.came_held if (full := f"{app}/{name}") not in had]
     use_release(draft, app, now, is_held=event.held)
     for name in new:
         if name in draft.instances:
             put_instance(draft, draft.instances[name], held=True)
+    stopped = {f"{app}/{name}" for name in event.came_stopped} - had
+    for unit in [draft.unit(f"{app}/{name}") for name in event.units]:
+        if unit is not None and takes_stop_along(unit):
+            _wanted_as_before(draft, unit, had, stopped)
     named = sorted(_instances(event.units))
     text = ", ".join(named[:NAMED_MAX]) + (f" and {len(named) - NAMED_MAX} more" if len(named) > NAMED_MAX else "")
     record_event(draft, "ShareApplied", app, now, f"{app}: this node runs {text}", instances=named)
+
+
+def takes_stop_along(unit: UnitSpec) -> bool:
+    """Whether a unit may move, and runs unless an operator has stopped it."""
+    return unit.kind == "service" and may_move(unit.node) and unit.triggers == (OnStart(),)
+
+
+def _wanted_as_before(draft: Draft, unit: UnitSpec, had: Set[str], stopped: Set[str]) -> None:
+    """Each instance that is new here runs or rests as on its last node, whatever the others here do."""
+    names, trigger_state = unit.instance_names(), draft.trigger_states.get(unit.full_name, TriggerState(unit.full_name))
+    if trigger_state.platform_start:
+        names = tuple(name for name in names if name not in had)
+    elif stopped.isdisjoint(names):
+        return  # its trigger starts all
+    else:
+        put_trigger_state(draft, replace(trigger_state, platform_start=draft.platform_start))
+    for name in names:
+        instance = draft.instances[name]
+        reason = "it was stopped on its last node" if name in stopped else instance.reason
+        put_instance(draft, instance, up=name not in stopped, reason=reason)
 
 
 def _instances(units: Mapping[str, Here]) -> list[str]:

@@ -154,7 +154,7 @@ class SharedApp(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=T
 class AppShare(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """What a node runs of an app. `request`: what has brought this release. `is_new`: no node has proved it yet, so it
     comes in steps, with tests. `leaving`: those of the instances that belong to another node, for the next leader.
-    `came_held`: those that were held on the node that they came from.
+    `came_held`, `came_stopped`: those that were held, or stopped, on the node that they came from.
     """
 
     release: int
@@ -165,6 +165,7 @@ class AppShare(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=Tr
     held: bool = False
     leaving: dict[str, Here] = {}
     came_held: tuple[str, ...] = ()
+    came_stopped: tuple[str, ...] = ()
 
     def instances(self) -> list[str]:
         """`api.2`, and `db` for a unit without numbers."""
@@ -187,7 +188,7 @@ class AppReport(Struct, frozen=True, omit_defaults=True):
     """An app on one node. `tried`: the `AppShare.request` that it has tried last, with the reason if that has failed.
     `coming`: instances that have not been ready yet; another node that runs one of them keeps it until then. `held`:
     all are held, and none runs. `waits_for`: units of other nodes that a release cannot pass here without. `on_hold`:
-    instances of services that an operator holds, named as in `AppShare.instances`.
+    instances of services that an operator holds, named as in `AppShare.instances`. `stopped`: the same for `hw stop`.
     """
 
     release: int = 0
@@ -198,6 +199,7 @@ class AppReport(Struct, frozen=True, omit_defaults=True):
     held: bool = False
     waits_for: tuple[str, ...] = ()
     on_hold: tuple[str, ...] = ()
+    stopped: tuple[str, ...] = ()
 
 
 class NodeReport(Struct, frozen=True, omit_defaults=True):

@@ -170,6 +170,24 @@ def test_a_held_instance_does_not_start_on_its_next_node(nodes: list[Site]) -> N
     wait_for(lambda: [running(one).keys() for one in nodes] == [{"api.1", "db"}, {"api.2"}])
 
 
+def test_a_stop_moves_with_its_instance_and_with_no_other(nodes: list[Site]) -> None:
+    nodes[0].hw("stop", "shop/api.2").good()
+    nodes[0].hw("node", "drain", "edge", "--timeout", "60").good()
+    assert running(nodes[0]).keys() == {"api.1", "db"}
+    nodes[0].hw("node", "drain", "edge", "--end").good()
+    assert nodes[0].hw("node", "drain", "first", "--timeout", "60").code == 5  # db stays
+    assert running(nodes[1]).keys() == {"api.1"} and nodes[1].units()["api.2"]["pid"] is None
+    nodes[1].hw("start", "shop/api.2").good()
+    nodes[0].hw("node", "drain", "first", "--end").good()
+    wait_for(lambda: [running(one).keys() for one in nodes] == [{"api.2", "db"}, {"api.1"}])
+    nodes[0].hw("stop", "shop/api.2").good()
+    nodes[0].hw("node", "drain", "edge", "--timeout", "60").good()
+    assert running(nodes[0]).keys() == {"api.1", "db"}, "it does not take over the stop of the other one"
+    nodes[0].hw("start", "shop/api.2").good()
+    nodes[0].hw("node", "drain", "edge", "--end").good()
+    wait_for(lambda: [running(one).keys() for one in nodes] == [{"api.1", "db"}, {"api.2"}])
+
+
 def test_an_app_is_stopped_and_started_on_all_nodes(nodes: list[Site]) -> None:
     assert "shop is stopped" in nodes[0].hw("app", "stop", "shop").good().out
     assert not any(running(one) for one in nodes)

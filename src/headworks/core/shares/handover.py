@@ -10,7 +10,7 @@ Who calls this: `leader.py`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -18,11 +18,22 @@ from msgspec.structs import replace
 from headworks.core.shares.cluster import NOTHING, Cluster
 from headworks.core.shares.releases import BACK
 from headworks.model.placement import Here, is_placed_singly
-from headworks.model.shares import AppShare, NodeShare, PlacedUnit, SharedApp, Units
+from headworks.model.shares import AppReport, AppShare, NodeShare, PlacedUnit, SharedApp, Units
 from headworks.names import split_app
 
 WHOLE = frozenset({0})  # all of a unit, where its instances are not placed one by one
 Placed = Mapping[str, Units]  # what each node is to run, by the full names of the units
+
+
+class _Mark(NamedTuple):
+    """What an operator has done to instances, and what moves with them: where reports and shares name them."""
+
+    in_report: Callable[[AppReport], tuple[str, ...]]
+    in_share: Callable[[AppShare], tuple[str, ...]]
+
+
+HELD = _Mark(lambda report: report.on_hold, lambda share: share.came_held)
+STOPPED = _Mark(lambda report: report.stopped, lambda share: share.came_stopped)
 
 
 class _Turn(NamedTuple):
@@ -53,7 +64,7 @@ class Handover:
     def __init__(self, cluster: Cluster, apps: Mapping[str, SharedApp], placed: Placed) -> None:
         self.cluster, self.apps, self.placed = cluster, apps, placed
         self._brought = _brought(cluster, apps)
-        self._on_hold: dict[str, set[str]] = {}  # by app
+        self._marked: dict[tuple[_Mark, str], set[str]] = {}  # for each app
 
     def brings(self, node: str) -> bool:
         """Whether a node runs an app that no share names yet."""
@@ -75,22 +86,28 @@ class Handover:
             if units:
                 is_held = state.hold is not None and state.hold.held
                 made = AppShare(turn.release, units, turn.request, turn.is_new, turn.is_back, is_held, leaving)
-                found[name] = replace(made, came_held=self._came_held(name, made, before.apps.get(name)))
+                held, stopped = (self._came(mark, node, name, made) for mark in (HELD, STOPPED))
+                found[name] = replace(made, came_held=held, came_stopped=stopped)
         return NodeShare(found, self.cluster.nodes[node].draining, before.leader)
 
-    def _came_held(self, app: str, share: AppShare, before: AppShare | None) -> tuple[str, ...]:
-        """The instances that an operator has held before they came to this node: they must not start there."""
-        had, found = before.instances() if before is not None else [], before.came_held if before is not None else ()
-        if app not in self._on_hold:
-            shares = ((node, self.cluster.share(node, app)) for node in self.cluster.nodes)
-            self._on_hold[app] = {
-                name for node, one in shares if one is not None for name in self._held(node, app, one)
-            }
-        return tuple(one for one in share.instances() if one in (found if one in had else self._on_hold[app]))
+    def _came(self, mark: _Mark, node: str, app: str, share: AppShare) -> tuple[str, ...]:
+        """The instances that were held, or stopped, before they came to this node: they must not start there. Once it
+        has them, its report counts: an operator may start them.
+        """
+        before = self.cluster.share(node, app)
+        had, found = (before.instances(), mark.in_share(before)) if before is not None else ([], ())
+        if self.cluster.has_share(node) and self.cluster.report(node, app).release == share.release:
+            found = ()
+        if (mark, app) not in self._marked:
+            self._marked[mark, app] = {name for one in self.cluster.nodes for name in self._marked_on(one, mark, app)}
+        return tuple(one for one in share.instances() if one in (found if one in had else self._marked[mark, app]))
 
-    def _held(self, node: str, app: str, share: AppShare) -> set[str]:
-        """What a node holds, or is going to."""
-        found = {*self.cluster.report(node, app).on_hold, *(() if self.cluster.has_share(node) else share.came_held)}
+    def _marked_on(self, node: str, mark: _Mark, app: str) -> set[str]:
+        """What a node holds or has stopped, or is going to."""
+        if (share := self.cluster.share(node, app)) is None:
+            return set()
+        coming = () if self.cluster.has_share(node) else mark.in_share(share)
+        found = {*mark.in_report(self.cluster.report(node, app)), *coming}
         return found.intersection(share.instances()) if found else found
 
     def _units(self, app: str, node: str, turn: _Turn, target: Units) -> Iterator[tuple[str, Here]]:

@@ -92,7 +92,8 @@ def _shares(
         if rest is None or not moving.isdisjoint(rest[1].apps) or handover.brings(name):
             new = handover.share(name)
             share = written if written is not None and written == new else new
-            rest = (target, share) if _runs(share) == target else None
+            is_coming = any(one.came_held or one.came_stopped for one in share.apps.values())
+            rest = (target, share) if _runs(share) == target and not is_coming else None
             shares[name] = share
         else:
             shares[name] = rest[1]
@@ -112,9 +113,8 @@ def _replaced(cluster: Cluster, name: str, app: SharedApp) -> set[str]:
     shares = (cluster.share(node, name) for node in cluster.nodes)
     if old is None or new is None or any(share is not None and share.release == app.goal for share in shares):
         return set()
-    held = {
-        split_instance(one)[0] for node in cluster.nodes for one in cluster.report(node, name).on_hold
-    }  # these stay
+    reports = (cluster.report(node, name) for node in cluster.nodes)
+    held = {split_instance(one)[0] for report in reports for one in (*report.on_hold, *report.stopped)}  # these stay
     units = {unit: one.run for unit, one in new.units.items() if one.run and unit in old.units and unit not in held}
     return {f"{name}/{unit}" for unit, run in units.items() if run != old.units[unit].run}
 

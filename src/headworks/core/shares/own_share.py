@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from headworks.core.apply_share import restricted
+from headworks.core.apply_share import restricted, takes_stop_along
 from headworks.core.deployed_apps import release_of
 from headworks.core.elsewhere import waits_for
 from headworks.core.placement import matches
@@ -100,13 +100,9 @@ def next_event(
     if deployment is not None and deployment.rollout is not None:
         return _during_upgrade(state, deployment, share)
     if deployment is not None and deployment.current == share.release:
-        return (
-            None
-            if restricted(release, share.units) == release
-            else ShareApplied(app, share.release, share.units, share.held, share.came_held)
-        )
+        return None if restricted(release, share.units) == release else _applied(app, share)
     if deployment is None and not share.is_new:
-        return ShareApplied(app, share.release, share.units, share.held, share.came_held)
+        return _applied(app, share)
     name = request_id(node, share.request)
     if _has_failed(release, name):
         return None
@@ -114,6 +110,10 @@ def next_event(
         name = request_id(f"{node}.{now.wall * 1000:.0f}", share.request)
     request = Request(name, "apply", (), BY, now.wall, {"app": app, "release": release.name})
     return UpgradeRequested(app, share.release, request, restricted(release, share.units), is_back=share.is_back)
+
+
+def _applied(app: str, share: AppShare) -> ShareApplied:
+    return ShareApplied(app, share.release, share.units, share.held, share.came_held, share.came_stopped)
 
 
 def _during_upgrade(state: State, deployment: Deployment, share: AppShare) -> ShareApplied | UpgradeControlled | None:
@@ -124,7 +124,7 @@ def _during_upgrade(state: State, deployment: Deployment, share: AppShare) -> Sh
     used = [one for number in (rollout.old, rollout.new) if (one := release_of(state, app, number)) is not None]
     if all(restricted(one, share.units) == one for one in used):
         return None
-    return ShareApplied(app, share.release, share.units, share.held, share.came_held)
+    return _applied(app, share)
 
 
 def report_of(state: State, app: str, share: AppShare | None, node: str) -> AppReport:
@@ -135,6 +135,7 @@ def report_of(state: State, app: str, share: AppShare | None, node: str) -> AppR
     found = AppReport(
         release, "upgrading" if is_busy else "runs", coming=_coming(state, app), held=_is_held(state, app)
     )
+    found = replace(found, stopped=_stopped(state, app))
     if share is not None and not share.held:
         found = replace(found, on_hold=_on_hold(state, app))
     if is_busy:
@@ -163,6 +164,14 @@ def _on_hold(state: State, app: str) -> tuple[str, ...]:
     held = ((one.name, state.unit(one.unit)) for one in state.instances.values() if one.held)
     mine = ((name, unit) for name, unit in held if unit is not None and unit.app == app)
     return tuple(sorted(split_app(name)[1] for name, unit in mine if unit.kind == "service" and may_move(unit.node)))
+
+
+def _stopped(state: State, app: str) -> tuple[str, ...]:
+    """Instances of services that may move, and that an operator has stopped."""
+    down = ((one.name, state.unit(one.unit)) for one in state.instances.values() if not one.up)
+    mine = ((name, unit) for name, unit in down if unit is not None and unit.app == app and takes_stop_along(unit))
+    found = ((name, state.trigger_states.get(unit.full_name)) for name, unit in mine if unit.has_instance(name))
+    return tuple(sorted(split_app(name)[1] for name, fired in found if fired is not None and fired.platform_start))
 
 
 def _coming(state: State, app: str) -> dict[str, Here]:

@@ -249,7 +249,7 @@ async def ask(context: ApiContext, http: Http) -> Request:
         if is_set(http, "check"):
             return request
         state = await committed(context, Requested(request, had), lambda state: name in state.requests)
-        if body.verb in ("hold", "unhold") and context.nodes.apps is not None:
+        if body.verb in ("hold", "unhold", "stop", "start", "restart") and context.nodes.apps is not None:
             await context.nodes.apps.share.tell_holds()
     return state.requests[name]
 

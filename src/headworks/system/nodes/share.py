@@ -218,7 +218,7 @@ class OwnShare:
             self._reported, self._reported_to = report, history
 
     async def tell_holds(self) -> None:
-        """Wait until the leader can know what is held here, if the store answers: a drain may be the next command."""
+        """Wait until the leader can know what is held or stopped here, if the store answers: a drain may follow."""
         self._wake.set()
         with suppress(TimeoutError):
             async with asyncio.timeout(TELL_S):
@@ -235,8 +235,8 @@ class OwnShare:
             yield app, report
 
 
-def _holds(reports: Iterable[tuple[str, AppReport]]) -> set[tuple[str, str]]:
-    return {(app, name) for app, report in reports for name in report.on_hold}
+def _holds(reports: Iterable[tuple[str, AppReport]]) -> dict[str, tuple[tuple[str, ...], ...]]:
+    return {app: (one.on_hold, one.stopped) for app, one in reports if one.on_hold or one.stopped}
 
 
 def _is_done(state: State, event: Change) -> bool:
