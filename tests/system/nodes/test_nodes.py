@@ -171,6 +171,7 @@ def test_a_removed_node_is_refused_and_can_join_again(nodes: Nodes) -> None:
     nodes.first.hw("node", "rm", "edge").good()
     assert states(nodes.first) == {"first": "up"}
     wait_for(lambda: "was removed from test" in nodes.edge.hw("node", "ls").good().err)
+    assert "this node was removed from test" in nodes.edge.hw("status").out
     invited = invitation.read(invite(nodes.first))
     other_card = f"127.0.0.1:{free_port()} {invited.address}"  # a machine with two names both of its addresses
     join(nodes.edge, invited._replace(address=other_card).word, "edge")

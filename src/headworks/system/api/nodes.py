@@ -116,10 +116,15 @@ async def nodes(context: ApiContext, http: Http) -> NodeList:
     return msgspec.structs.replace(found, nodes=listed)
 
 
+def removal(own: Nodes) -> str:
+    """That this node was removed, if so."""
+    text = f"this node was removed from {own.removed_from}; its units run on, and it can join again"
+    return text if own.removed_from else ""
+
+
 def _listed(own: Nodes) -> NodeList:
     if own.removed_from:
-        text = f"this node was removed from {own.removed_from}; its units run on, and it can join again"
-        return NodeList(own.removed_from, [], text)
+        return NodeList(own.removed_from, [], removal(own))
     if own.identity is None or own.members is None:
         return NodeList("", [], own.trouble)
     warning = own.trouble or own.store_trouble() or own.members.trouble

@@ -25,6 +25,7 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.hanging_tasks import why_hanging
 from headworks.system.api.logs import run_output
+from headworks.system.api.nodes import removal
 from headworks.system.api.pools import PoolShape, pool_shapes
 from headworks.system.api.shared_apps import without_node
 from headworks.system.api.snapshot import GONE, Snapshot, counts, is_met, why_idle, why_late
@@ -150,7 +151,7 @@ async def platform(context: ApiContext, http: Http) -> Platform:
         output=await _failed_output(http, context, snapshot),
         machine=machine_problems(await context.health.measure()),
         upgrades=await upgrade_notes(context, snapshot),
-        shared_store=context.nodes.store_trouble() or "",
+        shared_store=removal(context.nodes) or context.nodes.store_trouble() or "",
         pools=pool_shapes(state),
         skipped=sorted(name for name, unit in spec.units.items() if unit.skip) if spec is not None else [],
     )
