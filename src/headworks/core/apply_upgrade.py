@@ -28,6 +28,7 @@ from headworks.core.upgrades import begin_queued, name_of, start_tasks, units_of
 from headworks.model import actions as a
 from headworks.model.keys import deployment_key, release_key
 from headworks.model.releases import Deployment, Release, Rollout
+from headworks.model.shares import BY
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import Now
 
@@ -117,7 +118,11 @@ def end_upgrade(draft: Draft, decision: a.EndUpgrade, now: Now) -> None:
     if rollout.is_back:
         text += f"{' again' if current else ' any more'}: {rollout.reason}"
     kind = "RolledBack" if rollout.is_back else "UpgradeDone"
-    record_event(draft, kind, app, now, text, release=name_of(draft, app, current))
+    request = draft.requests.get(rollout.request)
+    if rollout.is_asked_back and not current and request is not None and request.by == BY:
+        record_event(draft, "ShareApplied", app, now, f"{app}: this node runs nothing of it any more", instances=[])
+    else:
+        record_event(draft, kind, app, now, text, release=name_of(draft, app, current))
     _close(draft, rollout, text, now)
     _forget_releases(draft, app)
     if deployment.queued is not None:

@@ -25,6 +25,7 @@ from msgspec import Struct
 from headworks.model.placement import Here, Needs, NodeChoice
 from headworks.model.specs import Kind, UnitSpec, run_digest
 
+BY = "the platform"  # who asks for what follows from a share
 LATER = "later"  # in `NodeReport.cannot`, instead of a request: it is tried again
 Units = Mapping[str, Here]  # units by their names in the app, with the instances that are meant
 

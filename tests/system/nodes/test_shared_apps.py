@@ -171,9 +171,12 @@ def test_a_held_instance_does_not_start_on_its_next_node(nodes: list[Site]) -> N
 
 
 def test_a_stop_moves_with_its_instance_and_with_no_other(nodes: list[Site]) -> None:
+    returns = nodes[1].hw("events", "--kind", "RolledBack", "--json").json["events"]
     nodes[0].hw("stop", "shop/api.2").good()
     nodes[0].hw("node", "drain", "edge", "--timeout", "60").good()
     assert running(nodes[0]).keys() == {"api.1", "db"}
+    wait_for(lambda: "runs nothing of it any more" in nodes[1].hw("events", "--kind", "ShareApplied").out)
+    assert nodes[1].hw("events", "--kind", "RolledBack", "--json").json["events"] == returns
     nodes[0].hw("node", "drain", "edge", "--end").good()
     assert nodes[0].hw("node", "drain", "first", "--timeout", "60").code == 5  # db stays
     assert running(nodes[1]).keys() == {"api.1"} and nodes[1].units()["api.2"]["pid"] is None

@@ -21,13 +21,12 @@ from headworks.core.rollout import HEALTHY
 from headworks.model.events import Requested, ShareApplied, UpgradeControlled, UpgradeRequested
 from headworks.model.placement import Here, Node, may_move
 from headworks.model.releases import Deployment, Release
-from headworks.model.shares import AppReport, AppShare, NodeShare, SharedApp, SharedRelease, Wanted
+from headworks.model.shares import BY, AppReport, AppShare, NodeShare, SharedApp, SharedRelease, Wanted
 from headworks.model.state import Now, Request, State
 from headworks.names import app_of, number_of, split_app
 
 REQUEST_CHARS_MAX = 64
 ENDING_MAX = 100  # instances in a report
-BY = "the platform"  # who asks for what follows from a share
 ASKED_BACK = "asked by "  # how the reason begins when an operator wants the release before
 
 
