@@ -236,17 +236,15 @@ class SimulatedNode:
         self.remembered = {}
 
     def kill_boot(self) -> None:
-        """kill -9 of boot: Linux kills what has a lease, and the next boot adopts the others."""
+        """kill -9 of boot: Linux kills what has a lease, and the next boot adopts the others and knows what has ended."""
         self.is_frozen, self.boots = False, self.boots + 1
-        self.remembered = {run: one for run, one in self.remembered.items() if one.ended_at is None}
         for process in self.remembered.values():
             if process.until:
                 self._over(process, Exit(known=False), tell=False)
-        gone = [run for run, one in self.remembered.items() if one.ended_at is not None]
         if self.system is not None:
             self.system.begun.clear()
             self.system.mail(e.BootLost(), self.seen())
-            self.system.mail(*(e.RunEnded(run, Exit(known=False)) for run in gone))
+            self.system.mail(*self.ends())
 
     def freeze_boot(self, for_s: float) -> None:
         """SIGSTOP, and SIGCONT later."""
