@@ -15,6 +15,7 @@ from headworks.model.specs import UnitSpec
 from headworks.model.triggers import Every, OnStart
 from headworks.store import Put
 from headworks.store.types import Txn
+from headworks.system.nodes.members import ALIVE
 from headworks.system.nodes.unit_leases import OLD_BOOT
 from support.simulated_nodes import Behaviour, SimulatedSystem, World, simulated_time, violations
 from support.store_memory import Memory
@@ -124,6 +125,21 @@ def test_a_record_that_arrives_late_repeats_no_planned_time() -> None:
         world.move("a/task", "n2")
 
     assert after(TASK, happen).processes[-1].node == "n2"
+
+
+def test_a_sign_of_life_that_arrives_late_does_not_bind_its_node_to_an_old_lease() -> None:
+    async def happen(world: World) -> None:
+        link = world.nodes["n1"].link
+        link.holds_back = lambda txn: not link.held_back and any(op.key == f"{ALIVE}/n1" for op in txn.then)
+        world.nodes["n1"].kill_system(0.1)
+        while not link.held_back:
+            await asyncio.sleep(0.1)
+        await asyncio.sleep(2)
+        await world.store.txn(link.held_back[0], 1.0)
+        await asyncio.sleep(20)
+        assert (await world.store.get(f"{ALIVE}/n1")).entry is not None
+
+    after(WRITER, happen)
 
 
 def test_a_node_that_has_lost_a_task_cannot_write_its_record() -> None:

@@ -217,8 +217,9 @@ class Members:
             raise Conflict(text, hint="stop one of them", code="copy_runs")
         key, about = f"{ALIVE}/{self._name}", self._about()
         entry = (await self._store.get(key)).entry
-        compare = CreateRev(key, entry.create_rev if entry is not None else 0)
-        if not (await self._store.txn((compare,), (Put(key, msgspec.json.encode(about), lease),))).ok:
+        # If this write arrives late, it must not take the entry from a newer lease: it would end with the old one.
+        same = (CreateRev(key, 0),) if entry is None else (CreateRev(key, entry.create_rev), LeaseIs(key, entry.lease))
+        if not (await self._store.txn(same, (Put(key, msgspec.json.encode(about), lease),))).ok:
             await self._say_alive(lease)  # the old entry has just ended
 
     async def _copy(self) -> Alive | None:
