@@ -236,7 +236,7 @@ class SimulatedNode:
         self.remembered = {}
 
     def kill_boot(self) -> None:
-        """kill -9 of boot: Linux kills what has a lease, and the next boot adopts the others and knows what has ended."""
+        """kill -9 of boot: Linux kills what has a lease, the next boot adopts the others and knows all ends."""
         self.is_frozen, self.boots = False, self.boots + 1
         for process in self.remembered.values():
             if process.until:
