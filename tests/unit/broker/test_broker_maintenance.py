@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 from collections.abc import Callable
 from pathlib import Path
@@ -19,8 +20,8 @@ class _Compaction:
     def __init__(self) -> None:
         self.finished = False
 
-    def run(self) -> None:
-        """It has nothing to do."""
+    def run(self, *, gently: bool) -> None:
+        self.ran_with = gently, sys.getswitchinterval()
 
     def finish(self) -> int:
         self.finished = True
@@ -55,4 +56,6 @@ def test_the_log_is_looked_after_again_when_the_thread_of_a_compaction_ends_late
         wait_for(lambda: turn_until(lambda: job.finished), "the compaction")
         taken.set()  # only now its thread ends, and nothing else ever wakes this loop
         wait_for(lambda: turn_until(lambda: len(looks) > 1), "the next look")
+    assert job.ran_with == (True, pytest.approx(maintenance.SWITCH_S, rel=0.02))
+    assert sys.getswitchinterval() > 10 * maintenance.SWITCH_S
     loop.close()

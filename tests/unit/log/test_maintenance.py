@@ -7,9 +7,11 @@ import os
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from headworks.streams.log import log_cleaner
 from headworks.streams.log.committed_reader import CommittedReader
 from headworks.streams.log.compaction_jobs import CompactionJob, due_compaction
 from headworks.streams.log.log import Log
@@ -391,3 +393,19 @@ def test_producers_outlive_a_crash_and_then_their_records(tmp_path: Path) -> Non
         log._sync_threads.close()
         partition.abandon()
         os.close(log._lock_fd)
+
+
+@pytest.mark.parametrize(
+    ("gently", "small_bytes", "rests"), [(True, 10**6, True), (True, 99, False), (False, 10**6, False)]
+)
+def test_only_a_small_compaction_rests_for_the_sake_of_clients(
+    log: Log, monkeypatch: pytest.MonkeyPatch, gently: bool, small_bytes: int, rests: bool
+) -> None:
+    partition, slept = new(log, COMPACT), list[float]()
+    fill(partition, 100)
+    monkeypatch.setattr(log_cleaner, "WORK_S", 0.0)
+    monkeypatch.setattr(log_cleaner, "SMALL_BYTES", small_bytes)
+    monkeypatch.setattr(log_cleaner, "time", SimpleNamespace(perf_counter=time.perf_counter, sleep=slept.append))
+    job = job_of(partition)
+    job.run(gently=gently)
+    assert job.finish() > 0 and bool(slept) == rests

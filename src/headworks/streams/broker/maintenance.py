@@ -11,6 +11,7 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from headworks.errors import Error, Unavailable
 from headworks.streams.broker.problem_reports import ProblemReports
@@ -19,6 +20,7 @@ from headworks.streams.log.compaction_jobs import MaintenanceJob
 from headworks.streams.log.log import Log
 
 EVERY_MS, BETWEEN_MS = 5000, 250  # between rounds, and within one when there are many partitions
+SWITCH_S = 0.0001  # after each system call the loop waits so long for a compaction; Python's 5 ms add up to 70
 
 
 class Maintenance:
@@ -66,10 +68,15 @@ class Maintenance:
 
     def _run(self, jobs: list[MaintenanceJob]) -> None:
         """In the thread."""
-        for job in jobs:
-            self._attempt(job.run)
-            self._finished_runs.append(job)
-            self._loop.wake()
+        usual_s = sys.getswitchinterval()
+        sys.setswitchinterval(SWITCH_S)
+        try:
+            for job in jobs:
+                self._attempt(partial(job.run, gently=True))
+                self._finished_runs.append(job)
+                self._loop.wake()
+        finally:
+            sys.setswitchinterval(usual_s)
 
     def _finish_jobs(self) -> None:
         while self._finished_runs:

@@ -26,8 +26,8 @@ RIPE_BYTES, RIPE_MS = 256 * 1024, 3600 * 1000  # below both, the newest segment 
 class MaintenanceJob(Protocol):
     """Slow work on one partition: a `CompactionJob` or a `MendJob`."""
 
-    def run(self) -> None:
-        """The slow part, in any thread."""
+    def run(self, *, gently: bool = False) -> None:
+        """The slow part, in any thread. `gently`: other threads have clients that wait."""
 
     def finish(self) -> int:
         """The rest, in the thread that owns the log, also if `run` raised; bytes won."""
@@ -40,10 +40,10 @@ class CompactionJob:
         self.partition, self.cleaning = partition, cleaning
         partition.cleaning = True
 
-    def run(self) -> None:
+    def run(self, *, gently: bool = False) -> None:
         """The slow part."""
         try:
-            self.cleaning.run()
+            self.cleaning.run(gently=gently)
         except Corrupt as error:
             base = int(Path(error.detail["file"]).stem)
             self.partition.damage[base] = error  # trying again every few seconds would read everything each time

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import os
+import time
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import IO, NamedTuple
@@ -23,12 +24,14 @@ from headworks.files import replace
 from headworks.streams.log import index
 from headworks.streams.log.compaction import BatchCleaner, CompactionRules
 from headworks.streams.log.producer_state import CONTROL
-from headworks.streams.log.record_batch import read_header
+from headworks.streams.log.record_batch import BatchHeader, read_header
 from headworks.streams.log.recovery.inventory import MERGED, PLAN_NAME, STATE_NAME
 from headworks.streams.log.recovery.scan import DamagedBatch, damage_error, scan
 from headworks.streams.log.segment import INDEX, LOG, TIMES, path_of, reading, sync_folder
 
 KEYS_MAX = 2_000_000  # remembered at once; what does not fit waits for the next cleaning
+SMALL_BYTES = 2 << 20  # busy stages write less to the log of transactions between two compactions
+WORK_S, REST_S = 0.0002, 0.002
 _OFFSETS_MAX = 2**31 - 1
 
 
@@ -59,9 +62,13 @@ class LogCleaner(Struct):
     markers_gone: list[int] = field(default_factory=list)
     removed_bytes: int = 0
     done: bool = False
+    rests: bool = False
 
-    def run(self) -> None:
-        """Read everything, write what is left beside it. Slow; changes nothing that readers see."""
+    def run(self, *, gently: bool = False) -> None:
+        """Read everything, write what is left beside it. Slow; changes nothing that readers see. `gently`: a small
+        compaction leaves the interpreter to other threads most of the time. A large one has to catch up.
+        """
+        self.rests = gently and sum(part.size for part in self.parts) <= SMALL_BYTES
         self._learn()
         cleaner = BatchCleaner(self.rules)
         for group in self._groups():
@@ -70,16 +77,25 @@ class LogCleaner(Struct):
         sync_folder(self.folder)
         self.done = True
 
+    def _batches(self, part: CleanableSegment) -> Iterator[tuple[BatchHeader, bytes]]:
+        """Those of one segment. Raises Corrupt."""
+        rest_at = time.perf_counter() + WORK_S
+        with path_of(self.folder, part.base).open("rb", buffering=0) as file:
+            for found in scan(reading(file.fileno()), 0, part.base):
+                if isinstance(found, DamagedBatch):
+                    raise damage_error(path_of(self.folder, part.base), found)
+                yield found.header, found.data
+                if self.rests and time.perf_counter() > rest_at:
+                    time.sleep(REST_S)
+                    rest_at = time.perf_counter() + WORK_S
+
     def _learn(self) -> None:
         """The newest offset of each key; parts after the one that filled the memory are left for the next time."""
         for number, part in enumerate(self.parts):
             if part.base < self.cleaned_to:
                 continue
-            with path_of(self.folder, part.base).open("rb", buffering=0) as file:
-                for found in scan(reading(file.fileno()), 0, part.base):
-                    if isinstance(found, DamagedBatch):
-                        raise damage_error(path_of(self.folder, part.base), found)
-                    self.rules.learn(found.header, found.data)
+            for header, data in self._batches(part):
+                self.rules.learn(header, data)
             self.cleaned_to = part.end
             if len(self.rules.latest) > KEYS_MAX:
                 del self.parts[number + 1 :]
@@ -105,13 +121,10 @@ class LogCleaner(Struct):
         def left() -> Iterator[bytes]:
             nonlocal changed
             for part in group:
-                with path_of(self.folder, part.base).open("rb", buffering=0) as file:
-                    for found in scan(reading(file.fileno()), 0, part.base):
-                        if isinstance(found, DamagedBatch):
-                            raise damage_error(path_of(self.folder, part.base), found)
-                        data = cleaner.clean(found.header, found.data)
-                        changed = changed or data is not found.data
-                        yield data
+                for header, data in self._batches(part):
+                    cleaned = cleaner.clean(header, data)
+                    changed = changed or cleaned is not data
+                    yield cleaned
 
         written_ns = max(path_of(self.folder, part.base).stat().st_mtime_ns for part in group)
         size, records = write_replacement(self.folder, group[0].base, left())
@@ -143,9 +156,9 @@ def write_replacement(folder: Path, base: int, batches: Iterable[bytes]) -> tupl
             if header is None:
                 continue
             out.write(data)
-            entry, time = indexer.add(header, position)
+            entry, timestamp = indexer.add(header, position)
             entries += entry
-            times += time
+            times += timestamp
             position += header.size
             records += 0 if header.attributes & CONTROL else header.records
         _sync(out)

@@ -39,8 +39,8 @@ class MendJob:
         self._fresh: list[int] = []
         self._done = False
 
-    def run(self) -> None:
-        """Read everything; write again what has damage."""
+    def run(self, *, gently: bool = False) -> None:
+        """Read everything; write again what has damage. Never gently: readers wait for it."""
         folder = self.partition.folder
         with Reader(folder) as reader:
             for base, end in self._segments:
