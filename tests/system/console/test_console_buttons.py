@@ -176,6 +176,8 @@ class Compared:
         platform, button = self._platform, self._button
         for one in button.before:
             call(platform, one)
+        if button.before is WAITING:
+            platform.until_found("main/slow", "ready")  # else its start would count
         run = newest_run(platform, button.about)
         self._run = self._run or run
         self.begin()
