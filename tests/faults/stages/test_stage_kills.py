@@ -167,9 +167,8 @@ def test_a_successor_ends_the_transaction_of_a_paused_process(
         connection.execute("create table good (n integer primary key)")
     with ExitStack() as stack:
         if is_pooled:
-            url = (
-                f"postgresql://{USER}@127.0.0.1:{stack.enter_context(pgbouncer(arena.database, connections=3))}/{name}"
-            )
+            pool = stack.enter_context(pgbouncer(arena.database.port, connections=3))
+            url = f"postgresql://{USER}@127.0.0.1:{pool.port}/{name}"
         databases = [stack.enter_context(closing(postgresql_driver.PostgresqlDatabase(url))) for _ in range(3)]
         old, other, new = (TableTarget(one, "good", group) for one, group in zip(databases, "aba", strict=True))
         for n, (target, database) in enumerate(zip((old, other), databases, strict=False)):
