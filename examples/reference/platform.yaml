@@ -200,6 +200,7 @@ services:                       # units that are meant to keep running
     publish:                    # a port that other machines can use; `publish: 8080` is short for one without a name
       port: 8080                # every node of the platform reaches it at 127.0.0.1:8080
       name: api.example.com     # browsers reach it at https://api.example.com
+      rate_limit: 200           # their requests a second from one address; more get status 429. 0: no limit
     reload: HUP                 # the signal of `hw reload`; without it a reload is a restart
     watch:                      # reloads it when files change; `watch: [levels.json]` is short for `files`
       files: [levels.json, "site/**/*.yaml"]

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import os
+import resource
 import socket
 import socketserver
 import ssl
 import subprocess
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from headworks.nodes.identity import Identity
+from headworks.home import Layout
+from headworks.nodes import nginx as front
+from headworks.nodes.identity import Identity, host_and_port
+from headworks.nodes.published import Neighbour, Ports, Served, configuration
 from support.debian_programs import unpacked
+from support.ports import free_port
 from support.waiting import wait_for
 
 
@@ -63,6 +68,7 @@ def running(server: Greeter) -> Iterator[None]:
 @contextmanager
 def nginx(folder: Path, text: str, port: int) -> Iterator[None]:
     """It runs with this configuration, after it has tested it."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     (folder / "nginx.conf").write_text(text)
     command = [unpacked("nginx") / "usr/sbin/nginx", "-p", folder, "-e", "stderr", "-c", folder / "nginx.conf"]
     tested = subprocess.run([*command, "-t"], capture_output=True, text=True, check=False)
@@ -84,3 +90,26 @@ def nginx(folder: Path, text: str, port: int) -> Iterator[None]:
 def module() -> str:
     """The stream module of Debian's nginx."""
     return str(unpacked("libnginx-mod-stream") / "usr/lib/nginx/modules/ngx_stream_module.so")
+
+
+def three_ports() -> int:
+    """The last of three in a row: nginx uses those below the port of the platform."""
+    ports = [free_port() for _ in range(3)]
+    while ports[2] - ports[0] != 2:
+        ports = [*ports[1:], free_port()]
+    return ports[2]
+
+
+@contextmanager
+def node(identity: Identity, here: Served, others: Mapping[str, Neighbour], ssh: str = "") -> Iterator[int]:
+    """Both nginx of a node run. Yields the port that others reach."""
+    home, port = Path(identity.home), host_and_port(identity.address)[1]
+    own, before = home / Layout.NGINX_FOLDER, home / "front"
+    for folder in (own / "temporary", before):
+        folder.mkdir(parents=True, exist_ok=True)
+    listen = front.Front([f"127.0.0.1:{port}"], ssh, str(before), module())
+    with ExitStack() as closing:
+        text = configuration(Ports(identity, here, frozenset(here), others, {}, module()))
+        closing.enter_context(nginx(own, text, host_and_port(front.place_of(identity, front.NODES))[1]))
+        closing.enter_context(nginx(before, front.configuration(identity, listen), port))
+        yield port

@@ -4,11 +4,19 @@ from __future__ import annotations
 
 import os
 import signal
+import ssl
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from datetime import datetime
 from pathlib import Path
 
+from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
+
+from headworks.home import Layout
 from headworks.nodes import certificates
+from headworks.nodes.calls import client_context
 from headworks.nodes.identity import Identity, KeyFiles, save
 from support.cli import Site, site
 from support.ports import free_port
@@ -28,6 +36,18 @@ class Authority:
         keys = KeyFiles(signed["certificate"], asked["key"], self.own["certificate"])
         made = Identity(name, self.platform, address, address, "first", self.first_address, signed["serial"])
         return save(home, made, keys)
+
+
+def signed_again(node: Identity, authority_key: str, until: datetime, file: Path) -> ssl.SSLContext:
+    """A client with the certificate of a node, which differs only in its end and in the key that has signed it."""
+    own = x509.load_pem_x509_certificate(Path(node.home, Layout.NODE_CERTIFICATE).read_bytes())
+    same = own.issuer, own.subject, own.public_key(), own.serial_number, datetime(1970, 1, 1)
+    builder = x509.CertificateBuilder(*same, until, list(own.extensions))
+    signed = builder.sign(load_pem_private_key(authority_key.encode(), None), SHA256())
+    file.write_bytes(signed.public_bytes(Encoding.PEM))
+    context = client_context(Path(node.home, Layout.NODE_AUTHORITY).read_text())
+    context.load_cert_chain(file, Path(node.home, Layout.NODE_KEY))
+    return context
 
 
 @contextmanager

@@ -129,6 +129,7 @@ class Publish(msgspec.Struct, frozen=True):
 
     port: int  # nodes reach it at 127.0.0.1 with this number
     name: str = ""  # browsers reach it at https://NAME; empty: they do not
+    rate_limit: int = 1000  # their requests a second, from one address; 0: no limit
 
 
 class UnitSpec(msgspec.Struct, frozen=True):

@@ -28,7 +28,9 @@ from headworks.nodes.identity import Identity, host_and_port, joined, server_nam
 
 PORT = 443
 PREREAD_S = 2  # a client that says nothing for so long is disconnected; those of TLS and ssh begin at once
-CONNECTIONS_MAX = 8192  # of each worker; a client takes two, or four
+WORKERS = 2
+CONNECTIONS_MAX = 16384  # of each worker; a client takes two, or four
+BROWSERS_MAX = 12_000  # their connections: the rest is left for nodes and ssh
 CLIENT_CONNECTIONS_MAX = 1000  # from one address, which may be that of a whole site
 MODULE = "ngx_stream_module.so"
 MODULE_FOLDERS = ("/usr/lib/nginx/modules", "/usr/lib64/nginx/modules", "/etc/nginx/modules")
@@ -59,7 +61,7 @@ def configuration(identity: Identity, front: Front) -> str:
 {f"load_module {front.module};{chr(10)}" if front.module else ""}\
 pid {front.folder}/pid;
 error_log stderr;
-worker_processes auto;
+worker_processes {WORKERS};
 events {{ worker_connections {CONNECTIONS_MAX}; }}
 
 stream {{
@@ -68,13 +70,18 @@ stream {{
         {own} {folder}/api;
         ~\\.{internal}$ {place_of(identity, NODES)};
         "" {folder}/closed;
-        default {place_of(identity, BROWSERS)};
+        default browsers;
     }}
     map $ssl_preread_protocol $service {{
         "" {folder}/{"ssh" if front.ssh else "closed"};  # without TLS
         default $named;
     }}
-    limit_conn_zone $binary_remote_addr zone=clients:1m;
+    upstream browsers {{
+        zone browsers 512k;
+        server {place_of(identity, BROWSERS)} max_conns={BROWSERS_MAX};
+    }}
+    limit_conn_zone $binary_remote_addr zone=clients:4m;
+    limit_conn_log_level info;  # else each refused client writes a line
     proxy_connect_timeout 5s;
     proxy_timeout 1h;
     proxy_socket_keepalive on;

@@ -21,10 +21,21 @@ from typing import NamedTuple
 from headworks.home import Layout
 from headworks.model.specs import Publish
 from headworks.nodes.identity import Identity, server_name
-from headworks.nodes.nginx import BROWSERS, NODES, place_of
+from headworks.nodes.nginx import (
+    BROWSERS,
+    BROWSERS_MAX,
+    CLIENT_CONNECTIONS_MAX,
+    CONNECTIONS_MAX,
+    NODES,
+    WORKERS,
+    place_of,
+)
 
 Served = Mapping[str, Publish]  # by the names of the services
 LEFT_OUT_S = 10
+BEGIN_S = 10  # for the TLS handshake, and for the head of a request
+BURST_S = 2  # a client may send the requests of so many seconds at once
+NODE_CONNECTIONS_MAX = CLIENT_CONNECTIONS_MAX - 100  # to the ports of one node, which then still lets the platform in
 NODE_PORT = "p{}"  # the first part of the server name
 
 
@@ -60,15 +71,16 @@ def configuration(ports: Ports) -> str:
 daemon off;
 pid {folder}/pid;
 error_log stderr;
-worker_processes 2;
+worker_processes {WORKERS};
 worker_shutdown_timeout 1h;
-events {{ worker_connections 4096; }}
+events {{ worker_connections {CONNECTIONS_MAX}; }}
 
 stream {{
     map_hash_bucket_size 256;
     proxy_connect_timeout 2s;
     proxy_timeout 1h;
     proxy_socket_keepalive on;
+    limit_conn_zone $node zone=nodes:1m;
 {"".join(_for_nodes(ports, folder))}\
 {"".join(_to_nodes(ports, folder))}\
 {"".join(_for_programs(ports, folder))}\
@@ -77,6 +89,17 @@ stream {{
 http {{
     {temporary}
     access_log off;
+    server_tokens off;
+    ssl_protocols TLSv1.2 TLSv1.3;  # here, as nginx chooses one before it looks at the name
+    client_header_timeout {BEGIN_S}s;
+    limit_conn_zone $binary_remote_addr zone=clients:4m;
+    limit_conn_zone $server_port zone=all:64k;
+    limit_conn clients {CLIENT_CONNECTIONS_MAX};  # requests: with HTTP/2 a connection has many
+    limit_conn all {BROWSERS_MAX};
+    limit_conn_status 429;
+    limit_req_status 429;
+    limit_conn_log_level info;  # else each refused request writes a line
+    limit_req_log_level info;
     server_names_hash_bucket_size 256;
     map $http_upgrade $upgrade_or_close {{
         default upgrade;
@@ -114,6 +137,7 @@ def _for_nodes(ports: Ports, folder: str) -> Iterator[str]:
         ssl_certificate_key {ports.identity.home}/{Layout.NODE_KEY};
         ssl_client_certificate {ports.identity.home}/{Layout.NODE_AUTHORITY};
         ssl_verify_client on;
+        ssl_handshake_timeout {BEGIN_S}s;
         proxy_pass $port;
     }}
     server {{
@@ -127,6 +151,12 @@ def _to_nodes(ports: Ports, folder: str) -> Iterator[str]:
     """A socket for each port of another node. Each has an `upstream` of its own: else nginx would continue the TLS
     session of another port, and reach that one.
     """
+    sockets = "".join(
+        f"        ~/{_socket(name, port)}$ node-{name};\n"
+        for name, node in sorted(ports.others.items())
+        for port in sorted({one.port for one in node.served.values()})
+    )
+    yield f"    map $server_addr $node {{\n{sockets}    }}\n"
     for name, node in sorted(ports.others.items()):
         for port in sorted({one.port for one in node.served.values()}):
             there = server_name(name, ports.identity.platform).partition(".")[2]
@@ -134,6 +164,7 @@ def _to_nodes(ports: Ports, folder: str) -> Iterator[str]:
     upstream {name}-{port} {{ server {node.address}; }}
     server {{
         listen unix:{folder}/{_socket(name, port)};
+        limit_conn nodes {NODE_CONNECTIONS_MAX};
         proxy_pass {name}-{port};
         proxy_ssl on;
         proxy_ssl_protocols TLSv1.2 TLSv1.3;
@@ -168,12 +199,15 @@ def _for_programs(ports: Ports, folder: str) -> Iterator[str]:
 
 def _for_browsers(ports: Ports, folder: str) -> Iterator[str]:
     """The services with names. A request that an instance did not answer goes to another one, if it may be repeated."""
-    names: dict[str, str] = {}
+    names: dict[str, tuple[str, int]] = {}
     for served in (ports.here, *(node.served for _, node in sorted(ports.others.items()))):
         for unit, one in sorted(served.items()):
             if one.name:
-                names.setdefault(one.name, unit)
-    for name, unit in sorted(names.items()):
+                names.setdefault(one.name, (unit, one.rate_limit))
+    for name, (unit, rate) in sorted(names.items()):
+        limit = f"limit_req zone={name} burst={BURST_S * rate} nodelay;" if rate else "# no rate limit"
+        if rate:
+            yield f"    limit_req_zone $binary_remote_addr zone={name}:1m rate={rate}r/s;\n"
         certificate = ports.certificates.get(name, f"{ports.identity.home}/{Layout.NODE_CERTIFICATE}")
         key = ports.certificates.get(name, f"{ports.identity.home}/{Layout.NODE_KEY}")
         yield f"""\
@@ -183,7 +217,7 @@ def _for_browsers(ports: Ports, folder: str) -> Iterator[str]:
     server {{
         listen {place_of(ports.identity, BROWSERS)} ssl http2 proxy_protocol;
         server_name {name};
-        ssl_protocols TLSv1.2 TLSv1.3;
+        {limit}
         ssl_certificate {certificate};
         ssl_certificate_key {key};
         set_real_ip_from 127.0.0.1;

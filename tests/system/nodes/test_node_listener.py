@@ -10,18 +10,20 @@ import socket
 import ssl
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
+from datetime import datetime
 from pathlib import Path
 
 import psutil
 import pytest
 
 from headworks.errors import Unavailable
+from headworks.home import Layout
 from headworks.http_client import request
 from headworks.nodes.calls import call, client_context, context_of, exchange
 from headworks.nodes.identity import Identity, host_and_port, load
 from headworks.system.nodes.listener import GUESTS_MAX, HANDSHAKES_MAX
 from support.cli import Site, site
-from support.nodes import Authority
+from support.nodes import Authority, signed_again
 from support.ports import free_port
 from support.sizes import size
 from support.waiting import wait_for
@@ -81,6 +83,14 @@ def test_a_certificate_of_another_authority_is_refused(own: Identity, tmp_path: 
     context.load_verify_locations(Path(own.home, "runtime/node/authority.pem"))
     with pytest.raises(Unavailable, match="cannot reach the node first"):
         exchange(context, own.platform, own.first_peer, request("GET", "/v1/nodes"), 30)
+
+
+def test_S5_an_expired_certificate_is_refused(own: Identity, tmp_path: Path) -> None:
+    key, asked = Path(own.home, Layout.NODE_AUTHORITY_KEY).read_text(), request("GET", "/v1/nodes")
+    valid, expired = (signed_again(own, key, datetime(year, 1, 1), tmp_path / "pem") for year in (9000, 2001))
+    assert exchange(valid, own.platform, own.first_peer, asked, 30)[0] == 200
+    with pytest.raises(Unavailable, match="cannot reach the node first"):
+        exchange(expired, own.platform, own.first_peer, asked, 30)
 
 
 def test_old_protocols_are_refused(own: Identity) -> None:

@@ -11,7 +11,7 @@ import pytest
 from headworks.nodes.calls import context_of, open_tls
 from headworks.nodes.identity import Peer
 from headworks.nodes.nginx import PREREAD_S, Front, configuration, instructions
-from support.nginx import Greeter, module, nginx, running, tls_of
+from support.nginx import Greeter, module, nginx, running, three_ports, tls_of
 from support.nodes import Authority
 from support.ports import free_port
 
@@ -43,7 +43,8 @@ def test_each_connection_gets_where_it_belongs(plant: Authority, tmp_path: Path)
 
 def test_without_sshd_only_nodes_are_let_in(plant: Authority, tmp_path: Path) -> None:
     port = free_port()
-    first = plant.node(tmp_path / "first", "a-name-of-the-longest-kind-that-a-node-can-have-in-this-platform")
+    name = "a-name-of-the-longest-kind-that-a-node-can-have-in-this-platform"
+    first = plant.node(tmp_path / "first", name, f"127.0.0.1:{three_ports()}")
     text = configuration(first, Front([f"127.0.0.1:{port}"], "", str(tmp_path), module()))
     with nginx(tmp_path, text, port), socket.create_connection(("127.0.0.1", port), 10) as client:
         client.sendall(b"SSH-2.0-y\r\n")

@@ -5,8 +5,7 @@ from __future__ import annotations
 import http.client
 import ssl
 import threading
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from socketserver import TCPServer
@@ -15,11 +14,9 @@ import pytest
 
 from headworks.home import Layout
 from headworks.model.specs import Publish
-from headworks.nodes import nginx as front
-from headworks.nodes.identity import Identity, host_and_port
-from headworks.nodes.published import Neighbour, Ports, Served, configuration
+from headworks.nodes.published import Neighbour, Ports, configuration
 from headworks.system.nodes.published_ports import taken_ports
-from support.nginx import module, nginx
+from support.nginx import module, nginx, node, three_ports
 from support.nodes import Authority
 from support.ports import free_port
 
@@ -49,29 +46,6 @@ def shop() -> Iterator[int]:
         yield server.server_port
         server.shutdown()
         thread.join()
-
-
-def three_ports() -> int:
-    """The last of three in a row: nginx uses those below the port of the platform."""
-    ports = [free_port() for _ in range(3)]
-    while ports[2] - ports[0] != 2:
-        ports = [*ports[1:], free_port()]
-    return ports[2]
-
-
-@contextmanager
-def node(identity: Identity, here: Served, others: Mapping[str, Neighbour]) -> Iterator[int]:
-    """Both nginx of a node run. Yields the port that others reach."""
-    home, port = Path(identity.home), host_and_port(identity.address)[1]
-    own, before = home / Layout.NGINX_FOLDER, home / "front"
-    for folder in (own / "temporary", before):
-        folder.mkdir(parents=True, exist_ok=True)
-    listen = front.Front([f"127.0.0.1:{port}"], "", str(before), module())
-    with ExitStack() as closing:
-        text = configuration(Ports(identity, here, frozenset(here), others, {}, module()))
-        closing.enter_context(nginx(own, text, host_and_port(front.place_of(identity, front.NODES))[1]))
-        closing.enter_context(nginx(before, front.configuration(identity, listen), port))
-        yield port
 
 
 def ask(port: int) -> tuple[int, str]:

@@ -207,7 +207,10 @@ def _publish(declared: Declared) -> Publish | None:
     name = given.name.lower()
     if name and not (is_host(name) and "." in name and not name[-1].isdigit()):
         declared.refuse(("publish", "name"), f"`{given.name}` is no name for browsers", "write shop.example.com")
-    return Publish(given.port, name)
+    if not name and "rate_limit" in given.model_fields_set:
+        hint = "it limits the requests of browsers, which need a `name`"
+        declared.refuse(("publish", "rate_limit"), "`rate_limit` has no effect here", hint, key=True)
+    return Publish(given.port, name, given.rate_limit)
 
 
 def _listen(declared: Declared) -> dict[str, str]:

@@ -43,6 +43,7 @@ from headworks.config.schema.units import (
     FinishBy,
     Health,
     Logs,
+    Publish,
     Ready,
     Restart,
     Service,
@@ -331,6 +332,7 @@ def page() -> str:
         ("`ready:`", Ready, None), ("`health:` of a unit", Health, None),
         ("`restart:`", Restart, None), ("`stop:`", Stop, None), ("`finish_by:`", FinishBy, None),
         ("`watch:`", Watch, None), ("`logs:`", Logs, None), ("`needs:`", Needs, None),
+        ("`publish:`", Publish, None),
     )  # fmt: skip
     for title, section, without in sections:
         known = fields_of(without) if without else {}

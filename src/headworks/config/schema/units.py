@@ -356,6 +356,12 @@ class Publish(Section):
     name: Constant = Field(
         default="", description="Browsers reach it at `https://NAME`, through port 443 of every node."
     )
+    rate_limit: Integer = Field(
+        default=1000,
+        ge=0,
+        le=1_000_000,
+        description="Requests a second that each node accepts for `name` from one address; `0`: no limit.",
+    )
 
 
 class Service(Unit):
