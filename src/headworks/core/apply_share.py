@@ -17,12 +17,14 @@ from headworks.core.apply_upgrade import use_release
 from headworks.core.deployed_apps import release_of
 from headworks.core.draft import Draft, put_deployment, put_instance, put_release, put_trigger_state, record_event
 from headworks.core.placement import share_of
+from headworks.core.service_hours import hours_of
 from headworks.model.events import ReleasePrepared, ShareApplied
 from headworks.model.placement import Here, Shares, may_move
 from headworks.model.releases import Deployment, Release
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Now, TriggerState
 from headworks.model.triggers import OnStart
+from headworks.schedules.windows import is_open
 
 NAMED_MAX = 10  # instances in a text
 
@@ -68,38 +70,44 @@ def share_applied(draft: Draft, event: ShareApplied, now: Now) -> None:
         if (release := release_of(draft, app, number)) is not None:
             put_release(draft, restricted(release, event.units))
     had = set(draft.instances)
-    new = [full for name in event.came_held if (full := f"{app}/{name}") not in had]
-    use_release(draft, app, now, is_held=event.held)
-    for name in new:
-        if name in draft.instances:
-            put_instance(draft, draft.instances[name], held=True)
+    use_release(draft, app, now)
+    held = {f"{app}/{name}" for name in event.came_held}
+    for name in sorted(draft.instances.keys() - had):  # holds of the other instances here do not count
+        put_instance(draft, draft.instances[name], held=event.held or name in held)
     stopped = {f"{app}/{name}" for name in event.came_stopped} - had
     for unit in [draft.unit(f"{app}/{name}") for name in event.units]:
         if unit is not None and takes_stop_along(unit):
-            _wanted_as_before(draft, unit, had, stopped)
+            _wanted_as_before(draft, unit, had, stopped, now)
     named = sorted(_instances(event.units))
     text = ", ".join(named[:NAMED_MAX]) + (f" and {len(named) - NAMED_MAX} more" if len(named) > NAMED_MAX else "")
     record_event(draft, "ShareApplied", app, now, f"{app}: this node runs {text}", instances=named)
 
 
 def takes_stop_along(unit: UnitSpec) -> bool:
-    """Whether a unit may move, and runs unless an operator has stopped it."""
-    return unit.kind == "service" and may_move(unit.node) and unit.triggers == (OnStart(),)
+    """Whether a unit may move, and runs unless an operator has stopped it: always, or within its hours."""
+    runs = unit.triggers == (OnStart(),) or hours_of(unit) is not None
+    return unit.kind == "service" and may_move(unit.node) and runs
 
 
-def _wanted_as_before(draft: Draft, unit: UnitSpec, had: Set[str], stopped: Set[str]) -> None:
+def _wanted_as_before(draft: Draft, unit: UnitSpec, had: Set[str], stopped: Set[str], now: Now) -> None:
     """Each instance that is new here runs or rests as on its last node, whatever the others here do."""
     names, trigger_state = unit.instance_names(), draft.trigger_states.get(unit.full_name, TriggerState(unit.full_name))
-    if trigger_state.platform_start:
+    if (hours := hours_of(unit)) is None:
+        is_due, has_fired = True, bool(trigger_state.platform_start)
+        fired = replace(trigger_state, platform_start=draft.platform_start)
+    else:
+        is_due, has_fired = is_open(hours.window, now.wall), hours.place in trigger_state.cursors
+        fired = replace(trigger_state, cursors={**trigger_state.cursors, hours.place: now.wall})
+    if has_fired:
         names = tuple(name for name in names if name not in had)
     elif stopped.isdisjoint(names):
-        return  # its trigger starts all
+        return  # its trigger decides for all
     else:
-        put_trigger_state(draft, replace(trigger_state, platform_start=draft.platform_start))
+        put_trigger_state(draft, fired)
     for name in names:
         instance = draft.instances[name]
         reason = "it was stopped on its last node" if name in stopped else instance.reason
-        put_instance(draft, instance, up=name not in stopped, reason=reason)
+        put_instance(draft, instance, up=is_due and name not in stopped, reason=reason)
 
 
 def _instances(units: Mapping[str, Here]) -> list[str]:

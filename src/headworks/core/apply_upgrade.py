@@ -144,16 +144,14 @@ def _change(draft: Draft, deployment: Deployment, **changes: Any) -> Rollout:
     return rollout
 
 
-def use_release(draft: Draft, app: str, now: Now, *, is_held: bool = False) -> None:
-    """Apply the units that an app has now; during an upgrade, those of both releases that belong to this wave.
-    `is_held`: what is new does not start.
-    """
+def use_release(draft: Draft, app: str, now: Now) -> None:
+    """Apply the units that an app has now; during an upgrade, those of both releases that belong to this wave."""
     files, deployment = _files(draft, app), draft.deployments[app]
     units, rollout = units_of(draft, app, deployment.current), deployment.rollout
     if rollout is not None:
         old_units, new_units = (units_of(draft, app, number) for number in (rollout.old, rollout.new))
         units = units_in_wave(old_units, new_units, rollout.wave, is_back=rollout.is_back)
-    had, was_stopped = set(draft.instances), is_held or is_stopped(draft, app)
+    had, was_stopped = set(draft.instances), is_stopped(draft, app)
     use_spec(draft, with_deployed(draft, files, {app: units}), now)
     if was_stopped:  # new units do not start, either
         for one in [each for each in draft.instances.values() if each.unit in units and each.name not in had]:

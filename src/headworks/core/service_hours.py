@@ -10,13 +10,35 @@ The window itself: schedules/windows.py. Who calls this: core/fire_triggers.py.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Literal
+from typing import Literal, NamedTuple
+
+from msgspec.structs import replace
 
 from headworks.model.actions import Decision, RecordFirings, RequestStart, ResetTrigger, SetCursor, WithdrawStart
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Now, Start, State, TriggerState
 from headworks.model.triggers import Hours
+from headworks.schedules.calendar import Window
 from headworks.schedules.windows import changes, is_open, next_change
+
+
+class ServiceHours(NamedTuple):
+    """The window of a service. `place`: the key of its cursor."""
+
+    place: str
+    window: Window
+
+
+def hours_of(spec: UnitSpec) -> ServiceHours | None:
+    """The hours of a service that has one calendar."""
+    found = [ServiceHours(str(at), one.window) for at, one in enumerate(spec.triggers) if isinstance(one, Hours)]
+    return found[0] if len(found) == 1 else None
+
+
+def closing_after(window: Window, at: float) -> float | None:
+    """When an open window closes; None if it never does."""
+    change = next_change(replace(window, restart=()), at)
+    return None if change is None else change.at
 
 
 def next_change_at(trigger: Hours, after: float) -> float | None:

@@ -21,6 +21,7 @@ from headworks.model.specs import UnitSpec, Upgrade
 from headworks.model.state import Instance, Now, State, Status
 from headworks.names import app_of
 
+NOT_STOPPED = "not_stopped"  # in the request of an upgrade: the holds on this node are those of single instances
 FAILURES_MAX = 3  # in a row: with more, the release does not get the rest of its time …
 FAILING_S = 10.0  # … unless the wave is younger than this: what a program needs may come up with it
 BACK_S = 60.0  # on the way back, so long a wave may delay the others
@@ -136,7 +137,12 @@ def run_once(unit: UnitSpec) -> tuple[str, ...]:
 
 
 def is_stopped(state: State, app: str) -> bool:
-    """Whether an app is held as a whole: `hw app stop`."""
+    """Whether an app is held as a whole: `hw app stop`. A node may hold all of its part, while the app runs on."""
+    deployment = state.deployments.get(app)
+    rollout = deployment.rollout if deployment is not None else None
+    request = state.requests.get(rollout.request) if rollout is not None else None
+    if request is not None and request.args.get(NOT_STOPPED):
+        return False
     held = [one.held for one in state.instances.values() if one.unit.startswith(f"{app}/")]
     return bool(held) and all(held)
 

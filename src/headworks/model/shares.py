@@ -18,6 +18,7 @@ Who decides: `core/shares/`. Who writes it: `system/nodes/`.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from math import inf
 from typing import Literal
 
 from msgspec import Struct
@@ -189,7 +190,8 @@ class AppReport(Struct, frozen=True, omit_defaults=True):
     """An app on one node. `tried`: the `AppShare.request` that it has tried last, with the reason if that has failed.
     `coming`: instances that have not been ready yet; another node that runs one of them keeps it until then. `held`:
     all are held, and none runs. `waits_for`: units of other nodes that a release cannot pass here without. `on_hold`:
-    instances of services that an operator holds, named as in `AppShare.instances`. `stopped`: the same for `hw stop`.
+    instances that an operator holds, named as in `AppShare.instances`. `stopped`: the same for `hw stop`.
+    `stopped_until`: when the hours of such an instance end (wall clock); it starts with the next ones.
     """
 
     release: int = 0
@@ -201,6 +203,11 @@ class AppReport(Struct, frozen=True, omit_defaults=True):
     waits_for: tuple[str, ...] = ()
     on_hold: tuple[str, ...] = ()
     stopped: tuple[str, ...] = ()
+    stopped_until: dict[str, float] = {}
+
+    def stopped_at(self, now: float) -> tuple[str, ...]:
+        """The instances that are still stopped: the last report of a node that is gone may be days old."""
+        return tuple(name for name in self.stopped if now < self.stopped_until.get(name, inf))
 
 
 class NodeReport(Struct, frozen=True, omit_defaults=True):

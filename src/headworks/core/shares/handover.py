@@ -28,12 +28,12 @@ Placed = Mapping[str, Units]  # what each node is to run, by the full names of t
 class _Mark(NamedTuple):
     """What an operator has done to instances, and what moves with them: where reports and shares name them."""
 
-    in_report: Callable[[AppReport], tuple[str, ...]]
+    in_report: Callable[[AppReport, float], tuple[str, ...]]
     in_share: Callable[[AppShare], tuple[str, ...]]
 
 
-HELD = _Mark(lambda report: report.on_hold, lambda share: share.came_held)
-STOPPED = _Mark(lambda report: report.stopped, lambda share: share.came_stopped)
+HELD = _Mark(lambda report, _: report.on_hold, lambda share: share.came_held)
+STOPPED = _Mark(AppReport.stopped_at, lambda share: share.came_stopped)
 
 
 class _Turn(NamedTuple):
@@ -59,10 +59,10 @@ def _turn(app: SharedApp, node: str) -> _Turn:
 
 
 class Handover:
-    """Makes the shares of nodes. `apps`: as they are from now on."""
+    """Makes the shares of nodes. `apps`: as they are from now on. `now`: wall clock."""
 
-    def __init__(self, cluster: Cluster, apps: Mapping[str, SharedApp], placed: Placed) -> None:
-        self.cluster, self.apps, self.placed = cluster, apps, placed
+    def __init__(self, cluster: Cluster, apps: Mapping[str, SharedApp], placed: Placed, now: float) -> None:
+        self.cluster, self.apps, self.placed, self.now = cluster, apps, placed, now
         self._brought = _brought(cluster, apps)
         self._marked: dict[tuple[_Mark, str], set[str]] = {}  # for each app
 
@@ -107,7 +107,7 @@ class Handover:
         if (share := self.cluster.share(node, app)) is None:
             return set()
         coming = () if self.cluster.has_share(node) else mark.in_share(share)
-        found = {*mark.in_report(self.cluster.report(node, app)), *coming}
+        found = {*mark.in_report(self.cluster.report(node, app), self.now), *coming}
         return found.intersection(share.instances()) if found else found
 
     def _units(self, app: str, node: str, turn: _Turn, target: Units) -> Iterator[tuple[str, Here]]:

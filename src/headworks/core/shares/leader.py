@@ -74,16 +74,17 @@ def decide(cluster: Cluster, before: Plan, now: Now) -> Plan:
     else:
         raise AssertionError("the releases do not come to rest")
     apps = {name: replace(app, reasons=reasons.get(name, {})) for name, app in apps.items()}
-    shares, at_rest = _shares(cluster, apps, placed, before)
+    shares, at_rest = _shares(cluster, apps, placed, before, now)
     return Plan(apps, shares, placed, specs, at_rest)
 
 
 def _shares(
-    cluster: Cluster, apps: Mapping[str, SharedApp], placed: Shares, before: Plan
+    cluster: Cluster, apps: Mapping[str, SharedApp], placed: Shares, before: Plan, now: Now
 ) -> tuple[dict[str, NodeShare], dict[str, Rest]]:
     """The shares of all nodes, and which nodes are at rest. A share that stays as it was is the same object."""
     moving = {name for name, app in apps.items() if app.rollout is not None or app != before.apps.get(name)}
-    handover, shares, at_rest = Handover(cluster, apps, placed.by_node), dict[str, NodeShare](), dict[str, Rest]()
+    handover = Handover(cluster, apps, placed.by_node, now.wall)
+    shares, at_rest = dict[str, NodeShare](), dict[str, Rest]()
     for name, node in cluster.nodes.items():
         target, written = placed.by_node[name], cluster.shares.get(name)
         rest = before.at_rest.get(name)

@@ -18,12 +18,15 @@ from headworks.core.deployed_apps import release_of
 from headworks.core.elsewhere import waits_for
 from headworks.core.placement import matches
 from headworks.core.rollout import HEALTHY
+from headworks.core.service_hours import closing_after, hours_of
+from headworks.core.upgrade_gate import NOT_STOPPED, is_stopped
 from headworks.model.events import Requested, ShareApplied, UpgradeControlled, UpgradeRequested
 from headworks.model.placement import Here, Node, may_move
 from headworks.model.releases import Deployment, Release
 from headworks.model.shares import BY, AppReport, AppShare, NodeShare, SharedApp, SharedRelease, Wanted
 from headworks.model.state import Now, Request, State
 from headworks.names import app_of, number_of, split_app
+from headworks.schedules.windows import is_open
 
 REQUEST_CHARS_MAX = 64
 ENDING_MAX = 100  # instances in a report
@@ -107,7 +110,10 @@ def next_event(
         return None
     if name in state.requests:  # it had this release before, and another one since
         name = request_id(f"{node}.{now.wall * 1000:.0f}", share.request)
-    request = Request(name, "apply", (), BY, now.wall, {"app": app, "release": release.name})
+    args: dict[str, object] = {"app": app, "release": release.name}
+    if not share.held and is_stopped(state, app):
+        args[NOT_STOPPED] = True
+    request = Request(name, "apply", (), BY, now.wall, args)
     return UpgradeRequested(app, share.release, request, restricted(release, share.units), is_back=share.is_back)
 
 
@@ -134,7 +140,9 @@ def report_of(state: State, app: str, share: AppShare | None, node: str) -> AppR
     found = AppReport(
         release, "upgrading" if is_busy else "runs", coming=_coming(state, app), held=_is_held(state, app)
     )
-    found = replace(found, stopped=_stopped(state, app))
+    stopped = dict(_stopped(state, app))
+    until = {name: at for name, at in stopped.items() if at is not None}
+    found = replace(found, stopped=tuple(sorted(stopped)), stopped_until=until)
     if share is not None and not share.held:
         found = replace(found, on_hold=_on_hold(state, app))
     if is_busy:
@@ -159,18 +167,25 @@ def _is_held(state: State, app: str) -> bool:
 
 
 def _on_hold(state: State, app: str) -> tuple[str, ...]:
-    """Held instances of services that may move. Tasks take their hold along in `core/task_records.py`."""
+    """Held instances that may move. Tasks with a lease take their hold along in `core/task_records.py`."""
     held = ((one.name, state.unit(one.unit)) for one in state.instances.values() if one.held)
-    mine = ((name, unit) for name, unit in held if unit is not None and unit.app == app)
-    return tuple(sorted(split_app(name)[1] for name, unit in mine if unit.kind == "service" and may_move(unit.node)))
+    mine = ((name, unit) for name, unit in held if unit is not None and unit.app == app and may_move(unit.node))
+    return tuple(sorted(split_app(name)[1] for name, unit in mine if unit.kind == "service" or not unit.leased))
 
 
-def _stopped(state: State, app: str) -> tuple[str, ...]:
-    """Instances of services that may move, and that an operator has stopped."""
-    down = ((one.name, state.unit(one.unit)) for one in state.instances.values() if not one.up)
-    mine = ((name, unit) for name, unit in down if unit is not None and unit.app == app and takes_stop_along(unit))
-    found = ((name, state.trigger_states.get(unit.full_name)) for name, unit in mine if unit.has_instance(name))
-    return tuple(sorted(split_app(name)[1] for name, fired in found if fired is not None and fired.platform_start))
+def _stopped(state: State, app: str) -> Iterator[tuple[str, float | None]]:
+    """Instances of services that may move, and that an operator has stopped; with the end of their hours, if any."""
+    for one in state.instances.values():
+        unit, fired = state.unit(one.unit), state.trigger_states.get(one.unit)
+        if one.up or unit is None or fired is None or unit.app != app:
+            continue
+        if not takes_stop_along(unit) or not unit.has_instance(one.name):
+            continue
+        if (hours := hours_of(unit)) is None:
+            if fired.platform_start:
+                yield split_app(one.name)[1], None
+        elif (cursor := fired.cursors.get(hours.place)) is not None and is_open(hours.window, cursor):
+            yield split_app(one.name)[1], closing_after(hours.window, cursor)
 
 
 def _coming(state: State, app: str) -> dict[str, Here]:

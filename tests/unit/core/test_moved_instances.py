@@ -1,0 +1,140 @@
+"""What an operator has done to an instance moves with it to another node, and concerns no other instance there."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from headworks.core.shares.own_share import next_event, report_of
+from headworks.core.turn import step
+from headworks.model import events as e
+from headworks.model.placement import Here, NodeChoice
+from headworks.model.shares import AppReport, AppShare, PlacedUnit
+from headworks.model.specs import Ready, UnitSpec
+from headworks.model.state import Exit, Now, Request, State, Verb
+from headworks.model.triggers import Hours
+from headworks.schedules.calendar import Window
+from support.releases import release, service, task
+from support.shared_apps import ModelCluster
+
+HOUR_S, ANY = 3600, NodeChoice()
+WEB = service("web", 1, instances=2, node=ANY, ready=Ready("spawned"))
+BY_DAY = replace(WEB, triggers=(Hours(Window(start=(8 * HOUR_S,), stop=(18 * HOUR_S,), restart=(14 * HOUR_S,))),))
+MAIL = service("mail", 1, node=ANY, ready=Ready("spawned"))
+
+
+class OneNode:
+    """The core of a node that has the first release of an app. Programs start and stop at once."""
+
+    def __init__(self, *units: UnitSpec, hour: float = 12) -> None:
+        self.at, self.state, self.share = hour * HOUR_S, State(), AppShare(1, {})
+        self.tell(e.BootSeen(1, {}), e.ReleasePrepared(release(1, units)))
+
+    def tell(self, *events: e.Event) -> None:
+        self.state = step(self.state, events, Now(self.at, self.at)).state
+        runs = [one.run for one in self.state.instances.values() if one.run is not None]
+        answers: list[e.Event] = [e.RunStarted(run.id, 7, self.at) for run in runs if run.pid is None]
+        answers += [e.RunEnded(run.id, Exit(signal="TERM"), 1.0) for run in runs if run.pid and run.stop_at]
+        if answers:
+            self.tell(*answers)
+
+    def gets(self, share: AppShare) -> None:
+        self.share, event = share, next_event(self.state, "shop", share, "edge", Now(self.at, self.at))
+        assert event is not None
+        self.tell(event)
+
+    def ask(self, verb: Verb, name: str) -> None:
+        self.tell(e.Requested(Request(f"{verb}-{name}", verb, (f"shop/{name}",), "ada", self.at)))
+
+    def until(self, hour: float) -> None:
+        while (due := self.state.timers.first()) is not None and due <= hour * HOUR_S:
+            self.at = max(self.at, due)
+            self.tell()
+        self.at = hour * HOUR_S
+
+    def report(self) -> AppReport:
+        return report_of(self.state, "shop", self.share, "edge")
+
+    def running(self) -> set[str]:
+        return {name.removeprefix("shop/") for name, one in self.state.instances.items() if one.run is not None}
+
+
+def test_T2_a_stop_within_the_hours_of_a_service_is_reported_until_they_end() -> None:
+    node = OneNode(BY_DAY)
+    node.gets(AppShare(1, {"web": (1, 2)}))
+    assert not node.report().stopped
+    node.ask("stop", "web.1")
+    assert (node.report().stopped, node.report().stopped_until) == (("web.1",), {"web.1": 18 * HOUR_S})
+    node.until(19)
+    assert not node.running() and not node.report().stopped
+
+
+@pytest.mark.parametrize("has_sibling", [False, True])
+def test_T2_a_stopped_service_with_hours_rests_on_its_next_node_until_they_begin_again(has_sibling: bool) -> None:
+    node = OneNode(BY_DAY)
+    if has_sibling:
+        node.gets(AppShare(1, {"web": (2,)}))
+    node.gets(AppShare(1, {"web": (1, 2)}, came_stopped=("web.1",)))
+    assert node.running() == {"web.2"} and node.report().stopped == ("web.1",)
+    node.until(17)
+    assert node.running() == {"web.2"}
+    node.until(24 + 9)
+    assert node.running() == {"web.1", "web.2"}
+
+
+@pytest.mark.parametrize(("hour", "verb", "running"), [(12, "stop", {"web.1"}), (20, "start", {"web.2"})])
+def test_an_instance_follows_its_hours_whatever_was_done_to_its_sibling(
+    hour: int, verb: Verb, running: set[str]
+) -> None:
+    node = OneNode(BY_DAY, hour=hour)
+    node.gets(AppShare(1, {"web": (2,)}))
+    node.ask(verb, "web.2")
+    node.gets(AppShare(1, {"web": (1, 2)}))
+    assert node.running() == running
+
+
+@pytest.mark.parametrize(("until", "stopped"), [(1e6, ("web.1",)), (1.0, ())])
+def test_the_stop_that_a_lost_node_has_reported_ends_with_the_hours(until: float, stopped: tuple[str, ...]) -> None:
+    made = ModelCluster(1, 2)
+    made.deploy(1, {"web": PlacedUnit(node=ANY, instances=2), "db": PlacedUnit()})
+    made.come_to_rest()
+    made.is_gone("n2")
+    report = made.cluster.reports["n2"]
+    app = replace(report.apps["a"], stopped=("web.1",), stopped_until={"web.1": until})
+    made.cluster = replace(made.cluster, reports={**made.cluster.reports, "n2": replace(report, apps={"a": app})})
+    made.lead()
+    assert made.cluster.shares["n1"].apps["a"].came_stopped == stopped
+
+
+@pytest.mark.parametrize(("units", "comes"), [({"web": (1, 2)}, "web.1"), ({"web": (2,), "mail": None}, "mail")])
+def test_T2_an_instance_that_comes_to_held_ones_runs(units: dict[str, Here], comes: str) -> None:
+    node = OneNode(WEB, MAIL)
+    node.gets(AppShare(1, {"web": (2,)}))
+    node.ask("hold", "web.2")
+    node.gets(AppShare(1, units))
+    assert node.running() == {comes} and node.report().on_hold == ("web.2",)
+
+
+@pytest.mark.parametrize(("is_held", "running"), [(False, {"mail"}), (True, set())])
+def test_a_new_unit_of_a_release_is_held_only_with_its_whole_app(is_held: bool, running: set[str]) -> None:
+    node = OneNode(WEB)
+    node.gets(AppShare(1, {"web": (2,)}))
+    node.ask("hold", "web.2")
+    node.tell(e.ReleasePrepared(release(2, (WEB, MAIL))))
+    node.gets(AppShare(2, {"web": (2,), "mail": None}, "r-2", is_new=True, held=is_held))
+    node.until(13)
+    assert node.state.deployments["shop"].current == 2 and node.running() == running
+
+
+def test_nothing_starts_that_comes_held_or_for_a_stopped_app() -> None:
+    node = OneNode(WEB, MAIL)
+    node.gets(AppShare(1, {"web": (1, 2)}, came_held=("web.1",)))
+    node.gets(AppShare(1, {"web": (1, 2), "mail": None}, held=True))
+    assert node.running() == {"web.2"}
+
+
+def test_the_hold_of_a_task_without_a_lease_is_reported() -> None:
+    node = OneNode(task("load", 1, instances=2, node=ANY))
+    node.gets(AppShare(1, {"load": (2,)}))
+    node.ask("hold", "load.2")
+    assert node.report().on_hold == ("load.2",)
