@@ -156,12 +156,13 @@ def read_chunks(file: BufferedIOBase) -> Iterator[bytes]:
         yield chunk
 
 
-async def receive_chunks(reader: StreamReader) -> AsyncIterator[bytes]:
+async def receive_chunks(reader: StreamReader, part_bytes_max: int = ANSWER_BYTES_MAX) -> AsyncIterator[bytes]:
     """`read_chunks` for asyncio; afterwards the connection is ready for the next request. Raises EOFError or ValueError
     when it ends before.
     """
     while size_bytes := _chunk_size(await reader.readline()):
-        yield await reader.readexactly(size_bytes)
+        for at in range(0, size_bytes, part_bytes_max):
+            yield await reader.readexactly(min(part_bytes_max, size_bytes - at))
         await reader.readexactly(2)
     while (await reader.readline()).strip():
         pass  # fields after the body

@@ -1,8 +1,12 @@
 """The history of the store as etcd's watches give it: one batch for each revision, in order.
 
-A watch gives whole revisions, and cuts only messages that would be too long. It begins at the revision *before* the
-first one that is wanted. So etcd itself finds out whether something between them is forgotten, even if it is forgotten
-at this moment. A watch that cannot begin is told so in a message of its own, after one that says it was created.
+A watch gives whole revisions. It begins at the revision *before* the first one that is wanted. So etcd itself finds out
+whether something between them is forgotten, even if it is forgotten at this moment. A watch that cannot begin is told
+so in a message of its own, after one that says it was created.
+
+A watch that is behind gets up to 1,000 revisions in one message, and hears nothing while etcd prepares that. Giving up
+then would begin the same work again, for ever. To cut such a message costs etcd time in the square of its events, so it
+is asked for that only after one was too long.
 
 Next: `history.py`, which follows this for all watchers together.
 """
@@ -15,7 +19,7 @@ from contextlib import aclosing
 import msgspec
 
 from headworks.errors import Denied, Unavailable
-from headworks.store.errors import Compacted
+from headworks.store.errors import Compacted, TooLarge
 from headworks.store.etcd.gateway import Gateway
 from headworks.store.etcd.identity import is_same, token_of
 from headworks.store.etcd.keys import Keys
@@ -23,6 +27,9 @@ from headworks.store.etcd.messages import Change, Changes, WatchAnswer, WatchCre
 from headworks.store.types import Batch, Token
 
 SILENCE_S = 15.0  # the record is written every 5 s, so a watch that is silent for longer is dead
+REVISION_S, REVISIONS_MAX = 0.1, 1000  # it may be silent so much longer for each revision of the next message
+MESSAGE_BYTES_MAX = 64 << 20
+EXHAUSTED = 8  # the code of gRPC for a message that is too long
 
 
 async def changes(gateway: Gateway, keys: Keys, after: Token, *, live: bool = False) -> AsyncGenerator[Batch, None]:
@@ -31,11 +38,32 @@ async def changes(gateway: Gateway, keys: Keys, after: Token, *, live: bool = Fa
 
     `live` ends when the store gets another history. What is older may name former ones: a backup has them, too.
     """
-    request = WatchRequest(WatchCreation(keys.first, keys.end, max(1, after.rev), prev_kv=True, fragment=True))
+    for in_parts in (False, True):
+        try:
+            async with aclosing(_watched(gateway, keys, after, live=live, in_parts=in_parts)) as batches:
+                async for batch in batches:
+                    after = batch.token
+                    yield batch
+            return
+        except TooLarge as error:
+            if in_parts:
+                raise Unavailable(error.message) from error
+
+
+async def _watched(
+    gateway: Gateway, keys: Keys, after: Token, *, live: bool, in_parts: bool
+) -> AsyncGenerator[Batch, None]:
+    request = WatchRequest(WatchCreation(keys.first, keys.end, max(1, after.rev), prev_kv=True, fragment=in_parts))
     revision: list[Change] = []  # those of one revision
-    async with aclosing(gateway.follow("/v3/watch", request, SILENCE_S)) as lines:
+    at = newest = after.rev
+
+    def silence_s() -> float:
+        return SILENCE_S + REVISION_S * min(max(0, newest - at), REVISIONS_MAX)
+
+    async with aclosing(gateway.follow("/v3/watch", request, silence_s, MESSAGE_BYTES_MAX)) as lines:
         async for line in lines:
             message = _message(line)
+            at, newest = message.events[-1].kv.mod_revision if message.events else at, message.header.revision
             for change in message.events:
                 if live and change.kv.key == keys.identity and not _is_of(change, after):
                     return
@@ -55,6 +83,8 @@ def _message(line: bytes) -> Changes:
         answer = msgspec.json.decode(line, type=WatchAnswer, strict=False)
     except msgspec.MsgspecError as error:
         raise Unavailable("cannot read the changes in etcd: this is not its gateway") from error
+    if answer.error and answer.error.code == EXHAUSTED:
+        raise TooLarge(f"cannot follow the changes in etcd: {answer.error.message}")
     if answer.error or not answer.result:
         raise Unavailable(f"cannot follow the changes in etcd: {answer.error.message if answer.error else 'it ended'}")
     found = answer.result

@@ -13,6 +13,7 @@ from collections.abc import AsyncGenerator
 
 from headworks.errors import Unavailable
 from headworks.http_client import ANSWER_BYTES_MAX, is_chunked, receive_chunks, receive_head, request_head
+from headworks.store.errors import TooLarge
 from headworks.store.etcd.address import EtcdMember
 
 BUFFER_BYTES = 1 << 20
@@ -62,10 +63,14 @@ class EtcdConnection:
             raise ValueError("the answer is too long")
         return await self._reader.readexactly(self._length)
 
-    async def lines(self) -> AsyncGenerator[bytes, None]:
-        """The body of an answer that goes on for as long as both ends like."""
-        rest = b""
-        async for part in receive_chunks(self._reader):
-            *lines, rest = (rest + part).split(b"\n")
-            for line in lines:
-                yield line
+    async def lines(self, line_bytes_max: int) -> AsyncGenerator[bytes, None]:
+        """The body of an answer that goes on for as long as both ends like. Raises `TooLarge` for a longer line."""
+        rest = bytearray()
+        async for part in receive_chunks(self._reader, BUFFER_BYTES):
+            *ends, begin = part.split(b"\n")
+            for end in ends:
+                yield bytes(rest + end)
+                rest.clear()
+            rest += begin
+            if len(rest) > line_bytes_max:
+                raise TooLarge(f"cannot read a message of etcd: it has more than {line_bytes_max} bytes")

@@ -79,16 +79,18 @@ class Gateway:
         finally:
             self._free.release()
 
-    async def follow(self, path: str, request: EtcdRequest, silence_s: float) -> AsyncGenerator[bytes, None]:
+    async def follow(
+        self, path: str, request: EtcdRequest, silence_s: Callable[[], float], line_bytes_max: int
+    ) -> AsyncGenerator[bytes, None]:
         """The lines of an answer that never ends. Raises `Unavailable` when it breaks or is silent for so long."""
         loop = asyncio.get_running_loop()
         connection = await self._connect(loop.time() + ATTEMPT_S)
-        lines = connection.lines()
+        lines = connection.lines(line_bytes_max)
         try:
             async with self._unbroken(connection, loop.time() + ATTEMPT_S):
                 await self._begin(connection, path, msgspec.json.encode(request))
             while True:
-                async with self._unbroken(connection, loop.time() + silence_s):
+                async with self._unbroken(connection, loop.time() + silence_s()):
                     line = await anext(lines, None)
                 if line is None:
                     return
