@@ -9,6 +9,7 @@ from typing import Any
 
 from headworks.client import Client
 from support.cli import Site, site
+from support.disks import mounted
 from support.waiting import wait_for
 
 WRITER = """
@@ -97,6 +98,18 @@ def test_D5_a_backup_under_load_has_everything_of_one_instant() -> None:
         checks = here.hw("doctor", "--json").json["checks"]
         texts = [trouble["text"] for check in checks for trouble in check["troubles"]]
         assert not [text for text in texts if "damage" in text or "missing" in text]
+
+
+def test_a_home_is_restored_on_a_disk_of_its_own() -> None:
+    with site() as here, mounted(disk := here.root / "disk", "size=64m"):
+        here.up()
+        here.hw("store", "put", "/user/plan", "a").good()
+        here.hw("backup", file := str(here.root / "all.tar")).good()
+        (disk / "lost+found").mkdir()
+        here.hw("restore", file, env={"HEADWORKS_HOME": str(disk)}).good()
+        assert (disk / "runtime/data/store.sqlite").exists() and not list(disk.glob(".disk*"))
+        assert disk.stat().st_mode == here.home.stat().st_mode
+        assert "it is not empty" in here.hw("restore", file, env={"HEADWORKS_HOME": str(disk)}).err
 
 
 def test_D7_a_task_saves_the_platform_and_old_files_go() -> None:

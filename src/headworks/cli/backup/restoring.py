@@ -1,7 +1,8 @@
 """Restores a home from a backup. The file is read twice: first to check all of it, then to write.
 
 The home is written under another name beside its place and renamed when it is complete, so an interrupted restoration
-leaves no half of a home. Names and links of the archive cannot lead out of it: no entry is written through a link.
+leaves no half of a home. A home that is a disk of its own cannot be renamed: it gets the complete folders from a hidden
+one within. Names and links of the archive cannot lead out of it: no entry is written through a link.
 
 Read next: `writing.py`, for the format.
 """
@@ -48,32 +49,40 @@ def restore(file: Path, home: Path) -> dict[str, Any]:
         description = _description(file, archive)
         needed = _check(file, archive)
     home.parent.mkdir(parents=True, exist_ok=True)
-    free = shutil.disk_usage(home.parent).free
+    is_disk = os.path.ismount(home)
+    place = home if is_disk else home.parent
+    free = shutil.disk_usage(place).free
     if needed > free:
         raise Unavailable(
             f"cannot restore {home}: it needs {size(needed)}, and the disk has {size(free)}", hint="nothing was written"
         )
-    new = Path(tempfile.mkdtemp(prefix=f".{home.name}.", dir=home.parent))
+    new = Path(tempfile.mkdtemp(prefix=f".{home.name}.", dir=place))
     try:
         with _opened(file) as archive:
             _write(archive, new)
         keep_results(new / Layout.APPS)
-        mode = description.get("mode")
-        new.chmod(mode & 0o755 if isinstance(mode, int) else 0o700)  # units of other users reach their files through it
+        mode, top = description.get("mode"), home if is_disk else new
+        top.chmod(mode & 0o755 if isinstance(mode, int) else 0o700)  # units of other users reach their files through it
         match description.get("owner"):
             case [int(user), int(group)] if os.geteuid() == 0:
-                os.chown(new, user, group)
+                os.chown(top, user, group)
         os.sync()
-        _check_empty(home)
-        new.rename(home)
+        _check_empty(home, new)
+        if is_disk:
+            for path in sorted(new.iterdir(), key=lambda path: path.name == "runtime"):  # the state comes last
+                path.rename(home / path.name)
+            new.rmdir()
+        else:
+            new.rename(home)
     except BaseException:
         shutil.rmtree(new, ignore_errors=True)
         raise
     return {**description, "file": str(file), "restored": str(home)}
 
 
-def _check_empty(home: Path) -> None:
-    if home.is_symlink() or (home.exists() and (not home.is_dir() or any(home.iterdir()))):
+def _check_empty(home: Path, *own: Path) -> None:
+    allowed = {home / "lost+found", *own} if os.path.ismount(home) else set()
+    if home.is_symlink() or (home.exists() and (not home.is_dir() or set(home.iterdir()) - allowed)):
         raise Refused(
             f"cannot restore to {home}: it is not empty",
             hint="it is unchanged; --home names another place, or move this one away after `hw down`",
