@@ -14,8 +14,9 @@ import pytest
 
 from headworks.home import Layout
 from headworks.model.specs import Publish
+from headworks.model.state import Instance, Status
 from headworks.nodes.published import Neighbour, Ports, configuration
-from headworks.system.nodes.published_ports import taken_ports
+from headworks.system.nodes.published_ports import _is_ready, taken_ports
 from support.nginx import module, nginx, node, three_ports
 from support.nodes import Authority
 from support.ports import free_port
@@ -108,3 +109,11 @@ def test_a_node_that_does_not_answer_gets_few_requests_while_the_service_runs_he
             broken.shutdown()
             thread.join()
     assert 1 <= len(calls) <= 6, "one for each worker and period; a third of all without that"
+
+
+@pytest.mark.parametrize(
+    ("status", "is_served"), [(Status.BACKOFF, True), (Status.FAILED, False), (Status.DONE, False)]
+)
+def test_C6_an_instance_that_has_ended_is_served_only_while_it_starts_again(status: Status, is_served: bool) -> None:
+    instance = Instance("shop/web", "shop/web", up=True, status=status, failures=1)
+    assert _is_ready(instance, was_ready=True) == is_served

@@ -25,7 +25,7 @@ from headworks.errors import Error, NotFound
 from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.model.specs import Publish
-from headworks.model.state import Instance, State
+from headworks.model.state import Instance, State, Status
 from headworks.nodes import nginx
 from headworks.nodes.identity import Identity, host_and_port, joined
 from headworks.nodes.published import Neighbour, Ports, Served, configuration
@@ -36,6 +36,7 @@ from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 
 SERVES = "/serves"
 FAILURES_MAX = 2  # in a row: until then clients wait for the next start, afterwards they go to other nodes
+ENDED = frozenset({Status.FAILED, Status.DONE, Status.SKIPPED})  # no start follows
 AGAIN_S = 5.0
 REFRESH_S = 300.0  # certificates are renewed, and machines get other addresses
 TAKEN_S = 0.5  # so often a port is tried that something else has
@@ -183,7 +184,8 @@ def _published(state: State) -> Mapping[str, Publish]:
 
 def _is_ready(instance: Instance, *, was_ready: bool) -> bool:
     """Whether clients may come here."""
-    starts_again = was_ready and instance.up and not instance.held and instance.failures <= FAILURES_MAX
+    is_wanted = instance.up and not instance.held and instance.status not in ENDED
+    starts_again = was_ready and is_wanted and instance.failures <= FAILURES_MAX
     return instance.status in HEALTHY or starts_again
 
 
