@@ -18,6 +18,7 @@ import pytest
 from headworks.errors import Denied, Error
 from headworks.store import Delete, Put, open_shared
 from headworks.store.errors import Compacted, HistoryLost, NotSent, Unknown
+from headworks.store.etcd import changes as etcd_changes
 from headworks.store.etcd import history as etcd_history
 from headworks.store.etcd import identity
 from headworks.store.etcd.engine import Etcd
@@ -105,6 +106,33 @@ async def test_platforms_share_a_cluster(etcd_engines: EtcdEngines) -> None:
         await plant.close()
     keys = etcd_engines.cluster.members[0].run("get", "--prefix", "--keys-only", f"/{etcd_engines.root}/headworks/")
     assert keys.split()[1:] == [f"/{etcd_engines.root}/headworks/{name}/node/edge-1" for name in ("north", "south")]
+
+
+@asynchronous
+async def test_a_watch_that_is_far_behind_waits_while_etcd_prepares_its_message(
+    etcd_engines: EtcdEngines, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with etcd_engines.open() as store:
+        start = str((await store.status()).token)
+        puts = [Put(f"/a/{number}", b"1") for number in range(60)]
+        done = await asyncio.gather(*(store.txn((), puts) for _ in range(100)))
+    monkeypatch.setattr(etcd_changes, "SILENCE_S", 0.05)  # etcd needs longer
+    async with etcd_engines.open() as store:
+        batches = await upto(store.watch("/a", since=start), max(one.rev for one in done))
+        assert sum(len(batch.events) for batch in batches) == 6000
+
+
+@asynchronous
+async def test_a_message_that_is_too_long_is_read_in_parts(
+    etcd_engines: EtcdEngines, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with etcd_engines.open() as store:
+        start = str((await store.status()).token)
+        revisions = [await store.put(f"/a/{number}", bytes(250_000)) for number in range(24)]
+    monkeypatch.setattr(etcd_changes, "MESSAGE_BYTES_MAX", 4 << 20)
+    async with etcd_engines.open() as store:
+        batches = await upto(store.watch("/a", since=start), revisions[-1])
+        assert [batch.rev for batch in batches if batch.events] == revisions
 
 
 @asynchronous
