@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 import secrets
 import time
 import uuid
@@ -67,6 +68,13 @@ class Memory:
         self._lease_ids = itertools.count(secrets.randbits(60))  # those of two engines differ
         self._changed = asyncio.Event()
         self._closed = False
+
+    def restored(self) -> Memory:
+        """A backup of this moment, with its leases, as the next epoch."""
+        made = Memory(limits=self.limits, store_id=self._store_id, epoch=self._epoch + 1)
+        made._entries, made._compact_rev = dict(self._entries), self._rev + 1000
+        made._leases = {lease: (ttl_s, math.inf) for lease, (ttl_s, _) in self._leases.items()}
+        return made
 
     @property
     def _rev(self) -> int:

@@ -17,15 +17,18 @@ Who decides: `core/shares/`. Who writes it: `system/nodes/`.
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Mapping
 from math import inf
 from typing import Literal
 
+import msgspec
 from msgspec import Struct
 
 from headworks.model.placement import Here, Needs, NodeChoice
 from headworks.model.specs import Kind, UnitSpec, run_digest
 
+EARLIER_MAX = 32  # shares that a node may miss around a failover of the store
 BY = "the platform"  # who asks for what follows from a share
 LATER = "later"  # in `NodeReport.cannot`, instead of a request: it is tried again
 Units = Mapping[str, Here]  # units by their names in the app, with the instances that are meant
@@ -179,11 +182,22 @@ class AppShare(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=Tr
 
 
 class NodeShare(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """All that a node runs of shared apps. `draining`: what can run elsewhere leaves it. `leader`: who says so."""
+    """All that a node runs of shared apps. `draining`: what can run elsewhere leaves it. `leader`: who says so.
+    `earlier`: the marks of the last shares of this node before it.
+    """
 
     apps: dict[str, AppShare] = {}
     draining: bool = False
     leader: str = ""
+    earlier: tuple[str, ...] = ()
+
+    def mark(self, revision: int) -> str:
+        """What tells this share, written at that revision, from those of any other history of the store."""
+        return hashlib.blake2b(msgspec.json.encode((revision, self.apps), order="sorted"), digest_size=8).hexdigest()
+
+    def after(self, before: NodeShare, revision: int) -> NodeShare:
+        """This share as the successor of the one with that revision."""
+        return msgspec.structs.replace(self, earlier=(*before.earlier, before.mark(revision))[-EARLIER_MAX:])
 
 
 class AppReport(Struct, frozen=True, omit_defaults=True):

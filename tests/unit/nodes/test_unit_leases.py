@@ -108,6 +108,38 @@ def test_a_restored_store_does_not_know_who_runs_a_unit_so_its_lease_is_waited_f
     assert [one.node for one in after(WRITER, happen).processes] == ["n1", "n2"]
 
 
+async def restore_after_a_move(world: World, unit: str) -> None:
+    """The backup is from before the unit has moved to `n2`, and has the leases of both nodes."""
+    for node in ("n2", "n1"):
+        world.move(unit, node)
+        await asyncio.sleep(12)
+    backup = world.store.restored()
+    world.move(unit, "n2")
+    await asyncio.sleep(30)
+    for one in world.nodes.values():
+        one.link.lead_to(backup)
+
+
+def test_a_lease_that_a_restored_store_still_renews_keeps_no_unit_that_came_later() -> None:
+    async def happen(world: World) -> None:
+        await restore_after_a_move(world, "a/writer")
+        accepted = world.nodes["n1"]  # `n2` keeps its share
+        accepted.share = {"a/writer": None}
+        world.reconnect("n1")
+
+    *_, before, last = after(WRITER, happen).processes
+    assert before.node == "n2" and before.lease_is_over and last.ended_at is None
+
+
+def test_planned_times_since_the_backup_of_a_restored_store_are_not_run_again() -> None:
+    async def happen(world: World) -> None:
+        await restore_after_a_move(world, "a/task")
+        await asyncio.sleep(10)
+        world.move("a/task", "n1")
+
+    assert after(TASK, happen).processes[-1].node == "n1"
+
+
 def test_a_boot_that_cannot_end_runs_starts_no_exclusive_unit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SimulatedSystem, "ends_runs", False)
     world = after(WRITER, lambda _: asyncio.sleep(0))
@@ -167,3 +199,11 @@ def test_a_node_that_has_lost_a_task_cannot_write_its_record() -> None:
 def test_only_a_newer_share_of_the_same_store_empties_a_node(found: KnownShare, reason: str) -> None:
     known = KnownShare("s", 1, 10, NodeShare({"a": AppShare(1, {"writer": None}, "r")}), seen=20)
     assert refusal(known, found) == reason
+
+
+def test_after_a_failover_a_node_takes_the_shares_that_follow_its_own() -> None:
+    own = NodeShare({"a": AppShare(1, {"writer": None}, "r")})
+    known, other = KnownShare("s", 1, 10, own, seen=20), NodeShare({"a": AppShare(1, {"api": None}, "r")})
+    assert not refusal(known, KnownShare("s", 2, 40, NodeShare().after(other.after(own, 10), 30), seen=40))
+    for lost in (NodeShare().after(own, 8), NodeShare().after(other, 10)):
+        assert refusal(known, KnownShare("s", 2, 40, lost, seen=40)) == "it was restored from a backup"

@@ -88,7 +88,7 @@ class Handover:
                 made = AppShare(turn.release, units, turn.request, turn.is_new, turn.is_back, is_held, leaving)
                 held, stopped = (self._came(mark, node, name, made) for mark in (HELD, STOPPED))
                 found[name] = replace(made, came_held=held, came_stopped=stopped)
-        return NodeShare(found, self.cluster.nodes[node].draining, before.leader)
+        return replace(before, apps=found, draining=self.cluster.nodes[node].draining)
 
     def _came(self, mark: _Mark, node: str, app: str, share: AppShare) -> tuple[str, ...]:
         """The instances that were held, or stopped, before they came to this node: they must not start there. Once it

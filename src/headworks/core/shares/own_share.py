@@ -53,8 +53,8 @@ def refusal(known: KnownShare, found: KnownShare) -> str:
         return ""
     if found.store != known.store:
         return "it is another store than before"
-    if found.epoch != known.epoch:
-        return "it was restored from a backup"
+    if found.epoch != known.epoch:  # as after a failover: if the store had this node's share, nothing of it was lost
+        return "" if known.share.mark(known.revision) in found.share.earlier else "it was restored from a backup"
     if found.revision < known.revision or found.seen < known.seen:
         return "it is older than what this node has seen"
     return ""

@@ -9,7 +9,7 @@ Who calls this: `unit_leases.py`. A lease without that second, for leaders: `sto
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 
 from headworks.errors import Error
 from headworks.store import Store
@@ -48,18 +48,20 @@ class KeptLease:
         left_s = self.until - boottime()
         return not self.is_gone and left_s > (SOON * self.ttl_s if self.trouble else 0.0)
 
-    async def beats(self) -> AsyncIterator[None]:
-        """Renew it, again and again, until the store does not know it any more: an item for each try."""
+    async def beats(self, check: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
+        """Renew it, again and again, until the store does not know it any more: an item for each try. A renewal counts
+        only if `check` succeeds, too.
+        """
         while not self.is_gone:
             await asyncio.sleep(self.ttl_s / BEATS / (4 if self.trouble else 1))
-            await self._renew()
+            await self._renew(check)
             yield
 
-    async def _renew(self) -> None:
+    async def _renew(self, check: Callable[[], Awaitable[None]]) -> None:
         sent_at = boottime()
         try:
             async with asyncio.timeout(self.ttl_s / BEATS / 2):
-                await self._store.engine.lease(KeepAlive(self.id))
+                await asyncio.gather(self._store.engine.lease(KeepAlive(self.id)), check())
         except LeaseNotFound:
             self.is_gone = True
         except TimeoutError:

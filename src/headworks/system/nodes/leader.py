@@ -187,6 +187,8 @@ class Leader:
         for node, share in plan.shares.items():
             if share is not self._shares.get(node):
                 new = replace(share, leader=self._name)
+                if node in self._shares:
+                    new = new.after(self._shares[node], self._revisions[node])
                 self._revisions[node] = await self._txn(leadership, [Put(share_key(node), encode(new))])
                 self._shares[node] = new
         for node in self._shares.keys() - plan.shares.keys():  # it was removed

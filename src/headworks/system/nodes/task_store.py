@@ -4,6 +4,8 @@ A record is written before a run starts, and after each change that concerns the
 from a process that has died since: it must not replace a newer one, or a planned time would be run again. So each
 record is a new entry, which replaces exactly the one before: they take turns at two keys.
 
+A restored store has old records. The node that had a task last writes its own again, before any node may take the task.
+
 Who calls this: `unit_leases.py`. What is in a record, and how a node continues with it: `core/task_records.py`.
 """
 
@@ -41,6 +43,12 @@ def keys_of(unit: str) -> tuple[str, str]:
     return f"{TASKS}/{unit}/0", f"{TASKS}/{unit}/1"
 
 
+def _began(tenure: str) -> tuple[int, int]:
+    """The epoch and the revision at which a tenure began: those of later ones are greater."""
+    epoch, _, revision = tenure.rpartition(":")[2].partition(".")
+    return int(epoch), int(revision)
+
+
 class TaskStore:
     """The records that the node `node` writes."""
 
@@ -48,6 +56,7 @@ class TaskStore:
         self._node, self._store, self._host = node, store, host
         self._written: dict[str, TaskRecord] = {}
         self._places: dict[str, dict[str, int]] = {}  # by task: the revisions that created its two entries; 0: none
+        self._renewed: dict[str, int] = {}  # by task: the epoch in which `renew` was done
         self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     def _own_tenure(self, unit: str) -> str:
@@ -95,15 +104,37 @@ class TaskStore:
                     return done
         raise Unavailable(f"cannot write down what is known of {unit}: earlier writes arrive all the time")
 
-    async def _replace(self, unit: str, value: bytes, created: int) -> bool | None:
-        """Put a record in the place of the last one. None: that was another one than this node knows."""
+    async def renew(self, unit: str, epoch: int) -> None:
+        """Write again what this node knows of a task from an earlier epoch, unless a later node has had it. Else the
+        next one would run all planned times since the backup again. This needs no lease: it starts nothing.
+        """
+        async with self._turns[unit]:
+            own = self._own_tenure(unit)
+            if not own or _began(own)[0] >= epoch or self._renewed.get(unit) == epoch:
+                return
+            for _ in range(TRIES):
+                entry = await self._read(unit)
+                state, other = self._host.state, decode(entry.value, TaskRecord).tenure if entry is not None else own
+                if (spec := state.unit(unit)) is None or (other != own and _began(other) >= _began(own)):
+                    break
+                self._written.pop(unit, None)
+                if await self._replace(unit, encode(record_of(state, spec, self._node, self._host.now())), None):
+                    break
+            else:
+                raise Unavailable(f"cannot write down what is known of {unit}: other writes arrive all the time")
+            self._renewed[unit] = epoch
+
+    async def _replace(self, unit: str, value: bytes, created: int | None) -> bool | None:
+        """Put a record in the place of the last one, if the entry of its lease was `created` at this revision. None:
+        that was another one than this node knows.
+        """
         places = self._places.pop(unit, None)
         if places is None:
             await self._read(unit)
             places = self._places.pop(unit)
         old, new = sorted(places, key=lambda key: (-places[key], key))
         lease = f"{LEASES}/{unit}"
-        compares = CreateRev(lease, created), *(CreateRev(key, rev) for key, rev in places.items())
+        compares = [CreateRev(key, rev) for key, rev in {lease: created, **places}.items() if rev is not None]
         ops: list[Op] = [Put(new, value), *([Delete(old)] if places[old] else [])]
         done = await self._store.txn(compares, ops, (Get(lease),))
         if done.ok:

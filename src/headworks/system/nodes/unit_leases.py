@@ -87,6 +87,7 @@ class UnitLeases:
         self._told: dict[str, UnitLease] = {}  # as the loop knows them
         self._was_told = asyncio.Event()  # there is a new one after each change
         self._history, self._changed_at = host.history, 0.0
+        self._checked = host.history  # in this history the entries of all held units are known to be there
         self._units: dict[str, UnitSpec] = {}
         self._moving: dict[str, set[str]] = {}  # by app: tasks that other nodes are to have
         self._changed: set[str] = set()  # tasks whose records may be old
@@ -171,10 +172,26 @@ class UnitLeases:
             self._changed_at = boottime() if self._history[0] else 0.0
             self._history = place.store_id, place.epoch
 
+    async def _check_history(self) -> None:
+        """A restored store may still renew a lease, and have lost the entries that this node has made since."""
+        self._note_history((await self._store.engine.status()).token)
+        history, held = self._history, dict(self._held)
+        if history == self._checked:
+            return
+        entries = {one.key: (one.create_rev, one.lease) for one in (await self._store.list(LEASES)).entries}
+        for name, one in held.items():
+            if entries.get(f"{LEASES}/{name}") != (one.created, one.lease.id) and self._held.get(name) is one:
+                self._forget(name, one)
+                self._tell(name, UnitLease(0, RESTORED))
+        self._checked = history
+        self._changed |= held.keys()
+        self._write.set()
+
     # --- taking and giving back
 
     async def _try_to_take(self, unit: UnitSpec) -> None:
         try:
+            await self._records.renew(unit.full_name, self._history[1])
             if obstacle := self._obstacle(unit):
                 self._tell(unit.full_name, UnitLease(0, obstacle))
             else:
@@ -363,9 +380,10 @@ class UnitLeases:
 
     async def _write_record(self, name: str) -> None:
         held = self._held.get(name)
-        if held is None or not held.tenure or await self._records.write(name, held.tenure, held.created):
+        if held is None or not held.tenure:
             return
-        if self._held.get(name) is held:
+        await self._records.renew(name, self._history[1])
+        if not await self._records.write(name, held.tenure, held.created) and self._held.get(name) is held:
             self._forget(name, held)
             self._tell(name, UnitLease(0, OVER))
 
@@ -383,7 +401,7 @@ class UnitLeases:
             return lease
 
     async def _keep(self, lease: KeptLease) -> None:
-        async for _ in lease.beats():
+        async for _ in lease.beats(self._check_history):
             units = {name for name, held in self._held.items() if held.lease is lease}
             if lease.is_gone:  # the store was moved or restored, or time has passed unnoticed: ask it what is true
                 for name in units:
