@@ -12,9 +12,14 @@ from support.processes import end, end_tree, with_environment
 
 
 @contextmanager
-def machines(*names: str, alone: Callable[[Site], object] = lambda _: None, disk: str = "") -> Iterator[list[Site]]:
+def machines(
+    *names: str,
+    alone: Callable[[Site], object] = lambda _: None,
+    disk: str = "",
+    line: Callable[[Site, int], int] | None = None,
+) -> Iterator[list[Site]]:
     """A site for each node. The first one has a platform.yaml and the shared store. It does `alone` at first.
-    `disk`: each home is a small disk with these options.
+    `disk`: each home is a small disk with these options. `line`: the port at which others reach the port of a node.
     """
     with ExitStack() as closing:
         sites = [closing.enter_context(site()) for _ in names]
@@ -25,7 +30,9 @@ def machines(*names: str, alone: Callable[[Site], object] = lambda _: None, disk
         alone(sites[0])
         invite = ("node", "invite", "--json")
         for name, machine in zip(names, sites, strict=True):
-            place = "--node", name, "--address", f"127.0.0.1:{free_port()}"
+            port = free_port()
+            place = ["--node", name, "--address", f"127.0.0.1:{line(machine, port) if line else port}"]
+            place += ["--listen", f"127.0.0.1:{port}"] if line else []
             if machine is sites[0]:
                 machine.hw(*invite, *place).good()
             else:

@@ -13,8 +13,8 @@ from support.ports import free_port
 class Relay:
     """Clients connect to `port`. `goal`: a port of the loopback or a Unix socket, for the connections to come."""
 
-    def __init__(self, goal: int | Path) -> None:
-        self.goal, self.port = goal, free_port()
+    def __init__(self, goal: int | Path, port: int = 0) -> None:
+        self.goal, self.port = goal, port or free_port()
         self.connections = 0  # so far
         self._is_cut = False
         self._flows = {"requests": asyncio.Event(), "answers": asyncio.Event()}
