@@ -27,7 +27,7 @@ from headworks.streams.client.interface import PATIENCE_S
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol.frames import read_request_header
-from headworks.streams.protocol.registry import APIS
+from headworks.streams.protocol.registry import ACCEPTED
 from support.broker_clients import Member, Seen
 from support.waiting import TIMEOUT_S
 
@@ -81,8 +81,8 @@ class Inside:
     def _serve(self, broker: Broker) -> None:
         while self._asked:
             frame, caller = self._asked.popleft()
-            header = read_request_header(memoryview(frame), APIS)
-            pending = PendingRequest(APIS[header.key], header.version, header.correlation, header.client, caller)
+            header = read_request_header(memoryview(frame), ACCEPTED)
+            pending = PendingRequest(ACCEPTED[header.key], header.version, header.correlation, header.client, caller)
             pending.request = pending.api.read(memoryview(frame), header.body, header.version)
             if (response := broker.handle(pending)) is not None:
                 pending.answer(response)

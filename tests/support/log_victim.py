@@ -19,8 +19,9 @@ from pathlib import Path
 from typing import Any
 
 from headworks.errors import Error
+from headworks.streams.log.isolation import Fetched
 from headworks.streams.log.log import Log
-from headworks.streams.log.partition import Fetched, Partition
+from headworks.streams.log.partition import Partition
 from headworks.streams.log.producer_state import OpenTransaction, ProducerStates, WrittenBatch
 from headworks.streams.log.record_batch import BatchHeader
 from headworks.streams.log.recovery.recovery_point import RecoveryPoint

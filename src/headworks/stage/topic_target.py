@@ -35,7 +35,7 @@ from headworks.stage.notes import Noted
 from headworks.stage.receipts import Receipts, Written
 from headworks.stage.topics import RENEW_S, id_of
 from headworks.streams.client import dead_letters
-from headworks.streams.client.interface import END, START, KafkaClient, Transactions
+from headworks.streams.client.interface import END, START, KafkaClient, Move, Transactions
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
 
@@ -133,12 +133,13 @@ class TopicTarget:
         first = "" if self._first is None else f"{notes.RECEIPT}{self._first}"
         texts = {(self._positions_in, number): f"{notes.HERE} {one.note}{first}" for number, one in places.items()}
         try:
-            if records:
-                writer.announce(self._group, offsets, texts)
-                firsts = writer.append(self._topic, [self._signed(record) for record in records])
-                if self._way.receipts is not None:
-                    self._way.receipts.note(self._source, self.written, places, Written(self._id, *min(firsts.items())))
-            writer.commit(self._group, offsets, metadata=texts)
+            signed = [self._signed(record) for record in records]
+            if signed and self._way.receipts is not None:
+                firsts = writer.append(self._topic, signed)
+                self._way.receipts.note(self._source, self.written, places, Written(self._id, *min(firsts.items())))
+                writer.commit(self._group, offsets, metadata=texts)
+            else:
+                writer.commit_records(self._topic, signed, Move(self._group, offsets, texts))
             self.written |= places
         except Error as error:
             with suppress(Error):

@@ -111,6 +111,7 @@ def test_records_and_position_count_together(
     if kind == "sqlite":
         old._target._database.execute = die
     else:
+        old._target._writers[ALL]._has_one_phase = False  # with one request there is no such moment
         old._target._writers[ALL].commit = die
     with pytest.raises(KeyboardInterrupt):
         old._step()

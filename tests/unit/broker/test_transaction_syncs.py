@@ -10,8 +10,9 @@ import pytest
 
 from headworks.errors import Unavailable
 from headworks.home import Layout
-from headworks.streams.broker import transaction_coordinator
+from headworks.streams.broker import transaction_log
 from headworks.streams.client.embedded import EmbeddedClient
+from headworks.streams.client.interface import Move
 from headworks.streams.log.committed_reader import CommittedReader
 from headworks.streams.log.record_batch import Record
 from headworks.streams.log.recovery.inventory import POINT_NAME
@@ -25,7 +26,7 @@ RECORDS = [Record(b"%d" % number, b"") for number in range(20)]  # for all parti
 
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[EmbeddedClient]:
-    monkeypatch.setattr(transaction_coordinator, "SYNC_LATE_MS", 3_600_000)
+    monkeypatch.setattr(transaction_log, "SYNC_LATE_MS", 3_600_000)
     with Inside(tmp_path) as inside, inside.cluster(0.0) as client:
         client.create_topic("orders", 3, {})
         yield client
@@ -77,23 +78,18 @@ def test_records_after_an_append_without_an_answer_are_not_taken_for_a_repetitio
         assert [record.value for record in reader.read(0)[0]] == [b"first", b"second"]
 
 
-def test_announced_offsets_need_no_round_trip_and_count_with_the_commit(
-    cluster: EmbeddedClient, trips: list[int]
+@pytest.mark.parametrize(("value", "expected"), [(b"", [1]), (bytes(200_000), [1, 1, 1, 2, 1])], ids=["small", "large"])
+def test_a_whole_transaction_is_one_request_if_it_fits(
+    value: bytes, expected: list[int], cluster: EmbeddedClient, trips: list[int]
 ) -> None:
     writer, place = cluster.transactions("t"), ("orders", 0)
-    for offset, is_committed in ((1, True), (2, False), (2, True), (3, False)):
-        before = cluster.committed("g")
+    for offset in (1, 2):
         trips.clear()
-        writer.announce("g", {place: offset}, {place: "note"})
-        writer.append("orders", RECORDS)
-        if is_committed:
-            writer.commit("g", {place: offset}, metadata={place: "note"})
-        else:
-            writer.abort()
-        assert offset == 1 or trips == [3, 1, 1]
-        assert cluster.committed("g") == ({place: (offset, "note")} if is_committed else before)
-    writer.commit("g", {place: 3}, metadata={place: "note"})  # the abort has dropped these
-    assert cluster.committed("g") == {place: (3, "note")}
+        writer.commit_records("orders", [Record(b"k", value)] * 3, Move("g", {place: offset}, {place: "note"}))
+        assert offset == 1 or trips == expected
+        assert cluster.committed("g") == {place: (offset, "note")}
+    batches = [one for number in range(3) for one in cluster.stored(("orders", number), 0)[0]]
+    assert sum(len(one.records) for one in batches) >= 3
 
 
 def test_a_later_offset_is_confirmed_when_no_power_failure_can_repeat_the_transaction(

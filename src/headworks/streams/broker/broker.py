@@ -33,7 +33,7 @@ from headworks.streams.log.log import Log
 from headworks.streams.protocol import error_codes, produce
 from headworks.streams.protocol.api import Api, ApiVersions
 from headworks.streams.protocol.groups import GROUP, TRANSACTION, FindCoordinator
-from headworks.streams.protocol.registry import APIS
+from headworks.streams.protocol.registry import ACCEPTED, APIS
 
 
 class Broker:
@@ -42,7 +42,7 @@ class Broker:
     def __init__(self, log: Log, loop: EventLoop, cluster: str) -> None:
         groups = GroupCoordinator(log, loop)
         transactions = TransactionCoordinator(log, loop, groups)
-        groups.unstable, groups.when_synced = transactions.unstable, transactions.when_synced
+        groups.unstable, groups.when_synced = transactions.unstable, transactions.one_phase.settle_group
         self._produce = ProduceHandler(log, loop, transactions.check)
         journals = JournalTopics(log)
         self._log, self._authorizer = log, Authorizer(log.home)
@@ -61,6 +61,7 @@ class Broker:
             ConfigHandler(log),
             groups,
             transactions,
+            transactions.one_phase,
             self._logins,
             inspection,
             AdministrationHandler(log),
@@ -123,4 +124,4 @@ def unanswered(kinds: Iterable[type[Api]]) -> list[str]:
     return [kind.name for kind in kinds if kind not in HANDLERS]
 
 
-assert not unanswered(APIS.values()), f"declared, but no method answers them: {unanswered(APIS.values())}"
+assert not unanswered(ACCEPTED.values()), f"declared, but no method answers them: {unanswered(ACCEPTED.values())}"

@@ -17,6 +17,7 @@ from typing import Any
 from headworks.errors import Error
 from headworks.model.stages import is_position
 from headworks.streams.broker.coordinator import stored_records
+from headworks.streams.broker.coordinator.described_group import described
 from headworks.streams.broker.coordinator.group import ConsumerGroup, JoiningClient
 from headworks.streams.broker.coordinator.group_state import GroupState
 from headworks.streams.broker.pending_request import Connection, PendingRequest, handles
@@ -62,13 +63,13 @@ Positions = dict[tuple[str, int], CommittedOffset]
 
 class GroupCoordinator:
     """`unstable(group, topic, partition)`: whether an open transaction is about to change that position.
-    `when_synced(then)`: continues when no restart can repeat a transaction that has ended, and so overwrite a position.
+    `when_synced(group, then)`: continues when no restart can repeat a transaction, and so overwrite a position.
     """
 
     def __init__(self, log: Log, loop: EventLoop) -> None:
         self._log, self._loop = log, loop
         self.unstable: Unstable = lambda _group, _topic, _partition: False
-        self.when_synced: Callable[[Callable[[], None]], None] = lambda then: then()
+        self.when_synced: Callable[[str, Callable[[], None]], None] = lambda _group, then: then()
         self._groups: dict[str, ConsumerGroup] = {}
         self._positions: dict[str, Positions] = {}
         self._coming: dict[
@@ -118,16 +119,18 @@ class GroupCoordinator:
         else:
             self._positions.setdefault(position.group, {})[place] = position
 
-    def _write(self, group: str, records: list[tuple[bytes, bytes | None]], then: Callable[[], None]) -> None:
-        """Write to the group's partition, and continue when that is on the disk."""
-        now_ms = self._loop.wall_ms()
-        partition = self._log.partition(
-            OFFSETS_TOPIC, group_partition(group, self._log.topic(OFFSETS_TOPIC).partitions)
-        )
-        written = partition.write(
-            [Record(key, value, (), now_ms) for key, value in records], now_ms=now_ms, coordinator=True
-        )
-        partition.when(written.last_offset + 1, lambda: self.when_synced(then))
+    def _write(
+        self, group: str, records: list[tuple[bytes, bytes | None]], then: Callable[[], None] | None
+    ) -> Partition:
+        """Write to the group's partition, and continue when that is on the disk. Without `then` it is not synced."""
+        now_ms, count = self._loop.wall_ms(), self._log.topic(OFFSETS_TOPIC).partitions
+        partition = self._log.partition(OFFSETS_TOPIC, group_partition(group, count))
+        assert isinstance(partition, Partition)
+        made = [Record(key, value, (), now_ms) for key, value in records]
+        written = partition.write(made, now_ms=now_ms, coordinator=True, sync=then is not None)
+        if then is not None:
+            partition.when(written.last_offset + 1, lambda: self.when_synced(group, then))
+        return partition
 
     def _group(self, name: str) -> ConsumerGroup:
         """The group; one without any member so far is not remembered."""
@@ -318,6 +321,16 @@ class GroupCoordinator:
             del self._coming[id(all_)]
             raise
 
+    def apply_decided(self, positions: list[CommittedOffset]) -> Partition:
+        """Positions of one group count at once, because a start of the broker writes them again; where they are."""
+        self.load()
+        group, keys = positions[0].group, {position[:3] for position in positions}
+        self._positions.setdefault(group, {}).update({(one.topic, one.partition): one for one in positions})
+        self._damaged -= keys
+        for earlier in self._coming.values():
+            earlier[:] = [one for one in earlier if one[:3] not in keys]
+        return self._write(group, [(key_of(*position[:3]), value_of(position)) for position in positions], None)
+
     @handles(OffsetFetch)
     def positions(self, pending: PendingRequest) -> OffsetFetch.Response:
         request: OffsetFetch.Request = pending.request
@@ -403,7 +416,7 @@ class GroupCoordinator:
         known = set(self._names())
         answer = DescribeGroups.Response(
             groups=[
-                _described(self._groups.get(name) or ConsumerGroup(name))
+                described(self._groups.get(name) or ConsumerGroup(name))
                 if name in known
                 else DescribeGroups.Response.Group(group=name, state=GroupState.DEAD.value)
                 for name in request.groups
@@ -469,24 +482,3 @@ class GroupCoordinator:
             )
             if not used and not recent and all(key[0] != name for key in self._damaged):
                 self._delete(name)
-
-
-def _described(group: ConsumerGroup) -> DescribeGroups.Response.Group:
-    stable = group.state is GroupState.STABLE
-    return DescribeGroups.Response.Group(
-        group=group.name,
-        state=group.state.value,
-        protocol_type=group.protocol_type or "",
-        protocol=group.protocol or "" if stable else "",
-        members=[
-            DescribeGroups.Response.Group.Member(
-                member=member.id,
-                instance=member.instance,
-                client=member.client,
-                host=member.host,
-                metadata=member.metadata(group.protocol) if stable else b"",
-                assignment=member.assignment if stable else b"",
-            )
-            for member in group.members.values()
-        ],
-    )

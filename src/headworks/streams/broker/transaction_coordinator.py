@@ -1,17 +1,18 @@
-"""The transaction coordinator: answers requests about producers and transactions, and stores their state.
+"""The transaction coordinator: answers requests about producers and transactions.
 
-What a transaction decides is `broker/coordinator/transaction.py`. Here it is written to `__transaction_state` and then
+What a transaction decides is `broker/coordinator/transaction.py`. Here it is written to `transaction_log.py` and then
 done:
 
     end → the decision is on the disk → markers into all partitions, positions into `__consumer_offsets`
         → all of that is on the disk → "complete" is written, and the client hears of it
 
 "Complete" shares the next sync, mostly that of the next transaction. Until then a power failure would repeat the steps,
-so no later offset of a group is confirmed before it: `when_synced`.
+so no later offset of a group is confirmed before it: `TransactionLog.when_synced`.
 
 A broker that dies between any two steps finds the decision when it starts, and takes all steps again; a second marker
-does no harm. When the newest record of a transaction is damaged, its producer must start again; the others do not
-notice. What is open in partitions and belongs to no transaction is ended.
+does no harm. What is open in partitions and belongs to no transaction is ended.
+
+Stages have a shorter way: `one_phase_commit.py`.
 """
 
 from __future__ import annotations
@@ -21,16 +22,16 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from headworks.errors import Error, NotFound, Refused
-from headworks.streams.broker.coordinator import stored_records
 from headworks.streams.broker.coordinator.transaction import PREPARED, PendingOffset, Transaction, TransactionState
 from headworks.streams.broker.group_coordinator import GroupCoordinator
+from headworks.streams.broker.one_phase_commit import OnePhaseCommits
 from headworks.streams.broker.pending_request import PendingRequest, handles
 from headworks.streams.broker.server.event_loop import EventLoop
+from headworks.streams.broker.transaction_log import TransactionLog
 from headworks.streams.log.consumer_offsets import CommittedOffset
 from headworks.streams.log.log import Log
-from headworks.streams.log.partition import Partition
-from headworks.streams.log.record_batch import Record
-from headworks.streams.log.recovery.known_damage import read_with_damage
+from headworks.streams.log.partition import COORDINATOR_EPOCH, Partition
+from headworks.streams.log.waiting_calls import countdown
 from headworks.streams.protocol import error_codes
 from headworks.streams.protocol.api import PartitionResult, TopicResult
 from headworks.streams.protocol.error_codes import code_of
@@ -43,28 +44,9 @@ from headworks.streams.protocol.transactions import (
     TxnOffsetCommit,
 )
 
-TOPIC = "__transaction_state"
-CONFIGS = {"cleanup.policy": "compact", "segment.bytes": str(16 * 1024 * 1024)}
-COORDINATOR_EPOCH = 0
 RETRY_MS = 1000
 LOOK_EVERY_MS = 1000
-SYNC_LATE_MS = 100  # so long "complete" waits for a sync to share
 KEPT_MS = 7 * 24 * 3600 * 1000
-
-
-def countdown(count: int, then: Callable[[], None]) -> Callable[[], None]:
-    """A call that does something when it was made `count` times; at once when `count` is 0."""
-    left = count
-    if not left:
-        then()
-
-    def call() -> None:
-        nonlocal left
-        left -= 1
-        if left == 0:
-            then()
-
-    return call
 
 
 class TransactionCoordinator:
@@ -72,68 +54,19 @@ class TransactionCoordinator:
 
     def __init__(self, log: Log, loop: EventLoop, groups: GroupCoordinator) -> None:
         self._log, self._loop, self._groups = log, loop, groups
-        self.known: dict[str, Transaction] = {}
-        self._partition: Partition | None = None  # of `TOPIC`, once something was written
-        self._looking = self._will_sync = False
-
-    # --- memory -----------------------------------------------------------------------------------------------------
+        self._stored = TransactionLog(log, loop)
+        self.known = self._stored.known
+        self.one_phase = OnePhaseCommits(log, loop, self._stored, groups)
+        self._looking = False
 
     def load(self) -> None:
         """Read what is kept, and continue with what was decided."""
-        if TOPIC in self._log.topics:
-            self._load()
+        self._stored.load()
+        self.one_phase.load()
         for transaction in list(self.known.values()):
             if transaction.stage in PREPARED:
                 self._carry_out(transaction, lambda: None)
         self._look_later()
-
-    def _load(self) -> None:
-        partition, damaged = self._log.partition(TOPIC), set[str]()
-        assert isinstance(partition, Partition)
-        for record in read_with_damage(partition.segments, partition.damage):
-            if isinstance(record, bytes):
-                damaged |= {name for name in self.known if stored_records.transaction_key(name) in record}
-                continue
-            name = stored_records.transaction_name(record.key or b"")
-            if name is None:
-                continue
-            damaged.discard(name)
-            self.known.pop(name, None)
-            if record.value is not None:
-                self.known[name] = stored_records.read_transaction(name, record.value)
-        for name in damaged:
-            del self.known[name]
-            print(f"the transaction {name!r} was damaged: its producer starts again", file=sys.stderr, flush=True)
-
-    def _write(self, transaction: Transaction, then: Callable[[], None] | None, *, forget: bool = False) -> None:
-        """Without `then` nothing waits for it, and it needs no sync of its own."""
-        if TOPIC not in self._log.topics:
-            self._log.create(TOPIC, configs=CONFIGS, internal=True, now_ms=self._loop.wall_ms())
-        now_ms = self._loop.wall_ms()
-        value = None if forget else stored_records.transaction_value(transaction)
-        partition = self._log.partition(TOPIC)
-        assert isinstance(partition, Partition)
-        self._partition = partition
-        record = Record(stored_records.transaction_key(transaction.name), value, (), now_ms)
-        written = partition.write([record], now_ms=now_ms, coordinator=True, sync=then is not None)
-        if then is not None:
-            partition.when(written.last_offset + 1, then)
-        elif not self._will_sync:
-            self._will_sync = True
-            self._loop.at(self._loop.now_ms() + SYNC_LATE_MS, self._sync_late)
-
-    def _sync_late(self) -> None:
-        self._will_sync = False
-        self.when_synced(lambda: None)
-
-    def when_synced(self, then: Callable[[], None]) -> None:
-        """Continue when all that was written about transactions is on the disk."""
-        partition = self._partition
-        if partition is None or partition.closed or partition.high_watermark == partition.end:
-            then()
-        else:
-            partition.when(partition.end, then)
-            partition.request_sync()
 
     # --- identities -------------------------------------------------------------------------------------------------
 
@@ -161,12 +94,18 @@ class TransactionCoordinator:
 
     def _init(self, pending: PendingRequest, transaction: Transaction) -> None:
         request: InitProducerId.Request = pending.request
+        transaction.is_committing = not self.one_phase.is_settled(transaction)
+        if transaction.is_committing:  # the successor may use another id for the same offsets
+            self.one_phase.settle(transaction, lambda: self._init(pending, transaction))
+            return
         now_ms = self._loop.wall_ms()
         try:
             if not transaction.init(request.producer_id, request.producer_epoch, request.timeout_ms, now_ms):
                 transaction.renew(self._log.new_producer_id())
-            response = InitProducerId.Response(producer_id=transaction.producer_id, producer_epoch=transaction.epoch)
-            self._write(transaction, lambda: pending.answer(response))
+            response = InitProducerId.Response(
+                producer_id=transaction.producer_id, producer_epoch=transaction.epoch, one_phase=request.one_phase
+            )
+            self._stored.write(transaction, lambda: pending.answer(response))
         except Error as error:
             pending.answer(InitProducerId.Response(error=code_of(error)))
 
@@ -179,11 +118,23 @@ class TransactionCoordinator:
         places = [(topic.name, number) for topic in request.topics for number in topic.partitions]
         missing = {place: fault for place in places if (fault := self._missing(*place))}
         if not error and not missing:
-            transaction.partitions.update(places)
-            error = self._go_on(transaction, lambda: pending.answer(_added(request, 0, missing)))
+            error = self._add(transaction, places)
+            error = error or self._go_on(transaction, lambda: pending.answer(_added(request, 0, missing)))
             if not error:
                 return None
         return _added(request, _fenced(error, pending.version, 2), missing)
+
+    def _add(self, transaction: Transaction, places: list[tuple[str, int]]) -> int:
+        try:
+            for place in places:
+                if place not in transaction.partitions:
+                    partition = self._log.partition(*place)
+                    assert isinstance(partition, Partition)
+                    self.one_phase.end_left_open(transaction, place, partition)
+        except Error as error:
+            return code_of(error)
+        transaction.partitions.update(places)
+        return error_codes.NONE
 
     def _missing(self, topic: str, number: int) -> int:
         """Why a transaction cannot write there; 0 when it can."""
@@ -214,7 +165,7 @@ class TransactionCoordinator:
         transaction.begin(self._loop.wall_ms())
         self._look_later()
         try:
-            self._write(transaction, then)
+            self._stored.write(transaction, then)
         except Error as error:
             return code_of(error)
         return error_codes.NONE
@@ -278,7 +229,7 @@ class TransactionCoordinator:
     def _decide(self, transaction: Transaction, then: Callable[[], None]) -> None:
         """Write the decision, however long the disk is full."""
         try:
-            self._write(transaction, lambda: self._carry_out(transaction, then))
+            self._stored.write(transaction, lambda: self._carry_out(transaction, then))
         except Error:
             self._loop.at(self._loop.now_ms() + RETRY_MS, lambda: self._decide(transaction, then))
 
@@ -303,7 +254,6 @@ class TransactionCoordinator:
                 transaction.producer_id,
                 transaction.epoch,
                 commit=transaction.stage is TransactionState.PREPARE_COMMIT,
-                coordinator_epoch=COORDINATOR_EPOCH,
                 now_ms=self._loop.wall_ms(),
             )
             partition.when(marker.last_offset + 1, done)
@@ -321,7 +271,7 @@ class TransactionCoordinator:
     def _finish(self, transaction: Transaction, then: Callable[[], None]) -> None:
         transaction.finish(self._loop.wall_ms())
         try:
-            self._write(transaction, None)
+            self._stored.write(transaction, None)
         except Error:  # after a restart the markers are written once more
             pass
         then()
@@ -346,24 +296,20 @@ class TransactionCoordinator:
 
     def end_forgotten(self) -> None:
         """End what is open in partitions and belongs to no transaction: what was written about it, or its marker,
-        is damaged or gone. Readers of committed records would wait there for ever.
+        is damaged or gone, or the broker died before the decision of a one-phase commit. Readers of committed records
+        would wait there for ever.
         """
-        known = {(one.producer_id, place) for one in self.known.values() for place in one.partitions}
-        committed = {one.producer_id for one in self.known.values() if one.stage is TransactionState.COMPLETE_COMMIT}
-        for place, (producer_id, epoch, *_) in self._log.open_transactions():
-            if (producer_id, place) in known:
+        by_producer = {one.producer_id: one for one in self.known.values()}
+        for place, (producer_id, epoch, first_offset, *_) in self._log.open_transactions():
+            known = by_producer.get(producer_id)
+            if known is not None and (known.is_committing or place in known.partitions):
                 continue
-            commit = producer_id in committed
+            commit = known is not None and known.has_committed(place, epoch, first_offset)
             told = "committed" if commit else "aborted"
             print(f"an unknown transaction in {place[0]}-{place[1]} is {told}", file=sys.stderr, flush=True)
             with suppress(Error):  # a full disk: it is found again
-                self._log.partition(*place).end_transaction(
-                    producer_id,
-                    epoch,
-                    commit=commit,
-                    coordinator_epoch=COORDINATOR_EPOCH,
-                    now_ms=self._loop.wall_ms(),
-                )
+                partition = self._log.partition(*place)
+                partition.end_transaction(producer_id, epoch, commit=commit, now_ms=self._loop.wall_ms())
 
     @handles(WriteTxnMarkers)
     def write_markers(self, pending: PendingRequest) -> None:
@@ -404,8 +350,9 @@ class TransactionCoordinator:
         now_ms = self._loop.wall_ms()
         for transaction in list(self.known.values()):
             idle = transaction.stage is not TransactionState.ONGOING and transaction.stage not in PREPARED
+            idle = idle and not transaction.is_committing and self.one_phase.is_settled(transaction)
             if idle and now_ms - transaction.changed_ms > KEPT_MS:
-                self._write(transaction, lambda: None, forget=True)
+                self._stored.write(transaction, lambda: None, forget=True)
                 del self.known[transaction.name]
 
 

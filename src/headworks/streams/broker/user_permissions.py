@@ -40,6 +40,7 @@ from headworks.streams.protocol.transactions import (
     AddPartitionsToTxn,
     EndTxn,
     InitProducerId,
+    OnePhaseCommit,
     TxnOffsetCommit,
 )
 
@@ -50,7 +51,7 @@ LOOKING = {DescribeConfigs, ListOffsets, Metadata, OffsetForLeaderEpoch}  # user
 ENDING = {EndTxn, InitProducerId}  # the transaction itself says which topics are meant
 OF_TRANSACTIONS = {AddOffsetsToTxn, AddPartitionsToTxn, EndTxn, InitProducerId, Produce, TxnOffsetCommit}
 OF_GROUPS = {AddOffsetsToTxn, Heartbeat, JoinGroup, LeaveGroup, OffsetCommit, OffsetDelete, SyncGroup, TxnOffsetCommit}
-OF_THE_CLUSTER = {DescribeLogDirs, DescribeUserScramCredentials}
+OF_THE_CLUSTER = {DescribeLogDirs, DescribeUserScramCredentials, OnePhaseCommit}
 
 
 class _Several(NamedTuple):

@@ -15,6 +15,7 @@ from headworks.errors import Refused, Unavailable
 from headworks.streams.client.messages import VERSIONS_MAX
 from headworks.streams.protocol.api import Api, ApiVersions
 from headworks.streams.protocol.fields import decode, encode, malformed, read_uvarint
+from headworks.streams.protocol.transactions import OnePhaseCommit
 
 CONNECT_S, ANSWER_S = 5.0, 60.0
 ANSWER_BYTES_MAX = 256 * 1024 * 1024
@@ -49,7 +50,8 @@ class BrokerConnection:
         error, count = struct.unpack_from(">hi", answer, 4)
         if error:
             raise self._away(f"it does not say what it understands (error {error})")
-        return {key: (first, last) for key, first, last in _RANGE.iter_unpack(answer[10 : 10 + 6 * count])}
+        told = {key: (first, last) for key, first, last in _RANGE.iter_unpack(answer[10 : 10 + 6 * count])}
+        return told | {OnePhaseCommit.key: (0, 0)}  # not advertised: InitProducerId says whether it may be sent
 
     def version_of(self, kind: type[Api], *, for_several: bool = False) -> int:
         """The newest version that both sides speak. `for_several`: also one that asks for several groups at once."""

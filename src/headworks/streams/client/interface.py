@@ -91,14 +91,20 @@ class RecordProducer(Protocol):
         """
 
 
+class Move(NamedTuple):
+    """Where a group goes on when a transaction is committed. `metadata`: notes, which `committed` returns."""
+
+    group: str
+    places: Mapping[TopicPartition, int]
+    metadata: Mapping[TopicPartition, str]
+
+
 class Transactions(RecordProducer, Protocol):
     """Appends records that count when `commit` returns. When an append fails the transaction is to be aborted."""
 
-    def announce(
-        self, group: str, places: Mapping[TopicPartition, int], metadata: Mapping[TopicPartition, str]
-    ) -> None:
-        """`commit` will be called with exactly these. Optional: before the first append it can save a round trip and a
-        wait for the disk.
+    def commit_records(self, topic: str, records: Sequence[Record], move: Move) -> None:
+        """A whole transaction: `append` and `commit`, with one request if the broker can do that. After an error this
+        producer is of no use: the group's offsets tell its successor whether it came to pass.
         """
 
     def commit(

@@ -188,6 +188,10 @@ class Producer:
 
         Refused when one of them is not what the topic takes: then those of its partition are not written.
         """
+        return self._append_shares(topic, self._shares(topic, records, partition))
+
+    def _shares(self, topic: str, records: Sequence[Record], partition: int | None) -> dict[int, list[Record]]:
+        """The records of each partition."""
         shares: dict[int, list[Record]] = {}
         count, now_ms = self._count(topic), int(time.time() * 1000)
         self._turn += 1
@@ -195,7 +199,7 @@ class Producer:
             chosen = partition_of(record.key, count) if record.key is not None else self._turn % count
             timed = record if record.timestamp_ms else record._replace(timestamp_ms=now_ms)
             shares.setdefault(chosen if partition is None else partition, []).append(timed)
-        return self._append_shares(topic, shares)
+        return shares
 
     def _append_shares(self, topic: str, shares: Mapping[int, Sequence[Record]]) -> dict[int, int]:
         """One request carries a batch of each partition, so the caller waits for the disk once."""
@@ -240,11 +244,7 @@ class Producer:
         """Batches that were written are taken out of `waiting`, also when others fail. Unavailable if one of the rest
         may have been written.
         """
-        attributes = 0 if transaction is None else TRANSACTIONAL
-        data = {
-            number: seal(packed, 0, (*self._producer, self._next.get((topic, number), 0)), attributes)
-            for number, packed in waiting.items()
-        }
+        data = self._sealed(topic, waiting, 0 if transaction is None else TRANSACTIONAL)
         errors = list[Error]()
         for number, answer in append_batches(self._cluster, topic, data, transaction).items():
             try:
@@ -252,11 +252,20 @@ class Producer:
             except Error as error:
                 errors.append(error)
                 continue
-            place = (topic, number)
-            self._next[place] = (self._next.get(place, 0) + waiting.pop(number).records) % SEQUENCES
+            self._count_written((topic, number), waiting.pop(number))
             firsts.setdefault(number, answer.offset)
         if errors:
             raise min(errors, key=lambda error: not isinstance(error, Unavailable))
+
+    def _sealed(self, topic: str, batches: Mapping[int, PackedRecords], attributes: int) -> dict[int, bytes]:
+        """The next batch of each partition, with its sequence number."""
+        return {
+            number: seal(packed, 0, (*self._producer, self._next.get((topic, number), 0)), attributes)
+            for number, packed in batches.items()
+        }
+
+    def _count_written(self, place: TopicPartition, batch: PackedRecords) -> None:
+        self._next[place] = (self._next.get(place, 0) + batch.records) % SEQUENCES
 
 
 def append_batch(cluster: Cluster, place: TopicPartition, data: bytes, transaction: str | None = None) -> int:

@@ -5,22 +5,23 @@
     writer.commit("hw.redrive", {("orders.dlq", 0): 18})      # now both are so; or `abort`, and neither
 
 A transaction that is not ended is aborted: by the next one with the same id, or by the broker after a minute. Used by
-`hw topic redrive` and `headworks.unit.topics.transactions`.
+stages, `hw topic redrive` and `headworks.unit.topics.transactions`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
-from headworks.errors import Conflict
+from headworks.errors import Conflict, Unavailable
 from headworks.streams.client.embedded_cluster import Cluster
 from headworks.streams.client.errors import check
 from headworks.streams.client.groups import NO_MEMBER, MemberIdentity
-from headworks.streams.client.interface import TopicPartition
-from headworks.streams.client.records import Producer
-from headworks.streams.log.record_batch import PackedRecords, Record
+from headworks.streams.client.interface import Move, TopicPartition
+from headworks.streams.client.records import BATCHES_MAX, Producer, cut
+from headworks.streams.log.producer_state import TRANSACTIONAL
+from headworks.streams.log.record_batch import PackedRecords, Record, pack
 from headworks.streams.protocol import error_codes
 from headworks.streams.protocol.api import TopicPartitions
 from headworks.streams.protocol.transactions import (
@@ -28,19 +29,11 @@ from headworks.streams.protocol.transactions import (
     AddPartitionsToTxn,
     EndTxn,
     InitProducerId,
+    OnePhaseCommit,
     TxnOffsetCommit,
 )
 
 TIMEOUT_MS = 60_000
-
-
-class Move(NamedTuple):
-    """Where a group goes on when a transaction is committed, and who says so."""
-
-    group: str
-    places: dict[TopicPartition, int]
-    member: MemberIdentity
-    metadata: dict[TopicPartition, str]
 
 
 class TransactionalProducer(Producer):
@@ -54,43 +47,67 @@ class TransactionalProducer(Producer):
         super().__init__(cluster)
         self._id = id
         self._open: set[TopicPartition] = set()
-        self._is_begun = False
-        self._announced: Move | None = None  # not sent yet
-        self._moved: Move | None = None  # the broker has it
+        self._is_begun = self._has_one_phase = self._has_failed = False
         self._producer = cluster.persist(self._identify)
 
     def _identify(self) -> tuple[int, int]:
-        answer = self._ask(InitProducerId, InitProducerId.Request(transaction=self._id, timeout_ms=TIMEOUT_MS))
+        request = InitProducerId.Request(transaction=self._id, timeout_ms=TIMEOUT_MS, one_phase=True)
+        answer = self._ask(InitProducerId, request)
         check(answer.error, "begin to write transactions")
+        self._has_one_phase = answer.one_phase
         return answer.producer_id, answer.producer_epoch
 
     def _ask(self, api: Any, request: Any) -> Any:
         return self._cluster.ask(api, request)
 
     def _own(self) -> dict[str, Any]:
+        if self._has_failed:
+            raise Unavailable(f"cannot continue as {self._id}: it is unknown what became of its last transaction")
         return {"transaction": self._id, "producer_id": self._producer[0], "producer_epoch": self._producer[1]}
 
-    def announce(
-        self, group: str, places: Mapping[TopicPartition, int], metadata: Mapping[TopicPartition, str]
-    ) -> None:
-        """See `Transactions`."""
-        self._announced = Move(group, dict(places), NO_MEMBER, dict(metadata))
+    def commit_records(self, topic: str, records: Sequence[Record], move: Move) -> None:
+        """See `Transactions`. What does not fit into one request is an ordinary transaction."""
+        shares = self._shares(topic, records, None) if records else {}
+        is_small = len(shares) <= BATCHES_MAX and all(len(list(cut(share))) == 1 for share in shares.values())
+        if self._has_one_phase and is_small and not self._is_begun:
+            self._commit_at_once(topic, {number: pack(share) for number, share in shares.items()}, move)
+            return
+        if shares:
+            self._append_shares(topic, shares)
+        self.commit(move.group, move.places, metadata=move.metadata)
+
+    def _commit_at_once(self, topic: str, batches: Mapping[int, PackedRecords], move: Move) -> None:
+        kind, sealed = OnePhaseCommit.Request, self._sealed(topic, batches, TRANSACTIONAL)
+        request = kind(
+            **self._own(),
+            topic=topic,
+            batches=[kind.Batch(number=number, records=data) for number, data in sealed.items()],
+            group=move.group,
+            offsets=[
+                kind.Offset(topic=place[0], number=place[1], offset=offset, metadata=move.metadata.get(place, ""))
+                for place, offset in move.places.items()
+            ],
+        )
+        self._has_failed = True
+        answer = self._ask(OnePhaseCommit, request)
+        check(answer.error, f"write to {topic}" if batches else f"move the group {move.group}", answer.message)
+        self._has_failed = False
+        for number, batch in batches.items():
+            self._count_written((topic, number), batch)
 
     def _append_shares(self, topic: str, shares: Mapping[int, Sequence[Record]]) -> dict[int, int]:
         self._cluster.persist(lambda: self._add(topic, shares))
         return super()._append_shares(topic, shares)
 
     def _add(self, topic: str, numbers: Iterable[int]) -> None:
-        """Make partitions a part of the transaction. Announced offsets travel along, and share the sync."""
+        """Make partitions a part of the transaction."""
         if new := [number for number in numbers if (topic, number) not in self._open]:
-            self._is_begun, move = True, self._announced
             request = AddPartitionsToTxn.Request(**self._own(), topics=[TopicPartitions(name=topic, partitions=new)])
-            answer, *others = self._cluster.ask_all([(AddPartitionsToTxn, request), *self._requests(move)])
+            self._is_begun = True
+            answer = self._ask(AddPartitionsToTxn, request)
             errors = [part.error for part in answer.topics[0].partitions]
             for error in sorted(errors, key=lambda one: one == error_codes.NOT_ATTEMPTED):
                 check(error, f"write to {topic} in a transaction")
-            if move is not None:
-                self._check_move(move, *others)
             self._open.update((topic, number) for number in new)
 
     def _write(self, topic: str, waiting: dict[int, PackedRecords], firsts: dict[int, int]) -> None:
@@ -104,26 +121,23 @@ class TransactionalProducer(Producer):
         metadata: Mapping[TopicPartition, str] | None = None,
     ) -> None:
         """See `Transactions`."""
-        self._is_begun, move = True, Move(group, dict(places), member or NO_MEMBER, dict(metadata or {}))
-        if move != self._moved:
-            self._cluster.persist(lambda: self._check_move(move, *self._cluster.ask_all(self._requests(move))))
+        move = Move(group, places, metadata or {})
+        requests, self._is_begun = self._requests(move, member or NO_MEMBER), True
+        self._cluster.persist(lambda: self._check_move(move, *self._cluster.ask_all(requests)))
         self._end(commit=True)
 
     def abort(self) -> None:
         """Nothing that was appended since the last commit counts."""
-        self._announced = None
         if self._is_begun:
             self._end(commit=False)
 
-    def _requests(self, move: Move | None) -> list[tuple[Any, Any]]:
-        if move is None:
-            return []
+    def _requests(self, move: Move, member: MemberIdentity) -> list[tuple[Any, Any]]:
         kind, topics = TxnOffsetCommit.Request.Topic, dict[str, list[Any]]()
         for place, offset in move.places.items():
             part = kind.Partition(number=place[1], offset=offset, metadata=move.metadata.get(place, ""))
             topics.setdefault(place[0], []).append(part)
         asked = [kind(name=name, partitions=partitions) for name, partitions in topics.items()]
-        own, (generation, id, instance) = {**self._own(), "group": move.group}, move.member
+        own, (generation, id, instance) = {**self._own(), "group": move.group}, member
         request = TxnOffsetCommit.Request(**own, generation=generation, member=id, instance=instance, topics=asked)
         return [(AddOffsetsToTxn, AddOffsetsToTxn.Request(**own)), (TxnOffsetCommit, request)]
 
@@ -135,13 +149,11 @@ class TransactionalProducer(Producer):
                 if part.error == error_codes.REBALANCE_IN_PROGRESS:
                     raise Conflict(f"cannot {what}: its members are sharing their topics again")
                 check(part.error, what)
-        self._announced, self._moved = None, move
 
     def _end(self, *, commit: bool) -> None:
         def end() -> None:
             answer = self._ask(EndTxn, EndTxn.Request(**self._own(), commit=commit))
             check(answer.error, "end a transaction")
 
-        self._announced = self._moved = None
         self._cluster.persist(end)
         self._open, self._is_begun = set(), False

@@ -15,7 +15,7 @@ from confluent_kafka import KafkaError, KafkaException, Message, Producer
 from confluent_kafka import TopicPartition as Place
 
 from headworks.errors import Conflict, Error, Unavailable
-from headworks.streams.client.interface import TopicPartition
+from headworks.streams.client.interface import Move, TopicPartition
 from headworks.streams.client.retry import SILENT_S
 from headworks.streams.kafka.errors import Reports, ours
 from headworks.streams.kafka.handles import ClusterAccess, OurConsumer, OurProducer, close, make, returns
@@ -134,10 +134,11 @@ class ClusterTransactions(ClusterProducer):
         self._begin()
         return super().append(topic, records, partition)
 
-    def announce(
-        self, group: str, places: Mapping[TopicPartition, int], metadata: Mapping[TopicPartition, str]
-    ) -> None:
-        """See `Transactions`. librdkafka decides itself when it sends what."""
+    def commit_records(self, topic: str, records: Sequence[Record], move: Move) -> None:
+        """See `Transactions`."""
+        if records:
+            self.append(topic, records)
+        self.commit(move.group, move.places, metadata=move.metadata)
 
     def _begin(self) -> None:
         if not self._is_open:

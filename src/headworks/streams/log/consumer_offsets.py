@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
+from functools import lru_cache
 from typing import NamedTuple
 
 OFFSETS_TOPIC = "__consumer_offsets"
@@ -32,6 +33,7 @@ def _text(text: str) -> bytes:
     return struct.pack(">h", len(data)) + data
 
 
+@lru_cache(maxsize=1024)
 def key_of(group: str, topic: str, partition: int) -> bytes:
     """The key of a position."""
     return struct.pack(">h", 1) + _text(group) + _text(topic) + struct.pack(">i", partition)
@@ -76,6 +78,7 @@ def _read_text(data: bytes, at: int) -> tuple[str, int]:
     return data[at + 2 : at + 2 + size].decode(), at + 2 + size
 
 
+@lru_cache(maxsize=1024)
 def group_partition(group: str, partitions: int) -> int:
     """The partition of `__consumer_offsets` that holds a group: Java's hash of its name."""
     number = 0

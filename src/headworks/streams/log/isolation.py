@@ -6,12 +6,24 @@ with those of other producers, so the producer id identifies them, as in every K
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from headworks.errors import Corrupt
 from headworks.streams.log.producer_state import CONTROL, TRANSACTIONAL
 from headworks.streams.log.record_batch import Buffer, Record, fault, read_header, unpack
 from headworks.streams.log.transaction_marker import read_end_marker
 
 UNCOMMITTED, COMMITTED = 0, 1
+
+
+class Fetched(NamedTuple):
+    """Whole batches, and what a reader must know about them."""
+
+    records: bytes
+    high_watermark: int
+    last_stable_offset: int
+    log_start: int
+    aborted: list[tuple[int, int]]  # (producer id, first offset)
 
 
 def visible_records(data: Buffer, offset: int, aborted: list[tuple[int, int]]) -> tuple[list[Record], int]:

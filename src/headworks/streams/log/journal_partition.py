@@ -11,11 +11,10 @@ from pathlib import Path
 from typing import NoReturn
 
 from headworks.errors import Corrupt, NotFound, Refused
-from headworks.streams.log.isolation import COMMITTED, UNCOMMITTED, visible_records
+from headworks.streams.log.isolation import COMMITTED, UNCOMMITTED, Fetched, visible_records
 from headworks.streams.log.joined_writes import AppendResult, ValidatedBatches
 from headworks.streams.log.journal_reader import JournalReader
 from headworks.streams.log.open_files import exhaustion_reported
-from headworks.streams.log.partition import Fetched
 from headworks.streams.log.producer_state import OpenTransaction
 from headworks.streams.log.record_batch import Record, unpack
 from headworks.streams.log.segment import base_offsets, path_of, size_of
@@ -159,7 +158,7 @@ class JournalPartition:
         self._refuse()
 
     def end_transaction(
-        self, producer_id: int, producer_epoch: int, *, commit: bool, coordinator_epoch: int, now_ms: int
+        self, producer_id: int, epoch: int, *, commit: bool, now_ms: int, coordinator_epoch: int = 0
     ) -> AppendResult:
         """Refused."""
         self._refuse()

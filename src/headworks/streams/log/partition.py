@@ -1,9 +1,9 @@
 """A partition: one ordered stretch of records, written by one thread and read by many clients.
 
-Appends go to the page cache at once; the *high watermark* follows when they are on the disk, and clients see nothing
-above it. `durability = group` lets all appends that wait share the next sync; `each` syncs inside of
-`append`; `none` does not wait at all. After kill -9 everything that was acknowledged is there; after a power cut too,
-except with `none`.
+Appends go to the page cache at once; the *high watermark* follows when they are on the disk (but see `commit_decided`),
+and clients see nothing above it. `durability = group` lets all appends that wait share the next sync; `each` syncs
+inside of `append`; `none` does not wait at all. After kill -9 everything that was acknowledged is there; after a power
+cut too, except with `none`.
 
 The owner thread calls everything here except `sync`, which the syncing thread calls: see `partition_sync.py`.
 
@@ -16,11 +16,9 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import NamedTuple
 
 from headworks.errors import Corrupt, Error, NotFound, Refused, Unavailable
-from headworks.streams.log import index
-from headworks.streams.log.isolation import COMMITTED, UNCOMMITTED, visible_records
+from headworks.streams.log.isolation import COMMITTED, UNCOMMITTED, Fetched, visible_records
 from headworks.streams.log.joined_writes import (
     WRITE_BYTES_MAX,
     AppendResult,
@@ -33,27 +31,19 @@ from headworks.streams.log.open_files import exhausted, is_exhausted
 from headworks.streams.log.partition_state import PartitionState
 from headworks.streams.log.partition_sync import LogEnd, PartitionSync
 from headworks.streams.log.producer_state import LogPosition, OpenTransaction
-from headworks.streams.log.record_batch import BatchHeader, Buffer, Record, pack, read_header, seal, unpack
+from headworks.streams.log.record_batch import BatchHeader, Buffer, Record, pack, read_header, seal
 from headworks.streams.log.recovery.inventory import Inventory
 from headworks.streams.log.recovery.known_damage import damaged_segments, removed_segments
 from headworks.streams.log.segment import Truncation
-from headworks.streams.log.segments import ANY, LogSegments
+from headworks.streams.log.segments import LogSegments
+from headworks.streams.log.time_search import first_not_older
 from headworks.streams.log.topic_settings import TopicSettings
 from headworks.streams.log.transaction_marker import end_marker
 from headworks.streams.log.validation import LEADER_EPOCH, set_offset, validate
 from headworks.streams.log.waiting_calls import Call, WaitingCalls
 
+COORDINATOR_EPOCH = 0  # there is one coordinator of transactions for ever
 CHANGED = {errno.ENOENT, errno.ESTALE}  # another program changed the files while they were closed
-
-
-class Fetched(NamedTuple):
-    """Whole batches, and what a reader must know about them."""
-
-    records: bytes
-    high_watermark: int
-    last_stable_offset: int
-    log_start: int
-    aborted: list[tuple[int, int]]  # (producer id, first offset)
 
 
 class Partition:
@@ -73,7 +63,7 @@ class Partition:
         self.rolled = False  # a segment was begun since `Log.advance` has looked
         self.in_use = True  # see `open_files.py`
         self._request_sync = request_sync
-        self._waiting = WaitingCalls()
+        self._waiting, self._waiting_for_disk = WaitingCalls(), WaitingCalls()
         self.disk = PartitionSync(folder, lambda: self._written)
         try:
             finish_replacement(folder)
@@ -96,9 +86,7 @@ class Partition:
         self.truncation: Truncation | None = self.segments.truncation
         self.damage = damaged_segments(self.segments, inventory)  # what is known to be wrong, by segment
         self._seen_ns = 0  # when the folder had changed last
-        self.began_ms = (
-            self.segments.active.first_timestamp_ms
-        )  # when the newest segment got its first record, or nearly so
+        self.began_ms = self.segments.active.first_timestamp_ms  # about when the newest segment got its first record
         self._written = LogEnd(self.segments.active.next_offset, self.segments.end_place, self.segments.active)
         self._flushed = self._written
         self.state = PartitionState.load(folder, self.segments, inventory)
@@ -134,6 +122,11 @@ class Partition:
     def high_watermark(self) -> int:
         """Records below it are safe and may be read."""
         return self._hw[0]
+
+    @property
+    def synced_end(self) -> int:
+        """Records below it are on the disk."""
+        return self.disk.synced.end if self.disk.synced else 0
 
     @property
     def last_stable_offset(self) -> int:
@@ -211,12 +204,25 @@ class Partition:
         return self._append_one(ValidatedBatches(data, headers), now_ms, sync=sync)
 
     def end_transaction(
-        self, producer_id: int, producer_epoch: int, *, commit: bool, coordinator_epoch: int, now_ms: int
+        self, producer_id: int, epoch: int, *, commit: bool, now_ms: int, coordinator_epoch: int = COORDINATOR_EPOCH
     ) -> AppendResult:
         """Write the marker that ends a transaction. A second one does no harm."""
+        offset = self._write_marker((producer_id, epoch), commit, coordinator_epoch, now_ms)
+        self.request_sync()
+        return AppendResult(offset, offset, -1, self.log_start, False)
+
+    def commit_decided(self, producer_id: int, epoch: int, *, now_ms: int) -> None:
+        """As `end_transaction`, for a marker that the broker writes again when it starts. Directly behind what is
+        shown it would get the same offset again, so it is shown without a sync.
+        """
+        if self._write_marker((producer_id, epoch), True, COORDINATOR_EPOCH, now_ms) == self.high_watermark:
+            self._show(self._written)
+        else:
+            self.request_sync()
+
+    def _write_marker(self, ids: tuple[int, int], commit: bool, coordinator_epoch: int, now_ms: int) -> int:
         self._check_writable()
-        self.state.producers.check_end(producer_id, producer_epoch, coordinator_epoch)
-        ids = (producer_id, producer_epoch)
+        self.state.producers.check_end(*ids, coordinator_epoch)
         data = memoryview(bytearray(end_marker(ids, commit=commit, coordinator_epoch=coordinator_epoch, now_ms=now_ms)))
         self._make_room(len(data), now_ms)
         header = read_header(data)
@@ -224,8 +230,7 @@ class Partition:
         header = set_offset(data, 0, header, self._written.end, -1)
         self._write(data, [header])
         self.state.end(header, commit=commit, coordinator_epoch=coordinator_epoch, now_ms=now_ms)
-        self.request_sync()
-        return AppendResult(header.base_offset, header.base_offset, -1, self.log_start, False)
+        return header.base_offset
 
     def _check_writable(self) -> None:
         if self.broken:
@@ -338,6 +343,7 @@ class Partition:
         if (written.end, written.place) > self._hw:
             self._show(written)
         self.state.save(written.end)
+        self._waiting_for_disk.reached(written.end)
 
     def _show(self, written: LogEnd) -> None:
         """Raise the high watermark and the last stable offset, and run the callbacks that wait for it."""
@@ -361,6 +367,14 @@ class Partition:
             call()
         else:
             self._waiting.at(offset, call)
+
+    def when_synced(self, call: Call) -> None:
+        """Call once, as soon as all that is written by now is as durable as the topic wants it."""
+        if self.closed or self.synced_end == self.end or self.settings.durability == "none":
+            call()
+        else:
+            self._waiting_for_disk.at(self.end, call)
+            self.request_sync()
 
     def on_advance(self, call: Call) -> Call:
         """Call once at the next rise of the high watermark or last stable offset; the result cancels that."""
@@ -411,21 +425,8 @@ class Partition:
 
     def offset_at(self, timestamp_ms: int, *, isolation: int = UNCOMMITTED) -> tuple[int, int] | None:
         """(timestamp, offset) of the first record that is not older."""
-        segments = self.segments
         end, limit = self._stable if isolation else self._hw
-        for base in segments.bases:
-            if segments.newest_ms(base) < timestamp_ms:
-                continue
-            from_offset = base + index.offset_before(segments.times(base), timestamp_ms)
-            for place, header in segments.headers(segments.locate(max(from_offset, self.log_start), ANY)):
-                if place >= limit:
-                    return None
-                if header.max_timestamp_ms >= timestamp_ms and header.records:
-                    data = segments.read(place, limit, 1).data
-                    for record in unpack(data[: header.size]):
-                        if record.timestamp_ms >= timestamp_ms and self.log_start <= record.offset < end:
-                            return record.timestamp_ms, record.offset
-        return None
+        return first_not_older(self.segments, timestamp_ms, range(self.log_start, end), limit)
 
     def newest(self) -> tuple[int, int] | None:
         """(timestamp, offset) of the record with the largest timestamp."""
@@ -493,5 +494,5 @@ class Partition:
             self.broken = self.broken or "it is closed"
             self.disk.close()
             self.segments.close()
-        for call in self._waiting.take_all():
+        for call in (*self._waiting.take_all(), *self._waiting_for_disk.take_all()):
             call()

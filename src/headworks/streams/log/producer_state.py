@@ -197,6 +197,10 @@ class ProducerStates:
                 oldest = ended
         return oldest
 
+    def open_of(self, producer_id: int) -> OpenTransaction | None:
+        """That of one producer."""
+        return self._open.get(producer_id)
+
     def transactions(self) -> list[OpenTransaction]:
         """The open ones, oldest first."""
         return list(self._open.values())

@@ -9,6 +9,21 @@ from collections.abc import Callable
 Call = Callable[[], None]
 
 
+def countdown(count: int, then: Call) -> Call:
+    """A call that does something when it was made `count` times; at once when `count` is 0."""
+    left = count
+    if not left:
+        then()
+
+    def call() -> None:
+        nonlocal left
+        left -= 1
+        if left == 0:
+            then()
+
+    return call
+
+
 class WaitingCalls:
     """Each is called once."""
 

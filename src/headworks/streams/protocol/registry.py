@@ -1,6 +1,7 @@
 """Every kind of request that the broker accepts, collected from where they are declared. Pure.
 
-What is declared is advertised, and `broker/broker.py` is not importable while a kind has no method that answers it.
+What is declared is advertised, except for our own requests. `broker/broker.py` is not importable while a kind has no
+method that answers it.
 """
 
 from __future__ import annotations
@@ -32,6 +33,8 @@ def _declared(*modules: ModuleType) -> list[type[Api]]:
     ]
 
 
+OWN: set[type[Api]] = {transactions.OnePhaseCommit}  # other clients are not told of keys that Kafka does not have
+
 # In the order in which they are advertised: by key, then those of tools.
 APIS: dict[int, type[Api]] = {
     kind.key: kind
@@ -42,4 +45,6 @@ APIS: dict[int, type[Api]] = {
         ),
         *_declared(inspection, administration),
     )
+    if kind not in OWN
 }
+ACCEPTED = APIS | {kind.key: kind for kind in OWN}

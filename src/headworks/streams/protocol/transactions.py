@@ -7,7 +7,7 @@ Omitted: versions for transactions of the second kind (KIP-890), and those that 
 from __future__ import annotations
 
 from headworks.streams.protocol.api import Api, TopicPartitions, TopicResult
-from headworks.streams.protocol.fields import Message, boolean, int16, int32, int64, many, text
+from headworks.streams.protocol.fields import Message, boolean, int16, int32, int64, many, raw, text
 
 
 class InitProducerId(Api, key=22, versions=(0, 4), flexible=2):
@@ -16,6 +16,8 @@ class InitProducerId(Api, key=22, versions=(0, 4), flexible=2):
     With a transactional id the epoch grows at each call: earlier users of the id are fenced, and what it left open is
     aborted first. From version 3 on a producer may ask for a new epoch of the identity it has, after an error that left
     its sequence in doubt (KIP-360).
+
+    `one_phase` is ours: a client asks whether the broker takes `OnePhaseCommit`. Kafka skips the field.
     """
 
     class Request(Message):
@@ -23,12 +25,14 @@ class InitProducerId(Api, key=22, versions=(0, 4), flexible=2):
         timeout_ms: int = int32()
         producer_id: int = int64(since=3, default=-1)
         producer_epoch: int = int16(since=3, default=-1)
+        one_phase: bool = boolean(since=2, tag=10000)
 
     class Response(Message):
         throttle_ms: int = int32(default=0)
         error: int = int16(default=0)
         producer_id: int = int64(default=-1)
         producer_epoch: int = int16(default=-1)
+        one_phase: bool = boolean(since=2, tag=10000)
 
 
 class AddPartitionsToTxn(Api, key=24, versions=(0, 3), flexible=3):
@@ -110,3 +114,34 @@ class EndTxn(Api, key=26, versions=(0, 3), flexible=3):
     class Response(Message):
         throttle_ms: int = int32(default=0)
         error: int = int16(default=0)
+
+
+class OnePhaseCommit(Api, key=30000, versions=(0, 0), flexible=0):
+    """Not of Kafka: a whole transaction, with at most one batch for each partition of a topic, and offsets of a group.
+
+    It is never repeated. After an error, or without an answer, the producer asks for a new epoch, and the offsets of
+    the group say whether it was committed.
+    """
+
+    class Request(Message):
+        class Batch(Message):
+            number: int = int32()
+            records: bytes = raw()
+
+        class Offset(Message):
+            topic: str = text()
+            number: int = int32()
+            offset: int = int64()
+            metadata: str = text()
+
+        transaction: str = text()
+        producer_id: int = int64()
+        producer_epoch: int = int16()
+        topic: str = text()
+        batches: list[Batch] = many(Batch)
+        group: str = text()
+        offsets: list[Offset] = many(Offset)
+
+    class Response(Message):
+        error: int = int16(default=0)
+        message: str | None = text(default=None, nullable=True)

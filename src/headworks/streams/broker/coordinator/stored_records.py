@@ -10,12 +10,14 @@ Keys and values begin with their version (int16). Both topics are compacted, and
 
 Kafka keeps the positions that wait for a commit as records of the transaction in `__consumer_offsets`. We keep them
 with the transaction, in a tagged field that its readers skip: then one record says all about it, and they become
-visible by an ordinary write that can be repeated after a crash.
+visible by an ordinary write that can be repeated after a crash. Two more such fields are the decision of one-phase
+commits.
 """
 
 from __future__ import annotations
 
 import struct
+from functools import lru_cache
 from itertools import chain, repeat
 
 from headworks.errors import Refused
@@ -62,6 +64,12 @@ class StoredOffset(Message):
     metadata: str = text()
 
 
+class StoredFirst(Message):
+    topic: str = text()
+    partition: int = int32()
+    offset: int = int64()
+
+
 class StoredTransaction(Message):
     producer_id: int = int64()
     producer_epoch: int = int16()
@@ -70,8 +78,10 @@ class StoredTransaction(Message):
     partitions: list[StoredPartitions] | None = many(StoredPartitions, nullable=True)
     changed_ms: int = int64()
     started_ms: int = int64()
-    positions: list[StoredOffset] = many(StoredOffset, default=(), tag=1000)
-    leader_epochs: list[int] = many(int32(), default=(), tag=1001)  # of the positions, in their order
+    positions: list[StoredOffset] = many(StoredOffset, default=[], tag=1000)
+    leader_epochs: list[int] = many(int32(), default=[], tag=1001)  # of the positions, in their order
+    firsts: list[StoredFirst] = many(StoredFirst, default=[], tag=1002)
+    moved: list[StoredOffset] = many(StoredOffset, default=[], tag=1003)
 
 
 class _Name(Message):
@@ -154,6 +164,7 @@ def read_group(name: str, value: bytes, now_ms: int, wall_ms: int) -> ConsumerGr
     return group
 
 
+@lru_cache(maxsize=1024)
 def transaction_key(name: str) -> bytes:
     """The key of a transaction."""
     return _key(TRANSACTION_KEY, name)
@@ -177,13 +188,22 @@ def transaction_value(transaction: Transaction) -> bytes:
         partitions=[StoredPartitions(topic=topic, partitions=numbers) for topic, numbers in topics.items()],
         changed_ms=transaction.changed_ms,
         started_ms=transaction.started_ms,
-        positions=[
-            StoredOffset(group=group, topic=topic, partition=number, offset=position.offset, metadata=position.metadata)
-            for (group, topic, number), position in transaction.positions.items()
-        ],
+        positions=_stored(transaction.positions),
         leader_epochs=[position.leader_epoch for position in transaction.positions.values()],
+        firsts=[
+            StoredFirst(topic=topic, partition=number, offset=offset)
+            for (topic, number), offset in transaction.firsts.items()
+        ],
+        moved=_stored(transaction.moved),
     )
     return _VERSION.pack(TRANSACTION_VALUE) + encode(kept, TRANSACTION_VALUE, flexible=True)
+
+
+def _stored(positions: dict[tuple[str, str, int], PendingOffset]) -> list[StoredOffset]:
+    return [
+        StoredOffset(group=group, topic=topic, partition=number, offset=position.offset, metadata=position.metadata)
+        for (group, topic, number), position in positions.items()
+    ]
 
 
 def read_transaction(name: str, value: bytes) -> Transaction:
@@ -204,4 +224,6 @@ def read_transaction(name: str, value: bytes) -> Transaction:
         },
         changed_ms=kept.changed_ms,
         started_ms=kept.started_ms,
+        firsts={(one.topic, one.partition): one.offset for one in kept.firsts},
+        moved={(one.group, one.topic, one.partition): PendingOffset(one.offset, one.metadata) for one in kept.moved},
     )

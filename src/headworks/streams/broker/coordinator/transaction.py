@@ -63,6 +63,15 @@ class Transaction(Struct):
     positions: dict[tuple[str, str, int], PendingOffset] = field(default_factory=dict)  # by group, topic, partition
     changed_ms: int = 0
     started_ms: int = -1
+    # Of one-phase commits, which leave `stage` EMPTY: see `broker/one_phase_commit.py`.
+    firsts: dict[tuple[str, int], int] = field(default_factory=dict)  # where committed records begin, by partition
+    moved: dict[tuple[str, str, int], PendingOffset] = field(default_factory=dict)  # committed, perhaps not synced
+    is_committing: bool = False  # not stored
+
+    @property
+    def is_ending(self) -> bool:
+        """Whether others have to wait."""
+        return self.is_committing or self.stage in PREPARED
 
     def may_init(self, producer_id: int, epoch: int, timeout_ms: int) -> int:
         """Whether a producer may take over this id (no producer id), or continue with it after an error (KIP-360)."""
@@ -75,12 +84,12 @@ class Transaction(Struct):
             and (producer_id != self.producer_id or epoch not in {self.epoch, self.last_epoch})
         ):
             return error_codes.PRODUCER_FENCED
-        return error_codes.CONCURRENT_TRANSACTIONS if self.stage in PREPARED else error_codes.NONE
+        return error_codes.CONCURRENT_TRANSACTIONS if self.is_ending else error_codes.NONE
 
     def init(self, producer_id: int, epoch: int, timeout_ms: int, now_ms: int) -> bool:
         """Begin a new epoch; False when this producer id has none left (then `renew`). Nothing may be ongoing."""
         assert self.stage is not TransactionState.ONGOING and self.stage not in PREPARED, "end it first"
-        self.timeout_ms, self.changed_ms, self.stage = timeout_ms, now_ms, TransactionState.EMPTY
+        self.timeout_ms, self.changed_ms, self.stage, self.firsts = timeout_ms, now_ms, TransactionState.EMPTY, {}
         if producer_id >= 0 and epoch == self.last_epoch != self.epoch:
             return True  # it has this epoch already and did not hear of it
         if self.epoch >= EPOCH_MAX or self.producer_id < 0:
@@ -106,7 +115,17 @@ class Transaction(Struct):
     def may_add(self, producer_id: int, epoch: int) -> int:
         """Whether this producer may continue with, or begin, a transaction."""
         error = self.owned(producer_id, epoch)
-        return error or (error_codes.CONCURRENT_TRANSACTIONS if self.stage in PREPARED else error_codes.NONE)
+        return error or (error_codes.CONCURRENT_TRANSACTIONS if self.is_ending else error_codes.NONE)
+
+    def may_commit(self, producer_id: int, epoch: int) -> int:
+        """Whether this producer may commit in one phase."""
+        is_open = self.stage is TransactionState.ONGOING
+        return self.may_add(producer_id, epoch) or (error_codes.INVALID_TXN_STATE if is_open else error_codes.NONE)
+
+    def has_committed(self, place: tuple[str, int], epoch: int, first_offset: int) -> bool:
+        """Whether records count that are open in a partition although it is no part of the present transaction."""
+        is_last = self.stage is TransactionState.COMPLETE_COMMIT and epoch == self.epoch
+        return is_last or self.firsts.get(place) == first_offset
 
     def begin(self, now_ms: int) -> None:
         """Something is added; the first thing begins the transaction."""

@@ -24,7 +24,7 @@ from headworks.streams.broker.server.peer_user import Peer, peer_of
 from headworks.streams.protocol import fetch
 from headworks.streams.protocol.api import ApiVersions
 from headworks.streams.protocol.frames import FrameBuffer, read_request_header
-from headworks.streams.protocol.registry import APIS
+from headworks.streams.protocol.registry import ACCEPTED, APIS
 
 OWED_BYTES_MAX = 1024 * 1024
 REQUESTS_MAX = 1000
@@ -160,8 +160,8 @@ class SocketConnection:
             self._begin(frame)
 
     def _begin(self, frame: memoryview) -> None:
-        header = read_request_header(frame, APIS)
-        api = APIS[header.key]
+        header = read_request_header(frame, ACCEPTED)
+        api = ACCEPTED[header.key]
         pending = PendingRequest(api, header.version, header.correlation, header.client, self)
         self._pending.append(pending)
         if not api.first <= header.version <= api.last:

@@ -1,0 +1,82 @@
+"""The transaction log: all transactional ids, as they are stored in `__transaction_state`.
+
+The newest record of an id says all about it. When that record is damaged, its producer must start again; the others do
+not notice. Written by `transaction_coordinator.py` and `one_phase_commit.py`; the bytes:
+`coordinator/stored_records.py`.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+
+from headworks.streams.broker.coordinator import stored_records
+from headworks.streams.broker.coordinator.transaction import Transaction
+from headworks.streams.broker.server.event_loop import EventLoop
+from headworks.streams.log.log import Log
+from headworks.streams.log.partition import Partition
+from headworks.streams.log.record_batch import Record
+from headworks.streams.log.recovery.known_damage import read_with_damage
+
+TOPIC = "__transaction_state"
+CONFIGS = {"cleanup.policy": "compact", "segment.bytes": str(16 * 1024 * 1024)}
+SYNC_LATE_MS = 100  # so long a record that nothing waits for waits for a sync to share
+
+
+class TransactionLog:
+    """`known`: by transactional id."""
+
+    def __init__(self, log: Log, loop: EventLoop) -> None:
+        self._log, self._loop = log, loop
+        self.known: dict[str, Transaction] = {}
+        self._partition: Partition | None = None  # once something was written
+        self._will_sync = False
+
+    def load(self) -> None:
+        """Read what is kept."""
+        if TOPIC not in self._log.topics:
+            return
+        partition, damaged = self._log.partition(TOPIC), set[str]()
+        assert isinstance(partition, Partition)
+        for record in read_with_damage(partition.segments, partition.damage):
+            if isinstance(record, bytes):
+                damaged |= {name for name in self.known if stored_records.transaction_key(name) in record}
+                continue
+            name = stored_records.transaction_name(record.key or b"")
+            if name is None:
+                continue
+            damaged.discard(name)
+            self.known.pop(name, None)
+            if record.value is not None:
+                self.known[name] = stored_records.read_transaction(name, record.value)
+        for name in damaged:
+            del self.known[name]
+            print(f"the transaction {name!r} was damaged: its producer starts again", file=sys.stderr, flush=True)
+
+    def write(self, transaction: Transaction, then: Callable[[], None] | None, *, forget: bool = False) -> None:
+        """Continue when it is on the disk. Without `then` nothing waits for it, and it needs no sync of its own."""
+        now_ms = self._loop.wall_ms()
+        if TOPIC not in self._log.topics:
+            self._log.create(TOPIC, configs=CONFIGS, internal=True, now_ms=now_ms)
+        value = None if forget else stored_records.transaction_value(transaction)
+        partition = self._log.partition(TOPIC)
+        assert isinstance(partition, Partition)
+        self._partition = partition
+        record = Record(stored_records.transaction_key(transaction.name), value, (), now_ms)
+        written = partition.write([record], now_ms=now_ms, coordinator=True, sync=then is not None)
+        if then is not None:
+            partition.when(written.last_offset + 1, then)
+        elif not self._will_sync:
+            self._will_sync = True
+            self._loop.at(self._loop.now_ms() + SYNC_LATE_MS, self._sync_late)
+
+    def _sync_late(self) -> None:
+        self._will_sync = False
+        self.when_synced(lambda: None)
+
+    def when_synced(self, then: Callable[[], None]) -> None:
+        """Continue when all that was written is on the disk."""
+        if self._partition is None:
+            then()
+        else:
+            self._partition.when_synced(then)
