@@ -1,6 +1,6 @@
 """How soon a record reaches the program that handles it, at 1,000 records a second: directly, and through a stage.
 
-    python benchmarks/latency.py                    # a minute as it runs, and a minute with an upgrade in the middle
+    python benchmarks/latency.py                    # a minute each: steady, an upgrade, changes of the chain
     python benchmarks/latency.py --only steady --seconds 10
     python benchmarks/latency.py --durability none  # topics whose writers do not wait for the disk
 
@@ -9,21 +9,24 @@
 
 Both paths run at the same time, by default with topics that sync each write to the disk. Each record is due at its own
 millisecond and is timed from then, so a producer that has to wait makes the figures worse, not better. The upgrade is a
-new release, which replaces both handlers and the stage at once.
+new release, which replaces both handlers and the stage at once. The changes are five calls of `hw apply`: they insert
+two stages before that one, reorder them, bypass one and remove both. Each record must arrive exactly once then.
 
 Before that, the same records are appended to a plain file and synced, and timed in the same way. No durable path can be
-faster than that. The direct path waits for the disk once, the path through the stage five times.
+faster than that. The direct path waits for the disk once, the path through the stage three times.
 """
 
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import struct
 import sys
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import machine
@@ -55,7 +58,13 @@ for record in topics.read(sys.argv[1]):
     os.write(timings, struct.pack("{TIMING.format}", value["n"], time.monotonic_ns() - value["due"]))
 """
 PATHS = {"raw": "producer → handler", "good": "producer → stage → handler"}
-PHASES = {"steady": ("", 10), "upgrade": (" with an upgrade", 100)}  # with the target for p99, in ms
+PHASES = {  # with the targets for p99 of each path, in ms
+    "steady": ("", (10, 10)),
+    "upgrade": (" with an upgrade", (100, 100)),
+    "changes": (" with changes of the chain", (10, None)),
+}
+CHAINS = ("a", "ab", "ba", "bA", "")  # the stages before the last one; a capital is bypassed
+QUERY = "select n, due, celsius * 1.8 + 32 as fahrenheit, '{}' as v from records"
 
 
 def deploy(shop: Shop, number: int, like: TopicSpec) -> None:
@@ -65,12 +74,25 @@ def deploy(shop: Shop, number: int, like: TopicSpec) -> None:
     usual = {"triggers": (OnStart(),), "ready": Ready("spawned"), "upgrade": Upgrade(0, healthy_for_s=0.5)}
     commands = {topic: (sys.executable, "-c", HANDLER, topic, str(shop.here.root / topic), name) for topic in PATHS}
     units = [UnitSpec("shop", f"on-{topic}", "service", command, "/", **usual) for topic, command in commands.items()]
-    stage = StageSpec("raw", ("good",), f"select n, due, celsius * 1.8 + 32 as fahrenheit, '{name}' as v from records")
+    stage = StageSpec("raw", ("good",), QUERY.format(name))
     units.append(UnitSpec("shop", "good", "service", PROGRAM, "/", stage=stage, **usual))
     topics = {topic: msgspec.structs.replace(like, name=topic) for topic in PATHS}
     spec = PlatformSpec("test", {unit.full_name: unit for unit in units}, topics=topics)
     release = msgspec.to_builtins(Release("shop", name, f"digest of {name}", spec, source="folder"))
     assert shop.over(shop.client.call("POST", "/v1/apps/shop/releases", release)["request"]) == "done"
+
+
+def platform_file(here: Site, chain: str, like: TopicSpec) -> str:
+    """The handlers and stages, with these stages before the last one."""
+    names, stages = [*chain.lower(), "good"], dict[str, object]()
+    for source, name in zip(["raw", *names], names, strict=False):
+        query = QUERY.format("") if name == "good" else "select * from records where celsius > 0"
+        stages[name] = {"from": source, "to": name, "sql": query, "bypass": name.upper() in chain}
+    (here.root / "handler.py").write_text(HANDLER)
+    program = [sys.executable, str(here.root / "handler.py")]
+    services = {f"on-{topic}": {"command": [*program, topic, str(here.root / topic)]} for topic in PATHS}
+    topics = {name: {"partitions": like.partitions, "durability": like.durability} for name in (*PATHS, "a", "b")}
+    return f"topics: {json.dumps(topics)}\nservices: {json.dumps(services)}\nstages: {json.dumps(stages)}\n"
 
 
 def when_due(numbers: range) -> Iterator[list[tuple[int, int]]]:
@@ -117,9 +139,31 @@ def timings(here: Site, topic: str, numbers: range) -> list[float]:
     return wait_for(complete, f"all records of {topic}")
 
 
-def measure(phases: list[str], seconds: int, like: TopicSpec) -> list[Found]:
-    """The figures of each path."""
-    found = {topic: Found(title) for topic, title in PATHS.items()}
+def measure_changes(found: dict[str, Found], seconds: int, like: TopicSpec) -> None:
+    """Add the figures of each path while the chain is changed."""
+
+    def change() -> None:
+        began_at = time.monotonic()
+        for number, chain in enumerate(CHAINS, 1):
+            time.sleep(max(0, began_at + seconds * number / (len(CHAINS) + 1) - time.monotonic()))
+            here.write(platform_file(here, chain, like))
+            here.hw("apply").good()
+
+    with site() as here, ThreadPoolExecutor(1) as pool:
+        here.up(platform_file(here, "", like))
+        address, numbers = here.hw("status", "--json").good().json["bootstrap"], range(WARM_UP + seconds * RATE)
+        write(address, numbers[:WARM_UP])
+        timings(here, "good", numbers[:WARM_UP])
+        changes = pool.submit(change)
+        write(address, numbers[WARM_UP:])
+        changes.result()
+        for topic, path in found.items():
+            path.add(figures("changes", timings(here, topic, numbers[WARM_UP:])))
+            assert (here.root / topic).stat().st_size == len(numbers) * TIMING.size, f"{topic} has records twice"
+
+
+def measure(found: dict[str, Found], phases: list[str], seconds: int, like: TopicSpec) -> None:
+    """Add the figures of each path."""
     with site() as here:
         here.up()
         shop, numbers = Shop(here), range(WARM_UP)
@@ -139,7 +183,6 @@ def measure(phases: list[str], seconds: int, like: TopicSpec) -> list[Found]:
                 assert len(kept) == len(before) - len(PATHS) - 1, "the upgrade has not replaced all"
             for topic, path in found.items():
                 path.add(figures(phase, timings(here, topic, numbers)))
-    return list(found.values())
 
 
 def main() -> None:
@@ -155,9 +198,14 @@ def main() -> None:
     like = TopicSpec("", partitions=options.partitions, durability=options.durability)
     disk, rows, ours = Found("the disk alone"), list[Row](), Found("Headworks")
     disk.add(figures("steady", disk_alone(options.seconds)))
-    paths = measure(phases, options.seconds, like)
+    found = {topic: Found(title) for topic, title in PATHS.items()}
+    if of_releases := [phase for phase in phases if phase != "changes"]:
+        measure(found, of_releases, options.seconds, like)
+    if "changes" in phases:
+        measure_changes(found, options.seconds, like)
+    paths = list(found.values())
     for phase, path in [("steady", disk), *((phase, path) for phase in phases for path in paths)]:
-        words, target = ("", None) if path is disk else PHASES[phase]
+        words, target = ("", None) if path is disk else (PHASES[phase][0], PHASES[phase][1][paths.index(path)])
         title = f"{path.title}, {options.seconds} s{words}: median"
         for name, told in (("p50", title), ("p99", "… p99"), ("max", "… the slowest record")):
             rows.append(Row(f"{title} {name}", told, "{:.1f} ms", target if name == "p99" else None))

@@ -80,6 +80,7 @@ def serve(home: Path, host: str | None, port: int, partitions: int = 1) -> None:
         log.flush()  # so that producers get their responses
         loop.last_turn()
         server.close()
+        log.flush()  # transactions that have begun to end
         external.close(CLOSE_S)
 
 

@@ -3,8 +3,8 @@
     request ──► handle ──► the method with `@handles(…)` ──► a response, or None when it comes later (`pending.answer`)
 
 Records: `produce.py`, `fetch.py`, `records.py`. Topics: `topics.py`, `configs.py`. Groups: `group_coordinator.py`.
-Transactions: `transaction_coordinator.py`. Who may do what: `login.py`, `authorizer.py`, `user_permissions.py`. What
-each request means: `protocol/`. Background work: `maintenance.py`.
+Transactions: `transaction_coordinator.py`, `one_phase_commit.py`. Who may do what: `login.py`, `authorizer.py`,
+`user_permissions.py`. What each request means: `protocol/`. Background work: `maintenance.py`.
 """
 
 from __future__ import annotations

@@ -143,9 +143,9 @@ class Log:
                 apply_size_limit(partition)
 
     def flush(self) -> None:
-        """Wait until everything written is on the disk."""
-        for partition in list(self._partitions.values()):
-            if partition.high_watermark < partition.end:
+        """Wait until everything written is on the disk, also what the callbacks write then."""
+        while waiting := [one for one in self._partitions.values() if one.high_watermark < one.end and not one.broken]:
+            for partition in waiting:
                 try:
                     self._raise(partition, partition.sync())
                 except OSError as error:
