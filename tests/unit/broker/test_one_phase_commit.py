@@ -14,6 +14,7 @@ import pytest
 from headworks.errors import Conflict, NotFound, Refused, Unavailable
 from headworks.home import Layout
 from headworks.streams.broker import maintenance, one_phase_commit, transaction_log
+from headworks.streams.broker.coordinator.transaction import Transaction, TransactionState
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import END, Move, Transactions
 from headworks.streams.log.committed_reader import CommittedReader
@@ -40,7 +41,7 @@ def nothing_in_the_background(monkeypatch: pytest.MonkeyPatch) -> None:
     """Timers would repair what a commit itself must get right."""
     monkeypatch.setattr(transaction_log, "SYNC_LATE_MS", NEVER_MS)
     monkeypatch.setattr(one_phase_commit, "PAUSE_MS", NEVER_MS)
-    monkeypatch.setattr(one_phase_commit, "SETTLE_MS_MAX", NEVER_MS)
+    monkeypatch.setattr(one_phase_commit, "FLUSH_MS_MAX", NEVER_MS)
     monkeypatch.setattr(maintenance, "BETWEEN_MS", NEVER_MS)
     for name in ("fsync", "fdatasync"):  # the recovery points say what would be on the disk
         monkeypatch.setattr(os, name, lambda _: None)
@@ -60,9 +61,9 @@ def client(home: Path) -> Iterator[EmbeddedClient]:
         yield found
 
 
-def take(writer: Transactions, step: int) -> None:
+def take(writer: Transactions, step: int, *, is_ordinary: bool = False) -> None:
     records, move = [Record(KEYS[one], b"%d" % step) for one in STEPS[step]], Move("g", {SOURCE: step + 1}, {})
-    if step == ORDINARY:
+    if is_ordinary or step == ORDINARY:
         writer.append("out", records)
         writer.commit(move.group, move.places)
     else:
@@ -147,30 +148,34 @@ def test_a_power_failure_at_any_moment_loses_and_repeats_nothing(home: Path, mon
                 shown = {place: moment.ends.get(f"out-{place[1]}", 0) for place in PLACES}
                 list(client.fetch(shown))  # a reader that had come so far is not beyond the end
                 for step in range(done, len(STEPS)):
-                    take(writer, step)
+                    take(writer, step, is_ordinary=cut % 2 == 1)
                 assert seen(client) == after(len(STEPS)), copy
 
 
 def test_a_commit_waits_for_its_records_and_its_decision_only(
     client: EmbeddedClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    writer, synced, sync = client.transactions("t"), list[str](), PartitionSync.sync
+    writer, done, sync, extend = client.transactions("t"), list[str](), PartitionSync.sync, ActiveSegment.extend
     take(writer, 0)
-    monkeypatch.setattr(PartitionSync, "sync", lambda self: synced.append(self.folder.name) or sync(self))
+    monkeypatch.setattr(PartitionSync, "sync", lambda self: done.append(f"sync {self.folder.name}") or sync(self))
+    monkeypatch.setattr(
+        ActiveSegment, "extend", lambda self, *more: done.append(self.folder.name) or extend(self, *more)
+    )
     take(writer, 1)
-    assert synced == ["out-1", "__transaction_state-0"]
+    decision = ["__transaction_state-0", "sync __transaction_state-0"]
+    assert done == ["out-1", "sync out-1", *decision, "__consumer_offsets-0", "out-1"]
     assert (position(client), seen(client)) == (2, after(2))
 
 
 @pytest.mark.parametrize("mover", ["person", "successor"])
 def test_no_start_writes_an_offset_over_a_later_one(mover: str, client: EmbeddedClient, home: Path) -> None:
-    client.transactions("other")  # so that the broker finds it first
     take(client.transactions("t"), 0)
     if mover == "person":
         client.commit_offsets("g", {SOURCE: 77})
     else:
         client.transactions("t")
         client.transactions("other").commit_records("out", [], Move("g", {SOURCE: 77}, {}))
+        client.transactions("t")  # so that a start comes to it last
     with Inside(cut_power(home, home.parent / "cut")) as inside, inside.cluster(0.0) as later:
         assert position(later) == 77
 
@@ -195,7 +200,7 @@ def test_a_producer_that_was_replaced_writes_nothing(client: EmbeddedClient) -> 
 
 @pytest.mark.parametrize("fails_in", ["out-1", "__transaction_state-0"])
 def test_a_full_disk_before_the_decision_aborts_all_and_ends_the_producer(
-    fails_in: str, client: EmbeddedClient, monkeypatch: pytest.MonkeyPatch
+    fails_in: str, client: EmbeddedClient, home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     writer, extend = client.transactions("t"), ActiveSegment.extend
     take(writer, 0)
@@ -212,7 +217,10 @@ def test_a_full_disk_before_the_decision_aborts_all_and_ends_the_producer(
     with pytest.raises(Unavailable, match="unknown what became of its last transaction"):
         take(writer, 2)
     assert (position(client), seen(client)) == (2, after(2))
-    take(client.transactions("t"), 2)
+    writer = client.transactions("t")
+    with Inside(cut_power(home, home.parent / "cut")) as inside, inside.cluster(0.0) as later:
+        assert (position(later), seen(later)) == (2, after(2))
+    take(writer, 2)
     assert (position(client), seen(client)) == (3, after(3))
 
 
@@ -233,6 +241,19 @@ def test_a_full_disk_after_the_decision_only_delays_it(
     monkeypatch.setattr(ActiveSegment, "extend", full)
     take(writer, 1)
     assert (failures, position(client), seen(client)) == ([], 2, after(2))
+
+
+def test_a_request_that_arrives_twice_is_refused(client: EmbeddedClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    writer, ask = client.transactions("t"), client.ask
+    with monkeypatch.context() as patch, pytest.raises(Conflict, match="cannot repeat"):
+        patch.setattr(client, "ask", lambda kind, request: ask(kind, request) and ask(kind, request))
+        take(writer, 0)
+    assert (position(client), seen(client)) == (1, after(1))
+
+
+def test_an_ordinary_commit_does_not_commit_what_an_earlier_epoch_has_left_open() -> None:
+    transaction = Transaction("t", epoch=5, stage=TransactionState.COMPLETE_COMMIT)
+    assert [transaction.has_committed(PLACES[0], epoch, 7) for epoch in (4, 5)] == [False, True]
 
 
 def test_one_refused_batch_or_offset_writes_nothing(client: EmbeddedClient) -> None:

@@ -42,7 +42,7 @@ class Broker:
     def __init__(self, log: Log, loop: EventLoop, cluster: str) -> None:
         groups = GroupCoordinator(log, loop)
         transactions = TransactionCoordinator(log, loop, groups)
-        groups.unstable, groups.when_synced = transactions.unstable, transactions.one_phase.settle_group
+        groups.unstable, groups.when_synced = transactions.unstable, transactions.one_phase.flush_group
         self._produce = ProduceHandler(log, loop, transactions.check)
         journals = JournalTopics(log)
         self._log, self._authorizer = log, Authorizer(log.home)

@@ -6,7 +6,7 @@ Nothing is stored before the records. So the decision names the offset at which 
 after a crash, an open transaction that begins elsewhere was never decided, and is aborted.
 
 Markers and offsets count at once, because a broker that starts writes them again from the decision. So every later
-record of the transactional id repeats what is not synced yet. They are *settled* (synced, and taken out of the record)
+record of the transactional id repeats what is not synced yet. They are *flushed* (synced, and taken out of the record)
 when the producer pauses, and before another offset of the group is confirmed, which a start would overwrite.
 
 Ordinary transactions: `transaction_coordinator.py`. The request: `protocol/transactions.py`.
@@ -34,8 +34,8 @@ from headworks.streams.log.waiting_calls import countdown
 from headworks.streams.protocol.error_codes import code_of
 from headworks.streams.protocol.transactions import OnePhaseCommit
 
-PAUSE_MS = 10  # a producer that is silent for so long is settled: readers of the files wait for its markers
-SETTLE_MS_MAX = 500  # one that never pauses, too
+PAUSE_MS = 10  # a producer that is silent for so long is flushed: readers of the files wait for its markers
+FLUSH_MS_MAX = 500  # one that never pauses, too
 RETRY_MS = 1000
 Place = tuple[str, int]
 Positions = dict[tuple[str, str, int], PendingOffset]
@@ -51,7 +51,7 @@ class Commit(NamedTuple):
     firsts: dict[Place, int]
 
 
-class Unsettled:
+class Unflushed:
     """What the commits of one transactional id have written, and no sync is known to have covered."""
 
     def __init__(self, transaction: Transaction) -> None:
@@ -83,7 +83,7 @@ class OnePhaseCommits:
 
     def __init__(self, log: Log, loop: EventLoop, stored: TransactionLog, groups: GroupCoordinator) -> None:
         self._log, self._loop, self._stored, self._groups = log, loop, stored, groups
-        self._unsettled: dict[str, Unsettled] = {}
+        self._unflushed: dict[str, Unflushed] = {}
         self._committed_ms: dict[str, int] = {}  # of those that have a timer
 
     def load(self) -> None:
@@ -182,8 +182,8 @@ class OnePhaseCommits:
 
     def _unsynced(self, transaction: Transaction) -> dict[Place, int]:
         """Earlier commits whose markers a power failure may still take."""
-        unsettled = self._unsettled.get(transaction.name)
-        places = set(unsettled.markers() if unsettled else ())
+        unflushed = self._unflushed.get(transaction.name)
+        places = set(unflushed.markers() if unflushed else ())
         return {place: first for place, first in transaction.firsts.items() if place in places}
 
     # --- after the decision -----------------------------------------------------------------------------------------
@@ -201,10 +201,10 @@ class OnePhaseCommits:
         except Error:
             self._loop.at(self._loop.now_ms() + RETRY_MS, lambda: self._carry_out(transaction, places, positions, then))
             return
-        unsettled = self._unsettled.setdefault(transaction.name, Unsettled(transaction))
-        unsettled.add(marked, logs, positions)
+        unflushed = self._unflushed.setdefault(transaction.name, Unflushed(transaction))
+        unflushed.add(marked, logs, positions)
         transaction.is_committing = False
-        self._settle_later(transaction)
+        self._flush_later(transaction)
         shown = countdown(len(marked), then)
         for partition in marked.values():
             partition.when(partition.end, shown)
@@ -221,57 +221,57 @@ class OnePhaseCommits:
             partition.commit_decided(left.producer_id, left.producer_epoch, now_ms=self._loop.wall_ms())
         return partition
 
-    # --- settling ---------------------------------------------------------------------------------------------------
+    # --- flushing ---------------------------------------------------------------------------------------------------
 
-    def _settle_later(self, transaction: Transaction) -> None:
+    def _flush_later(self, transaction: Transaction) -> None:
         now_ms, has_timer = self._loop.now_ms(), transaction.name in self._committed_ms
         self._committed_ms[transaction.name] = now_ms
         if not has_timer:
-            self._settle_in_pause(transaction, now_ms + SETTLE_MS_MAX)
+            self._flush_in_pause(transaction, now_ms + FLUSH_MS_MAX)
 
-    def _settle_in_pause(self, transaction: Transaction, latest_ms: int) -> None:
+    def _flush_in_pause(self, transaction: Transaction, latest_ms: int) -> None:
         due_ms = min(self._committed_ms[transaction.name] + PAUSE_MS, latest_ms)
         if due_ms > self._loop.now_ms():
-            self._loop.at(due_ms, lambda: self._settle_in_pause(transaction, latest_ms))
+            self._loop.at(due_ms, lambda: self._flush_in_pause(transaction, latest_ms))
         else:
             del self._committed_ms[transaction.name]
-            self.settle(transaction, lambda: None)
+            self.flush(transaction, lambda: None)
 
-    def settle_group(self, group: str, then: Callable[[], None]) -> None:
+    def flush_group(self, group: str, then: Callable[[], None]) -> None:
         """Continue when no start of the broker would write earlier offsets of this group again."""
-        moving = [one for one in self._unsettled.values() if any(key[0] == group for key in one.positions)]
+        moving = [one for one in self._unflushed.values() if any(key[0] == group for key in one.positions)]
         done = countdown(len(moving), lambda: self._stored.when_synced(then))
-        for unsettled in moving:
-            self.settle(unsettled.transaction, done)
+        for unflushed in moving:
+            self.flush(unflushed.transaction, done)
 
-    def is_settled(self, transaction: Transaction) -> bool:
+    def is_flushed(self, transaction: Transaction) -> bool:
         """Whether the markers and offsets of all its commits are on the disk."""
-        return transaction.name not in self._unsettled
+        return transaction.name not in self._unflushed
 
-    def settle(self, transaction: Transaction, then: Callable[[], None]) -> None:
+    def flush(self, transaction: Transaction, then: Callable[[], None]) -> None:
         """Sync the markers and offsets that are written by now, then write the transaction without these offsets."""
-        if (unsettled := self._unsettled.get(transaction.name)) is None:
+        if (unflushed := self._unflushed.get(transaction.name)) is None:
             then()
             return
-        ends, positions = dict(unsettled.ends), dict(unsettled.positions)
-        synced = countdown(len(ends), lambda: self._forget(unsettled, ends, positions, then))
+        ends, positions = dict(unflushed.ends), dict(unflushed.positions)
+        synced = countdown(len(ends), lambda: self._forget(unflushed, ends, positions, then))
         for partition in ends:
             partition.when_synced(synced)
 
     def _forget(
-        self, unsettled: Unsettled, ends: dict[Partition, int], positions: Positions, then: Callable[[], None]
+        self, unflushed: Unflushed, ends: dict[Partition, int], positions: Positions, then: Callable[[], None]
     ) -> None:
-        transaction = unsettled.transaction
+        transaction = unflushed.transaction
         before, transaction.moved = transaction.moved, _without(transaction.moved, positions)
         try:
             if transaction.moved != before:
                 self._stored.write(transaction, None)
         except Error:
             transaction.moved = before
-            self._loop.at(self._loop.now_ms() + RETRY_MS, lambda: self._forget(unsettled, ends, positions, then))
+            self._loop.at(self._loop.now_ms() + RETRY_MS, lambda: self._forget(unflushed, ends, positions, then))
             return
-        if unsettled.remove(ends, positions) and self._unsettled.get(transaction.name) is unsettled:
-            del self._unsettled[transaction.name]
+        if unflushed.remove(ends, positions) and self._unflushed.get(transaction.name) is unflushed:
+            del self._unflushed[transaction.name]
         then()
 
 

@@ -94,9 +94,9 @@ class TransactionCoordinator:
 
     def _init(self, pending: PendingRequest, transaction: Transaction) -> None:
         request: InitProducerId.Request = pending.request
-        transaction.is_committing = not self.one_phase.is_settled(transaction)
+        transaction.is_committing = not self.one_phase.is_flushed(transaction)
         if transaction.is_committing:  # the successor may use another id for the same offsets
-            self.one_phase.settle(transaction, lambda: self._init(pending, transaction))
+            self.one_phase.flush(transaction, lambda: self._init(pending, transaction))
             return
         now_ms = self._loop.wall_ms()
         try:
@@ -350,7 +350,7 @@ class TransactionCoordinator:
         now_ms = self._loop.wall_ms()
         for transaction in list(self.known.values()):
             idle = transaction.stage is not TransactionState.ONGOING and transaction.stage not in PREPARED
-            idle = idle and not transaction.is_committing and self.one_phase.is_settled(transaction)
+            idle = idle and not transaction.is_committing and self.one_phase.is_flushed(transaction)
             if idle and now_ms - transaction.changed_ms > KEPT_MS:
                 self._stored.write(transaction, lambda: None, forget=True)
                 del self.known[transaction.name]

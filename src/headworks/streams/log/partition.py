@@ -36,7 +36,6 @@ from headworks.streams.log.recovery.inventory import Inventory
 from headworks.streams.log.recovery.known_damage import damaged_segments, removed_segments
 from headworks.streams.log.segment import Truncation
 from headworks.streams.log.segments import LogSegments
-from headworks.streams.log.time_search import first_not_older
 from headworks.streams.log.topic_settings import TopicSettings
 from headworks.streams.log.transaction_marker import end_marker
 from headworks.streams.log.validation import LEADER_EPOCH, set_offset, validate
@@ -426,7 +425,7 @@ class Partition:
     def offset_at(self, timestamp_ms: int, *, isolation: int = UNCOMMITTED) -> tuple[int, int] | None:
         """(timestamp, offset) of the first record that is not older."""
         end, limit = self._stable if isolation else self._hw
-        return first_not_older(self.segments, timestamp_ms, range(self.log_start, end), limit)
+        return self.segments.first_not_older(timestamp_ms, range(self.log_start, end), limit)
 
     def newest(self) -> tuple[int, int] | None:
         """(timestamp, offset) of the record with the largest timestamp."""

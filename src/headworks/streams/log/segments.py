@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from headworks.streams.log import index
 from headworks.streams.log.producer_state import LogPosition
-from headworks.streams.log.record_batch import HEADER_SIZE, BatchHeader, read_header, valid_bytes
+from headworks.streams.log.record_batch import HEADER_SIZE, BatchHeader, read_header, unpack, valid_bytes
 from headworks.streams.log.recovery.inventory import Inventory, LostSegment
 from headworks.streams.log.recovery.scan import DamagedBatch, damage_error, next_valid_batch
 from headworks.streams.log.segment import (
@@ -217,6 +217,22 @@ class LogSegments:
                 return found
         following = self._after(base)
         return self.end_place if following is None else LogPosition(following, 0)
+
+    def first_not_older(self, timestamp_ms: int, offsets: range, limit: LogPosition) -> tuple[int, int] | None:
+        """(timestamp, offset) of the first record that is not older, among `offsets`, which end at `limit`."""
+        for base in self.bases:
+            if self.newest_ms(base) < timestamp_ms:
+                continue
+            from_offset = base + index.offset_before(self.times(base), timestamp_ms)
+            for place, header in self.headers(self.locate(max(from_offset, offsets.start), ANY)):
+                if place >= limit:
+                    return None
+                if header.max_timestamp_ms >= timestamp_ms and header.records:
+                    data = self.read(place, limit, 1).data
+                    for record in unpack(data[: header.size]):
+                        if record.timestamp_ms >= timestamp_ms and record.offset in offsets:
+                            return record.timestamp_ms, record.offset
+        return None
 
     def headers(self, place: LogPosition, passing: int = ANY) -> Iterator[tuple[LogPosition, BatchHeader]]:
         """The headers of all batches from `place` on. Damage is passed over, if that ends at or before the offset

@@ -25,14 +25,14 @@ class InitProducerId(Api, key=22, versions=(0, 4), flexible=2):
         timeout_ms: int = int32()
         producer_id: int = int64(since=3, default=-1)
         producer_epoch: int = int16(since=3, default=-1)
-        one_phase: bool = boolean(since=2, tag=10000)
+        one_phase: bool = boolean(since=2, default=False, tag=10000)
 
     class Response(Message):
         throttle_ms: int = int32(default=0)
         error: int = int16(default=0)
         producer_id: int = int64(default=-1)
         producer_epoch: int = int16(default=-1)
-        one_phase: bool = boolean(since=2, tag=10000)
+        one_phase: bool = boolean(since=2, default=False, tag=10000)
 
 
 class AddPartitionsToTxn(Api, key=24, versions=(0, 3), flexible=3):
