@@ -168,7 +168,8 @@ class NodeListener:
 
     def _end_guest(self, transport: asyncio.Transport) -> None:
         self._guests.pop(transport).cancel()
-        transport.abort()
+        if not transport.is_closing():  # else the Python of Debian 12 raises an error
+            transport.abort()
 
     async def _handshake(self, client: socket.socket) -> asyncio.Transport:
         try:
