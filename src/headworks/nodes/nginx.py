@@ -116,6 +116,7 @@ def reached_at(identity: Identity) -> str:
 
 
 NODES, BROWSERS = -1, -2  # for whom published ports are: the listeners beside that of the platform
+DETOUR = -3  # where another web server that has port 443 adds the client's address
 
 
 def place_of(identity: Identity, whom: int) -> str:
@@ -141,18 +142,27 @@ def instructions(identity: Identity) -> str:
     name = server_name(identity.name, identity.platform)
     return f"""\
 It was not changed. Let it pass TLS connections for {name}
-to {reached_at(identity)} untouched. In the configuration of nginx, outside of `http`:
+to {reached_at(identity)} untouched, and those for published ports behind a PROXY line.
+In the configuration of nginx, outside of `http`:
 
     stream {{
         map_hash_bucket_size 256;
         map $ssl_preread_server_name $web_or_node {{
             {name} {reached_at(identity)};
+            ~\\.{re.escape(name.partition(".")[2])}$ {place_of(identity, DETOUR)};
             default 127.0.0.1:8443;
         }}
         server {{
             listen {PORT};
             ssl_preread on;
             proxy_pass $web_or_node;
+            proxy_timeout 1h;
+        }}
+        server {{
+            listen {place_of(identity, DETOUR)};
+            proxy_protocol on;
+            proxy_pass {place_of(identity, NODES)};
+            proxy_timeout 1h;
         }}
     }}
 

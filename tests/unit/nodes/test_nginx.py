@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import socket
+import ssl
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from headworks.nodes.calls import context_of, open_tls
-from headworks.nodes.identity import Peer
-from headworks.nodes.nginx import PREREAD_S, Front, configuration, instructions
+from headworks.nodes.identity import Peer, server_name
+from headworks.nodes.nginx import DETOUR, NODES, PREREAD_S, Front, configuration, instructions, place_of
 from support.nginx import Greeter, module, nginx, running, three_ports, tls_of
 from support.nodes import Authority
 from support.ports import free_port
+from support.waiting import TIMEOUT_S
 
 
 @pytest.fixture(scope="module")
@@ -53,16 +56,27 @@ def test_without_sshd_only_nodes_are_let_in(plant: Authority, tmp_path: Path) ->
 
 def test_a_web_server_that_has_the_port_is_told_what_to_add(plant: Authority, tmp_path: Path) -> None:
     """nginx accepts the words of the instructions."""
-    port, api = free_port(), free_port()
+    api, port = three_ports(), free_port()
     first = plant.node(tmp_path / "first", "first", f"127.0.0.1:{api}")
     lines = [line for line in instructions(first).splitlines() if line.startswith("    ")]
-    text = "\n".join(lines).replace("443;", f"127.0.0.1:{port};")
+    text = "\n".join(lines).replace("listen 443;", f"listen 127.0.0.1:{port};")
+    text = text.replace(place_of(first, DETOUR), f"127.0.0.1:{free_port()}")
     whole = f"load_module {module()}; pid {tmp_path}/pid; events {{}}\n{text}"
     edge = plant.node(tmp_path / "edge", "edge-1")
     peer = Peer("first", f"127.0.0.1:{port}")
     with (
         running(Greeter(api, b"hello ", tls_of(first))),
+        socket.create_server(("127.0.0.1", api + NODES)) as published,
         nginx(tmp_path, whole, port),
         open_tls(context_of(edge), plant.platform, peer, 10) as secure,
     ):
         assert secure.recv(100) == b"hello edge-1"
+        name = server_name("first", plant.platform).replace("api.", "p6432.", 1)
+        plain = socket.create_connection(("127.0.0.1", port))
+        with context_of(edge).wrap_socket(plain, do_handshake_on_connect=False, server_hostname=name) as to:
+            to.setblocking(False)
+            with suppress(ssl.SSLWantReadError):
+                to.do_handshake()  # only its first message
+            published.settimeout(TIMEOUT_S)
+            with published.accept()[0] as passed:
+                assert passed.recv(6) == b"PROXY "
