@@ -12,17 +12,21 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import google_crc32c
 import pytest
 
 from headworks.cli.checks.catalog import all_checks
+from headworks.model.specs import Publish
+from headworks.nodes.published import Ports, configuration
 from headworks.streams import address
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record
 from support import older_kernel
 from support.cli import Site, site, troubles
+from support.nodes import Authority, signed_again
 
 
 @pytest.fixture(scope="module")
@@ -90,6 +94,22 @@ def test_secret_modes(here: Site) -> None:
     secret.write_text("x")
     secret.chmod(0o644)
     assert "password" in troubles(here, "secret-modes")[0]
+
+
+def test_certificates(here: Site) -> None:
+    authority = Authority()
+    node = authority.node(here.root / "node", "first")
+    file, settings = here.home / "secrets/shop.example.com.pem", here.home / "runtime/nginx/nginx.conf"
+    for path in (file, settings):
+        path.parent.mkdir(exist_ok=True)
+    settings.write_text(configuration(Ports(node, {"web": Publish(80, file.stem)}, frozenset(), {}, {})))
+    found = []
+    for days in (30, 10, -2):
+        signed_again(node, authority.own["key"], datetime.now(UTC) + timedelta(days), file)
+        file.write_text(file.read_text() + Path(node.home, "runtime/node/key.pem").read_text())
+        found.append("".join(troubles(here, "certificates")))
+    file.unlink()
+    assert found[0] == "" and "shop.example.com expires in" in found[1] and "has expired" in found[2]
 
 
 def on_small_disk(here: Site, check: str, options: str, script: str = ":") -> list[str]:
