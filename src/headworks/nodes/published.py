@@ -33,6 +33,7 @@ from headworks.nodes.nginx import (
 
 Served = Mapping[str, Publish]  # by the names of the services
 LEFT_OUT_S = 10
+NEXT_S = 2  # to connect with another node, when a request of a browser can go to the next instance instead
 BEGIN_S = 10  # for the TLS handshake, and for the head of a request
 BURST_S = 2  # a client may send the requests of so many seconds at once
 NODE_CONNECTIONS_MAX = CLIENT_CONNECTIONS_MAX - 100  # to the ports of one node, which then still lets the platform in
@@ -43,7 +44,7 @@ class Neighbour(NamedTuple):
     """Another node. `address`: a number, as nginx does not start when it cannot look up a name."""
 
     address: str
-    serial: str  # of its certificate
+    serial: str  # of its certificate; empty while that is not known
     served: Served  # nothing while it is down
 
 
@@ -77,7 +78,7 @@ events {{ worker_connections {CONNECTIONS_MAX}; }}
 
 stream {{
     map_hash_bucket_size 256;
-    proxy_connect_timeout 2s;
+    proxy_connect_timeout {NEXT_S}s;
     proxy_timeout 1h;
     proxy_socket_keepalive on;
     limit_conn_zone $node zone=nodes:1m;
@@ -118,7 +119,7 @@ def _for_nodes(ports: Ports, folder: str) -> Iterator[str]:
     """Members may use the ports of this node. nginx asks for their certificates."""
     own = server_name(ports.identity.name, ports.identity.platform).partition(".")[2]
     serials = (one.serial.zfill(len(one.serial) + len(one.serial) % 2) for one in ports.others.values())
-    members = "".join(f"        {serial} member;\n" for serial in serials)
+    members = "".join(f"        {serial} member;\n" for serial in serials if serial)
     served = sorted({one.port for one in ports.here.values()})
     names = "".join(f"        member:{NODE_PORT.format(port)}.{own} 127.0.0.1:{port};\n" for port in served)
     yield f"""\
@@ -160,12 +161,14 @@ def _to_nodes(ports: Ports, folder: str) -> Iterator[str]:
     for name, node in sorted(ports.others.items()):
         for port in sorted({one.port for one in node.served.values()}):
             there = server_name(name, ports.identity.platform).partition(".")[2]
+            has_name = any(one.name for one in node.served.values() if one.port == port)
             yield f"""\
     upstream {name}-{port} {{ server {node.address}; }}
     server {{
         listen unix:{folder}/{_socket(name, port)};
         limit_conn nodes {NODE_CONNECTIONS_MAX};
         proxy_pass {name}-{port};
+        proxy_connect_timeout {NEXT_S if has_name else BEGIN_S}s;
         proxy_ssl on;
         proxy_ssl_protocols TLSv1.2 TLSv1.3;
         proxy_ssl_server_name on;

@@ -148,12 +148,12 @@ class Nodes:
         self.members.on_change = self._members_changed
         self.addresses = Addresses(self)
         node = ThisNode(self._home, identity.name, self.shared, self.members, self._controller, self._boot)
-        self.apps, self._published = SharedApps(node, self._started_at), PublishedPorts(node, lambda: self.identity)
+        self.apps = SharedApps(node, self._started_at)
+        self._published = PublishedPorts(node, lambda: self.identity, self.shared_store)
         self._controller.on_commit.append(self._on_commit)
         self._boot.on_seen.append(self._boot_seen)
         work: list[Coroutine[Any, Any, None]] = [self.members.follow(NODES), self.members.follow(ALIVE)]
-        work += [self.members.stay_alive(), self.addresses.follow(), *self.apps.work()]
-        work.append(self._published.follow())
+        work += [self.members.stay_alive(), self.addresses.follow(), *self.apps.work(), self._published.follow()]
         self.shared_store.start()
         self._tasks = [start_task(one) for one in work]
         self._listening = start_task(self._listen(identity, sock))
@@ -366,7 +366,8 @@ class Nodes:
                 follows = not host_and_port(settings.address)[0]
                 known = store.place.node, store.node_address, answer["serial"], follows
                 identity = Identity(name, invitation.platform, address, listen, *known)
-                save_place(Path(self._home), StorePlace(store.place, "", store.secrets, self.wanted_place()))
+                place = StorePlace(store.place, "", store.secrets, self.wanted_place(), store.routes)
+                save_place(Path(self._home), place)
                 identity = identities.save(self._home, identity, keys)
             except BaseException:
                 sock.close()

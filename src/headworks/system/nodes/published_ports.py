@@ -3,6 +3,7 @@
     /serves/NODE    the published services that a node has ready, by their names
 
 A node that is down serves nothing, whatever stands there. While the shared store is away, everything stays as it was.
+If that store is itself behind a published port: `store_routes.py`.
 
 Who calls this: `membership.py`. What nginx does: `headworks/nodes/published.py`.
 """
@@ -14,9 +15,11 @@ import os
 import signal
 import socket
 import ssl
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from headworks import files
 from headworks.core.draft import instances_of
@@ -30,8 +33,10 @@ from headworks.nodes import nginx
 from headworks.nodes.identity import Identity, host_and_port, joined
 from headworks.nodes.published import Neighbour, Ports, Served, configuration
 from headworks.system.loop.tasks import repeat
+from headworks.system.nodes import store_routes
 from headworks.system.nodes.app_registry import ThisNode
 from headworks.system.nodes.mirror import Mirror, decode, encode
+from headworks.system.nodes.shared_store import SharedStore
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 
 SERVES = "/serves"
@@ -47,12 +52,13 @@ RANK = -1.0  # after all units, which may use it until their end
 class PublishedPorts:
     """What this node serves, and reaches of others. `identity`: None once this home is no node any more."""
 
-    def __init__(self, node: ThisNode, identity: Callable[[], Identity | None]) -> None:
-        self._node, self._identity = node, identity
+    def __init__(self, node: ThisNode, identity: Callable[[], Identity | None], shared: SharedStore) -> None:
+        self._node, self._identity, self._shared = node, identity, shared
         self._folder = Path(node.home, Layout.NGINX_FOLDER)
         self._mirror: Mirror[Served] = Mirror(node.store, SERVES, lambda _, data: decode(data, dict[str, Publish]))
         self._wake = asyncio.Event()
         self._mirror.on_change.append(self._wake.set)
+        shared.on_kept = self._wake.set
         self._spec = node.controller.state.spec
         self._here = _published(node.controller.state)  # the services that belong to this node
         self._served: Served | None = None  # those that are ready, as the others know it
@@ -115,13 +121,18 @@ class PublishedPorts:
 
     async def _all_ports(self, ready: Served) -> Ports | None:
         own, seen = self._identity(), self._node.members.seen
-        if own is None or host_and_port(own.address)[1] == host_and_port(own.listen)[1]:  # no nginx is in front
+        if own is None:
             return None
         others = {}
         for name in sorted(seen.keys() - {own.name}):
             is_up = self._node.members.is_up(name) or bool(self._node.members.cut_off_at)
             served = self._mirror.values.get(name, {}) if is_up else {}
             others[name] = Neighbour(seen[name].member.address, seen[name].member.serial, served)
+        routes = self._routes({**others, own.name: Neighbour(own.address, own.serial, ready)})
+        routes = store_routes.to_other_machines(routes, own.name)
+        if host_and_port(own.address)[1] == host_and_port(own.listen)[1] and not routes:  # no nginx is in front
+            return None
+        others = store_routes.with_routes(others, routes)
         if not self._here and not any(node.served for node in others.values()):
             return None
         if not await self._has_nginx():
@@ -132,6 +143,14 @@ class PublishedPorts:
             log(f"cannot lead 127.0.0.1:{port} to other nodes while something else listens there; it is tried again")
         self._taken = taken
         return Ports(own, self._here, frozenset(ready), others, {}, taken=taken)
+
+    def _routes(self, nodes: Mapping[str, Neighbour]) -> Sequence[store_routes.Route]:
+        """Who serves the ports of the shared store. It is kept for the next start."""
+        shared = self._shared
+        routes = store_routes.renewed(shared.known.routes, shared.place.address, nodes, is_current=shared.answers)
+        with suppress(OSError):  # a full disk: other nodes know them, too
+            shared.keep(replace(shared.known, routes=routes))
+        return routes
 
     async def _has_nginx(self) -> bool:
         if self._module is None:

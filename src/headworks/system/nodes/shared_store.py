@@ -74,6 +74,7 @@ class SharedStore:
         self.follower.store_id = self.known.store_id
         self.follower.on_arrival = self._arrived
         self.store = Store(self.follower.engine)
+        self.on_kept: Callable[[], None] = lambda: None  # `known` has changed
         self.moving = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
         self.file_changed = asyncio.Event()  # another configuration was applied
@@ -195,6 +196,7 @@ class SharedStore:
         """Remember this, also after a restart."""
         if known != self.known:
             self.known = known
+            self.on_kept()
             save_place(self.home, known)
 
     def notice(self) -> StoreNotice:
@@ -203,7 +205,8 @@ class SharedStore:
         secrets = newest(self.known.secrets, own_secrets(self.home, place.address)) if place.address else {}
         address = self.keeper(place.node).address if place.node else ""
         key = self.authority_key() if place.address else ""
-        return StoreNotice(place, secrets, node_address=address, authority_key=key)
+        routes = self.known.routes if self.answers else ()
+        return StoreNotice(place, secrets, node_address=address, authority_key=key, routes=routes)
 
     def authority_key(self) -> str:
         """The key that signs the certificates of new nodes, if this one has it."""
@@ -213,10 +216,12 @@ class SharedStore:
             return ""
 
     def learn(self, notice: StoreNotice) -> None:
-        """Keep passwords and the key that another node has sent."""
+        """Keep passwords and the key that another node has sent, and its routes unless this one knows better."""
         if notice.authority_key and not self.authority_key():
             files.replace((self.home / Layout.NODE_AUTHORITY_KEY), notice.authority_key.encode(), durable=True)
-        self.keep(replace(self.known, secrets=newest(self.known.secrets, notice.secrets)))
+        knows_better = self.answers and notice.place.number <= self.place.number
+        routes = self.known.routes if knows_better else notice.routes or self.known.routes
+        self.keep(replace(self.known, secrets=newest(self.known.secrets, notice.secrets), routes=routes))
 
     async def take(self, notice: StoreNotice, wait_s: float) -> None:
         """Go where another node says that the store is, unless this one knows better."""

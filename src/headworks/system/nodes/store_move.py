@@ -22,6 +22,7 @@ from headworks.errors import Error, Refused, Unavailable
 from headworks.home import Layout
 from headworks.host.failpoints import failpoint
 from headworks.host.process_log import log
+from headworks.nodes import nginx
 from headworks.nodes.calls import STORE_PATH, call
 from headworks.nodes.identity import Peer
 from headworks.nodes.invitation import Invitation
@@ -31,6 +32,7 @@ from headworks.store.move import Journey, move, rename
 from headworks.store.move_state import Place, StoreState, state_of
 from headworks.system.nodes.shared_store import OWN, SharedStore, open_server
 from headworks.system.nodes.store_place import StoreNotice, own_secrets
+from headworks.system.nodes.store_routes import to_other_machines
 
 CHECK_S = 20.0  # for a node to try the new place
 FOUND_S = 5.0  # for this node to find the present place after a start
@@ -186,8 +188,11 @@ async def store_of_invitation(invitation: Invitation, answer: dict[str, Any]) ->
     if notice.place.address:
         try:
             check_address(notice.place.address)
-            engine = await open_server(invitation.platform, notice.place.address, lambda: notice.secrets)
-            await engine.close()
+            if to_other_machines(notice.routes):  # only members get there
+                await asyncio.to_thread(nginx.program)
+            else:
+                engine = await open_server(invitation.platform, notice.place.address, lambda: notice.secrets)
+                await engine.close()
         except Error as error:
             told = f"cannot join {invitation.platform}: this machine cannot use the shared store: {error.message}"
             raise Refused(told, hint=error.hint or "nothing was changed") from error

@@ -21,6 +21,7 @@ from headworks.config.store_address import EMBEDDED
 from headworks.errors import Corrupt, Refused
 from headworks.home import Layout
 from headworks.store.move_state import Place
+from headworks.system.nodes.store_routes import Route
 
 
 class StoreSecret(msgspec.Struct, frozen=True):
@@ -32,18 +33,20 @@ class StoreSecret(msgspec.Struct, frozen=True):
 
 class StorePlace(msgspec.Struct, frozen=True):
     """`runtime/node/store.json`. `store_id`: that of the store, wherever it is. `secrets`: by kind and name, such as
-    `secret:db`. `file`: what `engines: {store: …}` of this node said when it was last followed.
+    `secret:db`. `file`: what `engines: {store: …}` of this node said when it was last followed. `routes`: the nodes
+    that publish its ports.
     """
 
     place: Place = Place()
     store_id: str = ""
     secrets: dict[str, StoreSecret] = {}
     file: str = EMBEDDED
+    routes: tuple[Route, ...] = ()
 
 
 class StoreNotice(msgspec.Struct, frozen=True):
     """What one node tells another. `move`: the one that has brought the store there. `node_address`: of the node that
-    keeps it. `authority_key`: for nodes that take in others.
+    keeps it. `authority_key`: for nodes that take in others. `routes`: as in `StorePlace`, from a node that uses them.
     """
 
     place: Place
@@ -51,6 +54,7 @@ class StoreNotice(msgspec.Struct, frozen=True):
     move: str = ""
     node_address: str = ""
     authority_key: str = ""
+    routes: tuple[Route, ...] = ()
 
 
 def read_place(home: Path) -> StorePlace | None:
