@@ -5,7 +5,7 @@
 #     sudo ./boot.sh --join WORD    each further node: the first one prints this line. `-` reads WORD from the input
 #
 #     --address HOST    where other nodes reach this machine, if that is not its own address
-#     --ssh             install sshd, too; if it is there, port 443 also leads to it
+#     --ssh             install sshd and git, too; if sshd is there, port 443 also leads to it
 #     --node NAME, --label NAME=VALUE and other options of `hw node invite` and `hw node join`, after those above
 #
 # Each step looks first whether it is done, so this can be repeated at any time, also after it was interrupted. Headworks
@@ -20,6 +20,7 @@ place=/opt/headworks      # the program, and what the next machine needs
 home=/var/lib/headworks   # the data of the platform
 user=headworks
 packages="python3 python3-venv nginx libnginx-mod-stream"
+extras="avro,kafka,postgresql,redis,zookeeper"  # the clients of all engines
 
 say() { printf '%s\n' "$@"; }
 die() { printf 'boot.sh: %s\n' "$*" >&2; exit 1; }
@@ -70,6 +71,27 @@ source_files() {  # what Headworks is installed from
     fi
 }
 
+fetch_wheels() {  # a client that is not to be had for this processor leaves out no other
+    $pip wheel --wheel-dir "$wheels" "${here}[$extras]" 2>/dev/null && return
+    $pip wheel --wheel-dir "$wheels" "$here"
+    for extra in $(say "$extras" | tr , ' '); do
+        $pip wheel --wheel-dir "$wheels" --find-links "$wheels" "$(say "$wheels"/headworks-*.whl)[$extra]" || :
+    done
+}
+
+tell_clients() {
+    lacking=''
+    for client in avro:fastavro kafka:confluent_kafka postgresql:psycopg redis:redis zookeeper:kazoo.client; do
+        "$place/env/bin/python" -Ic "import ${client#*:}" 2>/dev/null || lacking="$lacking ${client%:*}"
+    done
+    if [ -z "$lacking" ]; then
+        say "clients: $extras"
+    else
+        say "clients that are missing:$lacking" \
+            "  all else works; to get them, repeat this with the wheels of: pip wheel --wheel-dir wheels 'CLONE[$extras]'"
+    fi
+}
+
 install_headworks() {
     wanted=$(source_files | LC_ALL=C sort | tr '\n' '\0' | xargs -0 cat | cksum)
     if [ "$(cat "$place/installed" 2>/dev/null)" != "$wanted" ]; then
@@ -81,7 +103,7 @@ install_headworks() {
         if [ ! -d "$wheels" ]; then
             wheels=$place/new
             rm -rf "$wheels"
-            $pip wheel --wheel-dir "$wheels" "$here"
+            fetch_wheels
         fi
         $pip install --no-index --no-deps --force-reinstall "$wheels"/*.whl
         if [ "$here" != "$place" ]; then  # for the next machine
@@ -96,6 +118,7 @@ install_headworks() {
     fi
     [ -e /usr/local/bin/hw ] || ln -sf "$place/env/bin/hw" /usr/local/bin/hw
     say "program: $("$place/env/bin/hw" --version) in $place"
+    tell_clients
 }
 
 start_service() {
@@ -134,7 +157,7 @@ main() {
         case $1 in
         --join) word=${2:?WORD is missing} && shift 2 ;;
         --address) address=${2:?HOST is missing} && shift 2 ;;
-        --ssh) packages="$packages openssh-server" ssh=--ssh && shift ;;
+        --ssh) packages="$packages openssh-server git" ssh=--ssh && shift ;;
         -h | --help) sed -n '2,/^set/s/^# \{0,1\}//p' "$0" && exit ;;
         -*) break ;;
         *) folder=$(readlink -f -- "$1") && shift ;;

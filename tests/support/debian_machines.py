@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -19,6 +20,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+import pytest
+
+from support.debian_programs import unpacked
 from support.processes import started
 from support.systemd import systemd
 
@@ -39,6 +43,7 @@ nft 'add table inet wall; add chain inet wall in {type filter hook input priorit
 nft 'add rule inet wall in iifname lo accept; add rule inet wall in ct state established accept'
 nft 'add rule inet wall in tcp dport 443 accept'
 """
+NFTABLES = "nftables", "libnftables1", "libnftnl11", "libjansson4", "libxtables12", "libmnl0", "libedit2"
 ENVIRONMENT = ["env", "-i", "HOME=/root", "USER=root", "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"]
 LISTEN = """
 import json, signal, socket, sys
@@ -105,6 +110,13 @@ def debian_machines(folder: Path, *, behind_router: bool = False) -> Iterator[tu
         yield found[0], found[1]
 
 
+def only_443(machine: Machine) -> None:
+    """Give it a firewall that lets in port 443 only."""
+    shutil.copytree(unpacked(*NFTABLES), machine.root / "opt/nft", symlinks=True)
+    program = "PATH=/opt/nft/usr/sbin LD_LIBRARY_PATH=$(echo /opt/nft/usr/lib/*-linux-gnu)"
+    machine.run(f"set -e; export {program}; {ONLY_443}")
+
+
 def _cable(*ends: tuple[str, str]) -> None:
     """Each end has a name, in the network of a process."""
     one, other = (["name", name, "netns", pid] for name, pid in ends)
@@ -114,6 +126,8 @@ def _cable(*ends: tuple[str, str]) -> None:
 @contextmanager
 def _router(outside: str, inside: str) -> Iterator[None]:
     """It translates addresses, and drops what the inside has not asked for without a word."""
+    if shutil.which("nft") is None:
+        pytest.skip("needs the package nftables")
     with started(["unshare", "--net", "sh", "-c", "echo; exec sleep 86400"], stdout=subprocess.PIPE) as router:
         assert router.stdout is not None and router.stdout.readline()
         _cable(("eth0", outside), ("outside", str(router.pid)))

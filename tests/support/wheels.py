@@ -17,25 +17,31 @@ from packaging.requirements import Requirement
 
 from support.tidy import ROOT
 
+OLDEST_PATCH = f"{sys.version_info.major}.{sys.version_info.minor}.0"  # that of Debian may need more packages than ours
 
-def wheels(folder: Path) -> None:
-    """Fill a new folder."""
+
+def wheels(folder: Path, extras: Iterable[str] = ()) -> None:
+    """Fill a new folder, also for these extras."""
     folder.mkdir()
     build = ["wheel", "--quiet", "--no-deps", "--no-build-isolation", "--wheel-dir", str(folder), str(ROOT)]
     subprocess.run([sys.executable, "-m", "pip", *build], check=True)
     found: dict[str, Distribution] = {}
-    _add(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"], found)
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    for requirements in (project["dependencies"], *(project["optional-dependencies"][extra] for extra in extras)):
+        _add(requirements, found)
     for package in found.values():
         _pack(package, folder)
 
 
-def _add(requirements: Iterable[str], found: dict[str, Distribution]) -> None:
+def _add(requirements: Iterable[str], found: dict[str, Distribution], extras: Iterable[str] = ()) -> None:
     """What these need, and what that needs in turn."""
     for required in map(Requirement, requirements):
         name = required.name.lower()
-        if name not in found and (required.marker is None or required.marker.evaluate({"extra": ""})):
+        places = [{"extra": one, "python_full_version": OLDEST_PATCH} for one in ("", *extras)]
+        applies = required.marker is None or any(required.marker.evaluate(place) for place in places)
+        if name not in found and applies:
             found[name] = distribution(name)
-            _add(found[name].requires or (), found)
+            _add(found[name].requires or (), found, required.extras)
 
 
 def _pack(package: Distribution, folder: Path) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import os
+import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -17,8 +19,9 @@ import pytest
 
 from headworks.cli.exit_codes import Exit
 from support import exclusive
-from support.debian_machines import ONLY_443, Machine, debian_machines, traffic
+from support.debian_machines import Machine, debian_machines, only_443, traffic
 from support.debian_programs import fetched, unpacked
+from support.postgresql import program
 from support.sizes import FIRST_SEED, size
 from support.tidy import ROOT
 from support.waiting import wait_for
@@ -27,9 +30,44 @@ from support.wheels import wheels
 MACHINES = size("BOOT_SH_MACHINES", 1)
 WHOLE_S = 30.0  # longer than a run takes
 NGINX = "nginx", "nginx-common", "libnginx-mod-stream"
+SSHD = "openssh-server", "openssh-client", "openssh-sftp-server", "libwrap0", "runit-helper"
+INSTALLATION = (ROOT / "docs/installation.md").read_text()
+EXTRAS = re.findall(r"wheels './headworks\[(.*)]'", INSTALLATION)[0].split(",")
 UNIT = "version: 1\nplatform: headworks\nservices: {own: {command: [sleep, '86321']}}\n"
 NAME = "shop.example.com"
 HOME = "var/lib/headworks"
+PLATFORM = "/etc/headworks/platform.yaml"
+AS_NODE = "runuser -u headworks --"
+PSQL = "psql -XAt -h /tmp -U postgres"
+STOP = "stop: {signal: INT}"  # of PostgreSQL, which then does not wait for its clients
+CLIENTS = """
+import json, psycopg, threading
+from concurrent.futures import ThreadPoolExecutor
+
+ADDRESS, all_there = "postgresql://plant:secret@127.0.0.1:6432/", threading.Barrier(200, timeout=100)
+connecting = threading.Semaphore(20)
+
+def connect(name, **options):
+    with connecting:
+        return psycopg.connect(ADDRESS + name, autocommit=True, **options)
+
+def ordinary(number):
+    with connect("plant") as database:
+        all_there.wait()
+        for again in range(10):  # after five times psycopg prepares it
+            assert database.execute("SELECT %s + 1", [number]).fetchone() == (number + 1,)
+        assert database.execute("SELECT count(*) FROM pg_prepared_statements").fetchone() == (1,)
+        return database.execute("SELECT pg_backend_pid()").fetchone()
+
+def as_the_platform(_):
+    with connect("headworks", prepare_threshold=None) as database:
+        found = database.execute("SELECT pg_backend_pid()").fetchone()
+        all_there.wait()
+        return found
+
+with ThreadPoolExecutor(200) as threads:
+    print(json.dumps([len(set(threads.map(client, range(200)))) for client in (ordinary, as_the_platform)]))
+"""
 SHOP = f"""
 version: 1
 platform: headworks
@@ -84,7 +122,7 @@ def kit(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("kit") / "kit"
     folder.mkdir()
     shutil.copy(ROOT / "boot.sh", folder)
-    wheels(folder / "wheels")
+    wheels(folder / "wheels", EXTRAS)
     shutil.copytree(fetched(*NGINX), folder / "debs")
     return folder
 
@@ -111,14 +149,34 @@ def added(machine: Machine) -> tuple[set[str], set[str]]:
     return there - here, set(os.listdir(machine.root / "etc/systemd/system/multi-user.target.wants"))
 
 
+def packages(root: Path) -> set[str]:
+    """Those that are installed."""
+    listed = ["dpkg-query", f"--admindir={root}/var/lib/dpkg", "-Wf", "${Package} ${db:Status-Status}\n"]
+    lines = subprocess.run(listed, capture_output=True, text=True, check=True).stdout.splitlines()
+    return {line.split()[0] for line in lines if line.endswith(" installed")}
+
+
+def is_minimal(machine: Machine) -> None:
+    """N4: it has what docs/installation.md and docs/reference/ports.md list, and nothing else."""
+    named = set(re.findall(r"`(.*?)`", re.findall(r"\| packages \|(.*?);", INSTALLATION)[0]))
+    before, after = packages(Path("/")), packages(machine.root)
+    assert named <= after and after - before <= named | {"nginx-common"}, "that one is a part of nginx"
+    sockets = {line.split()[4] for line in machine.run("ss -Htuln").splitlines()}
+    assert sockets == {"0.0.0.0:443", "[::]:443", "127.0.0.1:7443"}
+    assert added(machine) == ({"headworks"}, {"headworks.service", "nginx-headworks.service"})
+    running = machine.run("systemctl list-units --type=service --state=running --plain --no-legend")
+    assert {line.split()[0] for line in running.splitlines()} == added(machine)[1]
+
+
 def nodes(machine: Machine) -> dict[str, str]:
     return {one["name"]: one["state"] for one in json.loads(machine.run("hw node ls --json"))["nodes"]}
 
 
-def programs(machine: Machine) -> dict[str, int]:
+def programs(machine: Machine, app: str = "") -> dict[str, int]:
     """The instances that run on this machine, with their pids."""
     units = json.loads(machine.run(f"hw ps --json --node {machine.name} 2>/dev/null"))["units"]
-    return {f"{one['name']}.{one['instance'] or ''}".rstrip("."): one["pid"] for one in units if one["pid"]}
+    own = [one for one in units if one["pid"] and app in ("", one["app"])]
+    return {f"{one['name']}.{one['instance'] or ''}".rstrip("."): one["pid"] for one in own}
 
 
 def interrupt(machine: Machine, word: str, file: str) -> None:
@@ -144,8 +202,9 @@ def test_N1_N2_N3_N4_S3_two_machines_become_one_platform_through_one_port(tmp_pa
             assert nodes(second) == nodes(first)
         assert seen == {"tcp 443"}
         for machine in (first, second):
-            assert listening(machine) == {"0.0.0.0:443", "[::]:443"}
-            assert added(machine) == ({"headworks"}, {"headworks.service", "nginx-headworks.service"})
+            is_minimal(machine)
+        assert f"clients: {','.join(EXTRAS)}\n" in told
+        assert json.loads(first.run("hw ps --json"))["units"] == [], "N8: a new node runs nothing but the platform"
 
         again = first.run("/opt/kit/boot.sh") + second.run(f"cd /opt/kit && {line}")
         assert "installing" not in again and "--join" in again
@@ -251,10 +310,8 @@ def test_one_command_sets_up_a_bare_machine_over_ssh(tmp_path: Path, kit: Path) 
 
 def join(first: Machine, second: Machine) -> None:
     """Both become nodes, behind firewalls that let in port 443 only."""
-    if shutil.which("nft", path="/usr/sbin") is None:
-        pytest.skip("needs the package nftables")
     for machine in (first, second):
-        machine.run(f"set -e; {ONLY_443}")
+        only_443(machine)
     line = first.run("/opt/kit/boot.sh 2>&1").splitlines()[-1].strip().removeprefix("sudo ")
     second.run(f"cd /opt/kit && {line}")
     wait_for(lambda: nodes(first) == {"node1": "up", "node2": "up"} == nodes(second), "both nodes")
@@ -304,7 +361,7 @@ def test_S3_N5_all_works_through_port_443_and_both_machines_serve_without_their_
 
 def agree(first: Machine, second: Machine) -> bool:
     """Both are up, and each instance runs once. If not, the error says what they have."""
-    states, running = [nodes(first), nodes(second)], [sorted(programs(first)), sorted(programs(second))]
+    states, running = [nodes(first), nodes(second)], [sorted(programs(one, "shop")) for one in (first, second)]
     assert states == [{"node1": "up", "node2": "up"}] * 2, (states, running)
     assert sorted(running[0] + running[1]) == ["web.1", "web.2", "writer"], running
     return True
@@ -330,3 +387,121 @@ def test_a_machine_behind_a_router_is_a_node(tmp_path: Path, kit: Path) -> None:
         assert all(wait_for(lambda one=one: serves(one), "answers") for one in (first, second))
         assert "node2 is empty" in first.run("hw node drain node2")
         assert not programs(second) and wait_for(lambda: serves(second), "answers of the other machine")
+
+
+def blocks(page: str, after: str = "") -> list[str]:
+    """The fenced blocks of a page of the manual, as root types them."""
+    text = (ROOT / "docs/how-to" / page).read_text()
+    found = re.findall(r"^```\w*\n(.*?)^```", text[text.index(after) :], re.DOTALL | re.MULTILINE)
+    return [re.sub(r"sudo -u (\w+)", r"runuser -u \1 --", block) for block in found]
+
+
+@pytest.mark.nightly
+def test_S4_git_push_and_tunnels_go_through_port_443_with_known_keys_only(tmp_path: Path, kit: Path) -> None:
+    allow, settings = blocks("deploy.md", "### Through port 443")[:2]
+    with pair(tmp_path, kit) as (node, laptop), traffic(node) as seen:
+        next((node.root / "opt/kit/wheels").glob("kazoo-*")).unlink()  # a client that is missing stops nothing
+        shutil.copytree(fetched(*SSHD), node.root / "opt/kit/debs", dirs_exist_ok=True)
+        node.run("rm -f /usr/sbin/policy-rc.d")  # with it, as in images for containers, packages start no services
+        only_443(node)
+        assert "clients that are missing: zookeeper\n" in node.run("/opt/kit/boot.sh --ssh")
+        laptop.run("useradd -m ann; su ann -c 'cd; for k in .ssh/id_ed25519 other; do mkdir -p .ssh; "
+                   "ssh-keygen -q -t ed25519 -N \"\" -f $k; done'")  # fmt: skip
+        home = laptop.root / "home/ann"
+        shutil.copy(home / ".ssh/id_ed25519.pub", node.root)
+        host_key = node.run(f"set -e; {allow}")
+        (home / ".ssh/config").write_text(
+            settings.replace("plant-7.example.com", node.address).replace("plant-7", "node1")
+        )
+
+        def ann(script: str, code: int = 0) -> str:
+            return laptop.run(f"su ann -c {shlex.quote(f'cd ~/shop && {script}')}", code)
+
+        (home / "shop").mkdir()
+        (home / "shop/app.yaml").write_text(SHOP.replace("platform: headworks", "app: shop"))
+        (home / "shop/web.py").write_text(WEB)
+        laptop.run("touch ~ann/.ssh/known_hosts; chown -R ann: ~ann")
+        url = json.loads(node.run("hw git-remote shop --json"))["url"]
+        ann("git init -qb main && git add . && git -c user.name=A -c user.email=a@b commit -qm a")
+        ann(f"git remote add plant {url}")
+        for known in ("", f"node1 {(home / 'other.pub').read_text()}"):
+            (home / ".ssh/known_hosts").write_text(known)
+            assert "Host key verification failed" in ann("git push plant main", 128)
+        (home / ".ssh/known_hosts").write_text(f"node1 {host_key}")
+        stranger = "GIT_SSH_COMMAND='ssh -oBatchMode=yes -oIdentitiesOnly=yes -i ~/other' git push plant main"
+        assert "Permission denied" in ann(stranger, 128) and not programs(node)
+        assert "remote: shop has" in ann("git push plant main")
+        ann("ssh headworks@node1 hw upgrade shop --wait")
+        assert ann("printf 'GET / HTTP/1.0\\r\\n\\r\\n' | ssh -W 127.0.0.1:8080 headworks@node1").endswith("shop")
+    assert seen == {"tcp 443"}
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(900)
+def test_S6_S7_postgresql_coordinates_through_pgbouncer_and_port_443(tmp_path: Path, kit: Path) -> None:
+    """As docs/how-to/pgbouncer.md says, with a standby. The second machine joins when the store is there already."""
+    with pair(tmp_path, kit) as (first, second), traffic(first) as seen:
+        for machine in (first, second):
+            only_443(machine)
+        line = first.run("/opt/kit/boot.sh 2>&1").splitlines()[-1].strip().removeprefix("sudo ")
+        first.run(f"{AS_NODE} {program('initdb')} -N -U postgres --auth-host=scram-sha-256 /{HOME}/data")
+        apply(first, with_pgbouncer(first, 5432, 6432))
+        second.run(f"cd /opt/kit && {line}")
+        wait_for(lambda: nodes(first) == {"node1": "up", "node2": "up"} == nodes(second), "both nodes")
+        assert "they share their store at postgresql://127.0.0.1:6432/headworks" in second.run("hw node ls")
+        deploy(first, "1.0")
+        assert programs(second), "what was asked for at one node runs at the other"
+        (second.root / "opt/clients.py").write_text(CLIENTS)
+        session, transaction = json.loads(second.run("/opt/headworks/env/bin/python /opt/clients.py"))
+        print(f"200 clients used {session} connections of the server with sessions, {transaction} with transactions")
+        assert session <= 20 and transaction <= 5
+
+        first.run("hw stop pgbouncer")
+        second.run("systemctl restart headworks")
+        wait_for(lambda: "has not answered" in second.run("hw node ls || :"), "the loss of the store")
+        first.run("hw start pgbouncer")
+        wait_for(lambda: agree(first, second), "both nodes, and one place for each instance")
+
+        copy = f"{program('pg_basebackup')} -h 127.0.0.1 -U postgres -NR -c fast -D /{HOME}/data"
+        second.run(f"PGPASSWORD=secret {AS_NODE} {copy}")
+        with_pgbouncer(second, 5433, 6433)
+        first.run(f"sed -i s/:6432/:6432,127.0.0.1:6433/ {PLATFORM}; hw apply /etc/headworks")
+        second.run("hw store put /shared/user/before 1")
+        sent = first.run(f"{PSQL} -c 'SELECT pg_current_wal_lsn()'").strip()
+        wait_for(lambda: "t" in second.run(f"{PSQL} -p 5433 -c \"SELECT pg_last_wal_replay_lsn() >= '{sent}'\""), "WAL")
+        first.run("hw stop database5432 pgbouncer")
+        second.run(f"{PSQL} -p 5433 -c 'SELECT pg_promote()' && hw restart standby-pool")
+        wait_for(lambda: first.run("hw store put /shared/user/after 2") is not None, "the promoted standby")
+        assert second.run("hw store get /shared/user/before; hw store get /shared/user/after") == "12"
+        wait_for(lambda: agree(first, second), "both nodes, and one place for each instance")
+    assert seen == {"tcp 443"}
+
+
+def apply(machine: Machine, lines: str) -> None:
+    """Add them to its platform.yaml."""
+    file = machine.root / PLATFORM.lstrip("/")
+    file.write_text((file.read_text() if file.exists() else "version: 1\nplatform: headworks\n") + lines)
+    machine.run("hw up /etc/headworks --wait")
+
+
+def with_pgbouncer(machine: Machine, server: int, port: int) -> str:
+    """PostgreSQL and PgBouncer run there as published services. The result: the lines that move the store."""
+    _, users, settings, service, store = blocks("pgbouncer.md")
+    package = unpacked("pgbouncer", "libc-ares2")
+    shutil.copy(package / "usr/sbin/pgbouncer", machine.root / "usr/sbin")
+    shutil.copy(next(package.glob("usr/lib/*/libcares.so.2")), machine.root / "usr/lib")
+    options = f"-D, /{HOME}/data, -p, '{server}', -k, /tmp, -c, fsync=off, -c, dynamic_shared_memory_type=sysv"
+    database = f"{{command: [{program('postgres')}, {options}], publish: {server}, {STOP}}}"
+    apply(machine, f"services:\n  database{server}: {database}\n")
+    wait_for(lambda: machine.run(f"{PSQL} -p {server} -c 'SELECT 1'"), "PostgreSQL")
+    if server == 5432:
+        made = "CREATE USER plant PASSWORD 'secret'; ALTER USER postgres PASSWORD 'secret'"
+        machine.run(f'{PSQL} -c "{made}" -c "CREATE DATABASE plant OWNER plant ENCODING UTF8 TEMPLATE template0"')
+        machine.run("echo secret | " + blocks("move-to-postgresql.md", "After `boot.sh`")[0])
+    else:
+        service = service.replace("pgbouncer:", "standby-pool:")
+    machine.run(f"export PGHOST=/tmp PGPORT={server}; {users}")
+    settings = settings.replace("6432", str(port)).replace("host=127.0.0.1", f"host=127.0.0.1 port={server}")
+    (machine.root / "etc/headworks/pgbouncer.ini").write_text(settings)
+    apply(machine, service.removeprefix("services:\n").replace("6432", str(port)))
+    return store
