@@ -23,6 +23,6 @@ if __name__ == "__main__":
         program, _ = nginx.program()
     except NotFound as error:
         sys.exit(f"{error.message}: {error.hint}")
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # a service begins with 1,024
     os.execv(program, [program, "-e", "stderr", "-p", str(configuration.parent), "-c", str(configuration)])
