@@ -79,6 +79,7 @@ class Layout:
     BROKER_LISTENER = "runtime/broker/listener"  # what keeps these users out, one a line
     BROKER_USAGE = "runtime/broker/usage"  # what is used of its limits and of the quotas of its users
     BROKER_GUESTS = "runtime/broker/shared"  # which topics other programs may use
+    BROKER_SOCKET = "runtime/broker/sock"  # where it is handed the clients of other nodes
     BROKER_INSTANCES = "runtime/broker/logs"  # the partition that each instance has in the topic `logs`
 
     CONSOLE_FOLDER = "runtime/console"  # the console, the web page of the platform
@@ -86,6 +87,9 @@ class Layout:
     CONSOLE_ADDRESS = "runtime/console/address"  # where it listens
     CONSOLE_ACCESS = "runtime/console/access.json"  # its tokens and sessions, as digests
 
+    LINK_FOLDER = "runtime/link"  # the topic link, which carries records between nodes
+    LINK_SETTINGS = "runtime/link/settings.json"  # the node with the topics, and those that may call
+    LINK_SOCKET = "runtime/link/sock"  # where it is handed the connections of other nodes
     NGINX_FOLDER = "runtime/nginx"  # the nginx that serves published ports: its configuration, log and sockets
 
     NODE_FOLDER = "runtime/node"  # this home as one of several nodes of a platform; without it, it is the only one
@@ -96,6 +100,7 @@ class Layout:
     NODE_AUTHORITY_KEY = "runtime/node/authority-key.pem"  # the private key of that, on nodes that invite others
     NODE_MEMBERS = "runtime/node/members.json"  # all nodes, as this one saw them last
     NODE_STORE = "runtime/node/store.json"  # where the store is that all nodes share, and its passwords
+    NODE_TOPICS = "runtime/node/topics.json"  # which node stores the topics, and which ones this node uses
     NODE_SHARE = "runtime/node/share.json"  # what this node runs of the apps that several nodes have
 
     DEPLOYMENTS = "runtime/deployments"  # `APP` for each app with archives in its folder `deploy`: what was printed

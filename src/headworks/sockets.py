@@ -15,7 +15,7 @@ BACKLOG = 1024
 
 
 @contextmanager
-def _address(path: str) -> Iterator[str]:
+def short_address(path: str) -> Iterator[str]:
     """`path`, or a short name for it while this is open."""
     if len(os.fsencode(path)) <= PATH_BYTES_MAX:
         yield path
@@ -32,7 +32,7 @@ def connect(path: str, timeout_s: float) -> socket.socket:
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     connection.settimeout(timeout_s)
     try:
-        with _address(path) as address:
+        with short_address(path) as address:
             connection.connect(address)
     except BaseException:
         connection.close()
@@ -50,7 +50,7 @@ def listen(path: str, mode: int = 0o600) -> socket.socket:
     try:
         with suppress(FileNotFoundError):
             os.unlink(new)
-        with _address(new) as address:
+        with short_address(new) as address:
             listener.bind(address)
         os.chmod(new, mode)
         listener.listen(BACKLOG)

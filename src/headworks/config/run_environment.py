@@ -65,6 +65,7 @@ class RunFacts(Struct, frozen=True):
     node: str = "local"
     socket: str = ""  # HEADWORKS_SOCKET
     bootstrap: str = ""  # HEADWORKS_BOOTSTRAP
+    shared_topics: tuple[str, str] | None = None  # on a node with its own: where those of all nodes are, and its name
     cluster: ClusterConnection | None = None  # how to connect to a cluster; None: the embedded broker
     token: str = ""  # HEADWORKS_TOKEN
     interpreter_dir: str = ""  # the folder of the platform's python: first in PATH
@@ -190,6 +191,8 @@ def environment(spec: UnitSpec, facts: RunFacts, own: Mapping[str, str]) -> dict
     if facts.bootstrap:
         platform["HEADWORKS_BOOTSTRAP"] = facts.bootstrap
         platform |= facts.cluster.environment() if facts.cluster else {variable(SERVERS): facts.bootstrap}
+    if facts.shared_topics is not None:
+        platform["HEADWORKS_SHARED_BOOTSTRAP"], platform["HEADWORKS_TOPICS_NODE"] = facts.shared_topics
     if spec.exclusive:
         platform["FENCE_TOKEN"] = "1"  # where several nodes could run it, its lease has a greater one
     if facts.nominal_at is not None:

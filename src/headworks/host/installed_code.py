@@ -29,6 +29,7 @@ BROKER = (
     "procfs.py",
     "regexes.py",
     "sd_notify.py",
+    "sockets.py",
     "model",
     "schedules",
     "streams",

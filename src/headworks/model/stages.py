@@ -2,6 +2,7 @@
 
     plc.good                                          a topic of the platform
     kafka://central:9093/plant-7.minutes              a topic of another cluster
+    shared:minutes                                    a topic of all nodes, also from a node with topics of its own
     postgresql://writer@db/plant?table=minutes        a table; as a source also `&by=id`
     sqlite:readings.db?table=minutes
     parquet:archive/                                  a folder of files
@@ -20,6 +21,7 @@ import msgspec
 Start = Literal["oldest", "newest"]
 AddressKind = Literal["topic", "kafka", "postgresql", "sqlite", "parquet"]
 KAFKA_PORT = 9092
+SHARED = "shared"  # in place of a cluster
 OPTIONS = {  # by kind: what stands behind the `?` and is for us
     "postgresql": ("table", "by"),
     "sqlite": ("table", "by"),
@@ -86,6 +88,11 @@ class Address(NamedTuple):
     options: dict[str, str]
 
     @property
+    def is_shared(self) -> bool:
+        """Whether it is `shared:TOPIC`."""
+        return self.kind == "kafka" and self.place == SHARED
+
+    @property
     def label(self) -> str:
         """A short name without secrets, as a part of names of consumer groups."""
         if self.kind == "topic":
@@ -100,7 +107,7 @@ class Address(NamedTuple):
             return self.name
         place = self.place.partition("?")[0].rpartition("@")[2].removeprefix(f"{self.kind}://")
         if self.kind == "kafka":
-            return f"kafka://{place}/{self.name}"
+            return f"{SHARED}:{self.name}" if self.is_shared else f"kafka://{place}/{self.name}"
         return f"{self.kind}:{'//' * (self.kind == 'postgresql')}{place}{self.name and '?table='}{self.name}"
 
 
@@ -142,6 +149,10 @@ def parse_address(text: str) -> Address:
     kind = "postgresql" if kind == "postgres" else kind
     if kind == "kafka":
         return _kafka(rest)
+    if kind == SHARED:
+        if not _TOPIC.fullmatch(rest) or rest in (".", ".."):
+            raise ValueError("this names no topic; write shared:readings")
+        return Address("kafka", SHARED, rest, {})
     if kind not in OPTIONS:
         raise ValueError(
             f"there is no `{kind}:` here; possible are a topic, {', '.join(f'{one}:' for one in EXAMPLES)}"

@@ -41,19 +41,25 @@ def deliveries_of(spec: StageSpec, number: int, over: threading.Event) -> list[D
     source, name = parse_address(spec.source), spec.position_name(app, unit)
     made = list[Delivery]()
     for target in map(parse_address, spec.targets):
-        group = group_of(name, target)
+        group, there = (group_at(one, group_of(name, target)) for one in (source, target))
         is_own = cluster_of(target) is not None and cluster_of(source) == cluster_of(target)
         about = Chain(spec.start, (number, spec.instances), partial(wiring_of, spec))
         reader = source_of(source, group, about, is_own=is_own)
         is_link = target.kind == "kafka" and cluster_of(source) is not None and not is_own
         way = Way(is_own, spec.instances == 1, Receipts(client_of(source), group) if is_link else None)
-        writer = target_of(target, group, topics, over, way)
+        writer = target_of(target, there, topics, over, way)
         if spec.window_s:
             made.append(WindowDelivery(target.label, (reader, writer), spec.sql, (spec.window_s, spec.late_s)))
         else:
             transform = transform_of(spec, os.environ.get("HEADWORKS_HOME", ""))
             made.append(Delivery(target.label, (reader, writer), transform))
     return made
+
+
+def group_at(address: Address, group: str) -> str:
+    """Each node with topics of its own has its own position in the shared ones, also with a stage of the same name."""
+    node = os.environ.get("HEADWORKS_TOPICS_NODE", "")
+    return f"{group}.{node}" if node and address.is_shared else group
 
 
 def transform_of(stage: StageSpec, home: str) -> Transform:
@@ -130,6 +136,8 @@ def missing_package(what: str, extra: str, error: ImportError) -> Refused:
 
 def cluster_of(address: Address) -> Place | None:
     """Where a topic is; None for what is no topic."""
+    if address.is_shared:
+        return os.environ.get("HEADWORKS_SHARED_BOOTSTRAP") or own_cluster()
     if address.kind == "kafka":
         return address.place
     return own_cluster() if address.kind == "topic" else None

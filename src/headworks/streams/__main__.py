@@ -17,10 +17,11 @@ from headworks.errors import Error
 from headworks.sd_notify import Notify
 from headworks.streams.address import listen, secure
 from headworks.streams.broker.broker import Broker
-from headworks.streams.broker.server.event_loop import EventLoop
+from headworks.streams.broker.server.event_loop import READ, EventLoop
 from headworks.streams.broker.server.external_listener import ExternalListener
 from headworks.streams.broker.server.server import Server, allow_many_descriptors
 from headworks.streams.broker.usage import Limit, Usage, UsageFile
+from headworks.streams.handover import NodeClients
 from headworks.streams.log.log import Log
 from headworks.streams.log.topic_metadata import partitions_max
 
@@ -64,6 +65,9 @@ def serve(home: Path, host: str | None, port: int, partitions: int = 1) -> None:
         broker.maintenance.others.append(external.refresh)
         broker.maintenance.listener_problems = external.problems
         external.refresh()
+        with suppress(OSError):  # on a full disk; the other nodes say that they cannot use it
+            others = NodeClients(home, server.adopt, lambda: all(one.used < one.limit for one in server.limits()))
+            loop.watch(others.inbox.fileno(), READ, others.take)
         usage = UsageFile(home)
 
         def report_usage() -> None:

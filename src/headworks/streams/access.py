@@ -15,6 +15,8 @@ import msgspec
 from headworks.home import Layout
 from headworks.streams.scram import ScramKeys, salt_of
 
+OTHER_NODE = -2  # in place of a uid: a program of the platform on another node
+
 
 class BrokerUser(msgspec.Struct, frozen=True):
     """A user: keys by mechanism, and patterns of what may be read, written and used."""

@@ -203,8 +203,14 @@ def first_port(home: Path) -> int:
     return PORT_FIRST + zlib.crc32(os.fsencode(home.resolve())) % PORTS
 
 
-def _bind_any(host: str, home: Path) -> socket.socket:
-    start = first_port(home) - PORT_FIRST
+def free_port(home: Path) -> int:
+    """A second port for this home, far from that of its broker."""
+    with _bind_any(OWN_HOST, home, PORTS // 2) as listener:
+        return int(listener.getsockname()[1])
+
+
+def _bind_any(host: str, home: Path, skipped: int = 0) -> socket.socket:
+    start = first_port(home) - PORT_FIRST + skipped
     for attempt in range(PORTS):
         try:
             return bind(host, PORT_FIRST + (start + attempt) % PORTS)

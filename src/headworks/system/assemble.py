@@ -37,6 +37,7 @@ from headworks.system.loop.controller import Controller
 from headworks.system.loop.state_store import StateStore
 from headworks.system.loop.tasks import start_task
 from headworks.system.nodes.membership import Nodes
+from headworks.system.nodes.topics_start import NodeTopics
 from headworks.system.processes.app_tree import AppTree
 from headworks.system.processes.broker import Broker
 from headworks.system.processes.console import Console
@@ -109,6 +110,7 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
         Console(str(home), controller, boot_connection),
         version,
         nodes,
+        NodeTopics(str(home), nodes, broker, boot_connection),
     )
 
 
@@ -129,9 +131,7 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
         files_read.on_commit,
         context.boot_connection.plans.on_commit,
     ]
-    controller.on_commit.append(arrivals.on_commit)
-    arrivals.start(state)
-    closing.callback(arrivals.close)
+    await follow_topics(context, arrivals, closing)
     naming = partial(note_name, context.installation)
     naming(state, {PLATFORM_KEY})
     controller.on_commit.append(naming)
@@ -163,6 +163,17 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
         told.run(),
     ):
         closing.callback(start_task(work).cancel)
+
+
+async def follow_topics(context: SystemContext, arrivals: InputWatcher, closing: AsyncExitStack) -> None:
+    """Triggers read the topics that this node uses, also when these become those of another node."""
+    controller = context.controller
+    closing.callback(context.node_topics.close)
+    await context.node_topics.start()
+    controller.on_commit += [context.node_topics.on_commit, arrivals.on_commit]
+    context.broker.on_moved.append(lambda: arrivals.topics_moved(controller.state))
+    arrivals.start(controller.state)
+    closing.callback(arrivals.close)
 
 
 def follow_releases(context: SystemContext) -> list[Coroutine[Any, Any, None]]:

@@ -12,6 +12,7 @@ from headworks.system.journals.history import History
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.state_store import StateStore
 from headworks.system.nodes.membership import Nodes
+from headworks.system.nodes.topics_start import NodeTopics
 from headworks.system.processes.broker import Broker
 from headworks.system.processes.console import Console
 from headworks.system.processes.declared_topics import DeclaredTopics
@@ -43,3 +44,4 @@ class SystemContext(Struct, frozen=True):
     console: Console
     version: OwnVersion
     nodes: Nodes
+    node_topics: NodeTopics

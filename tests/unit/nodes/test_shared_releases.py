@@ -30,7 +30,6 @@ def told(node: NodeChoice | None, db: NodeChoice | None = None, **more: Any) -> 
     [
         (ANY, None, {"triggers": HOURLY, "instances": 2}, "its schedule would start its instances on each"),
         (ANY, None, {"triggers": (File(folder="/in/", pattern="*"),)}, "the files in /in/ are on one machine"),
-        (ANY, None, {"triggers": (Data(topic="plc"),)}, "each node has its own topic plc"),
         (
             ANY,
             None,
@@ -58,6 +57,7 @@ def test_what_would_happen_twice_or_never_is_refused(
         (ANY, None, {"exclusive": True}),
         (ANY, None, {"triggers": HOURLY}),
         (ANY, None, {"triggers": HOURLY, "concurrency": 3}),
+        (ANY, None, {"triggers": (Data(topic="plc"),)}),
         (ANY, None, {"triggers": (Data(topic="plc"),), "streams": "kafka://k"}),
         (ANY, None, {"triggers": AFTER_DB}),
         (ANY, ANY, {"triggers": AFTER_DB}),

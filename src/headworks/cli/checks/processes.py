@@ -105,7 +105,8 @@ def broker(place: CheckedPlatform) -> Iterator[Problem]:
         other = (
             "end the program that has the port, or choose another: `engines: {streams: 'embedded://127.0.0.1:9092'}`"
         )
-        yield Problem(trouble, other if "in use" in trouble else f"tail {place.home}/{Layout.BROKER_LOG}")
+        look = "hw node ls" if place.topics.get("node") else f"tail {place.home}/{Layout.BROKER_LOG}"
+        yield Problem(trouble, other if "in use" in trouble else look)
 
 
 def broker_limits(place: CheckedPlatform) -> Iterator[Problem]:

@@ -209,12 +209,18 @@ def ls(cli: CliContext) -> None:
         cli.message("this platform has one node only; `hw node invite` prints what to type on another machine")
     if cli.is_person and answer["store"] and not answer["warning"]:
         cli.message(f"they share their store at {answer['store']}", "dim")
+    if cli.is_person and answer.get("topics") and len(answer["nodes"]) > 1:
+        cli.message(f"{answer['topics']} stores the topics", "dim")
     _warn(cli, answer)
 
 
 @node.command()
 @click.argument("name")
-@click.option("--force", is_flag=True, help="For this node itself: leave although the first node does not answer.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Also the node that stores the topics. For this node itself: leave although the first node does not answer.",
+)
 @answer_options
 @click.pass_obj
 def rm(cli: CliContext, name: str, force: bool) -> None:
@@ -284,6 +290,8 @@ def drain(cli: CliContext, name: str, ends: bool, timeout_s: float | None) -> No
         return
     share = _until_empty(cli, client, name, timeout_s)
     cli.show({"schema": "hw.share/1", **share}, _left, lambda shown: [shown["node"]])
+    if retry_while_away(client, lambda: client.call("GET", "/v1/nodes")).get("topics") == name:
+        cli.message(f"{name} still stores the topics: while it is off, no node can read or write them", "yellow")
     if share["refuses"] or any(reason != EVERYWHERE for reason in share["instances"].values()):
         raise click.exceptions.Exit(Exit.NO_PLACE)
 
@@ -352,6 +360,45 @@ def accept(cli: CliContext, name: str | None) -> None:
     here = next((one["name"] for one in client.call("GET", "/v1/nodes")["nodes"] if one["here"]), "this")
     answer = client.call("POST", f"/v1/shares/{quote(name or here, safe='', errors=ANY_BYTES)}/accepted")
     cli.show(answer, lambda shown, _: [f"{shown['node']} follows the shared store"], lambda shown: [shown["node"]])
+
+
+@node.command()
+@click.argument("use", required=False, type=click.Choice(["own", "shared", "here"]), metavar="[own|shared|here]")
+@click.option("--yes", is_flag=True, help="Also if records are left behind.")
+@answer_options
+@click.pass_obj
+def topics(cli: CliContext, use: str | None, yes: bool) -> None:
+    """Show or choose which node stores the topics.
+
+    One node stores the embedded topics, and the others use them. `own`: this node keeps topics of its own, which work
+    while it is cut off. `shared`: it uses those of all nodes again. `here`: it stores those of all nodes from now on.
+    No record is copied or removed.
+    """
+    client, path = cli.client(), "/v1/nodes/topics"
+    answer = before = client.call("GET", path)
+    if use is not None:
+        answer = client.call("PUT", path, {"use": use, "yes": yes}, timeout_s=JOIN_S)
+    cli.show(answer, _topics_view, lambda shown: [shown["node"]])
+    if (answer["node"], answer["role"]) != (before["node"], before["role"]):
+        where = " --node every" * (use == "here")
+        cli.message(f"`hw restart --all{where}` has programs that use topics begin with these")
+    if answer["trouble"]:
+        cli.message(answer["trouble"], "yellow")
+
+
+def _topics_view(answer: Answer, _: Display) -> list[str]:
+    """`hw.node-topics/1`."""
+    node, here = answer["node"], answer["here"]
+    lines = [f"{node} stores the topics" if node else "the first node that needs topics will store them"]
+    lines += [f"{name} keeps topics of its own" for name in answer["own"]]
+    if answer["role"] == "uses" and node:
+        lines.append(f"{here} uses those of {node}")
+    if answer["role"] == "own":
+        lines.append(f"  `hw node topics shared` has {here} use the others; `hw node topics here` has all use its own")
+    if answer["unused"]:
+        names = ", ".join(answer["unused"])
+        lines.append(f"  its own records of {names} are still on its disk: `hw node topics own` returns to them")
+    return lines
 
 
 def _warn(cli: CliContext, answer: Answer) -> None:

@@ -16,7 +16,8 @@ import click
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, of_platform
 from headworks.client import Answer
-from headworks.errors import Error, Unavailable
+from headworks.errors import Error, NotFound, Refused, Unavailable
+from headworks.home import Layout
 
 if TYPE_CHECKING:
     from headworks.streams.client.interface import KafkaClient
@@ -37,16 +38,41 @@ def connected(cli: CliContext) -> Iterator[tuple[KafkaClient, Answer]]:
     except Unavailable as error:
         if error.code == "no_broker":
             raise
+        from headworks.nodes import topic_place
         from headworks.streams.address import read
 
         address = read(cli.home)  # the broker lives on while the system process is away
         if address is not None and _listens(address.host, address.port):
+            known = topic_place.read(cli.home)
             about = {"bootstrap": str(address), "engine": "embedded", "topics": {}, "faults": {}}
+            about["node"] = known.node if known.role == "uses" else ""
         else:
             about = cli.client().call("POST", "/v1/topics", timeout_s=START_S)
     place = connection_of(cli.home, about["engine"]) or about["bootstrap"]
-    with connect(place, PATIENCE_S, cli.home) as cluster:
-        yield cluster, about
+    node = about.get("node")  # then the files of this home say nothing about the topics; the link's folder has none
+    try:
+        with connect(place, PATIENCE_S, cli.home / Layout.LINK_FOLDER if node else cli.home) as cluster:
+            yield cluster, about
+    except Error as error:
+        if node and error.code == "no_such_topic" and _is_journal(error.message.rpartition(" ")[2]):
+            hint = f"the platform's own topics do not leave {node}; `hw logs` and `hw events` cover all nodes"
+            raise NotFound(error.message, hint=hint, code=error.code) from error
+        if node and error.code == "broker_away":
+            text, hint = f"cannot reach the topics on {node} any more", "`hw status` says why"
+            raise Unavailable(text, hint=hint, code=error.code) from error
+        raise
+
+
+def _is_journal(name: str) -> bool:
+    from headworks.streams.broker.journal_topics import is_reserved
+
+    return is_reserved(name)
+
+
+def _only_there(about: Answer, what: str) -> None:
+    """Refuse what needs the files of the broker, if another node has them."""
+    if node := about.get("node"):
+        raise Refused(f"cannot {what} here: {node} stores the topics", hint=f"type the same on {node}")
 
 
 def _listens(host: str, port: int) -> bool:
@@ -182,6 +208,7 @@ def limits(cli: CliContext) -> None:
     from headworks.cli.topics.limits import limits_view, used
 
     with connected(cli) as (_, about):
+        _only_there(about, "show the limits of the broker")
         cli.show(used(cli.home, about), limits_view)
 
 
@@ -265,7 +292,8 @@ def mend(cli: CliContext, name: str, yes: bool) -> None:
     """
     from headworks.cli.topics.manage import mend_topic
 
-    with connected(cli) as (cluster, _):
+    with connected(cli) as (cluster, about):
+        _only_there(about, f"mend {name}")
         mend_topic(cli, cluster, name, do=yes)
 
 

@@ -20,6 +20,7 @@ from headworks.errors import NotFound, Refused
 from headworks.model.specs import UnitSpec
 from headworks.model.stages import Address, StageSpec, parse_address
 from headworks.names import short
+from headworks.nodes import topic_place
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.places import table_source, transform_of
 from headworks.stage.transform import Program, Transform
@@ -61,11 +62,12 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
 
 def _newest(cli: CliContext, source: Address, limit: int) -> list[Record]:
     """As the stage would get them."""
-    if source.kind == "kafka":
-        with connect(source.place) as cluster:
+    place = topic_place.read(cli.home).shared_address if source.is_shared else source.place
+    if source.kind == "kafka" and place:
+        with connect(place) as cluster:
             return [record for _, record in newest_records(cluster, source.name, limit)]
     with connected(cli) as (cluster, about):
-        if source.kind == "topic":
+        if source.kind in ("topic", "kafka"):
             found, reader = newest_records(cluster, source.name, limit), TopicReader(cli, source.name, about)
             return [record for _, record in reader.convert_all(found, lambda told: cli.message(told, "yellow"))]
         with closing(table_source(source, "oldest", DeadLetters(cluster, source.name, ""))) as table:

@@ -23,7 +23,7 @@ from headworks.durations import duration
 from headworks.errors import Error
 from headworks.model.limits import NAME
 from headworks.model.specs import TopicSpec, UnitSpec
-from headworks.model.stages import NEEDS_TABLE, Address, StageSpec, group_of, is_topic, parse_address
+from headworks.model.stages import NEEDS_TABLE, SHARED, Address, StageSpec, group_of, is_topic, parse_address
 from headworks.streams.kafka.connection import CHECK_HOST, PROPERTIES, PROTOCOL
 from headworks.streams.sql_text import groups_by_key
 
@@ -57,7 +57,7 @@ def build_stage(declared: Declared) -> StageSpec | None:
     if source:
         _check_source(declared, source)
     targets = tuple(_address(declared, text, "to", at) for at, text in enumerate(settings.to))
-    if source and source in targets:
+    if source and source.removeprefix(f"{SHARED}:") in (one.removeprefix(f"{SHARED}:") for one in targets):
         declared.refuse(("to",), f"`{source}` is what the stage reads: it would never end", "write to another one")
     if len(set(targets)) < len(targets):
         declared.refuse(("to",), "an address stands here twice", "each target gets all records once")

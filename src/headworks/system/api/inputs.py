@@ -51,7 +51,7 @@ async def input_for(context: ApiContext, request: Request) -> tuple[Request, Run
         raise Refused("cannot run it again at another time: `again` and `at` exclude each other")
     state = context.controller.state
     had = await _last(context, request.targets) if word == LAST else await _of_run(context, request.targets, str(word))
-    streams = StreamsEngine.of(context.home, state.spec)
+    streams = StreamsEngine.of(context.home, state.spec).for_unit(state.unit(names.unit_of(had.run)))
     left = await asyncio.to_thread(_still_there, streams, had)
     return msgspec.structs.replace(request, targets=_who_gets(context.controller.state, request.targets, had)), left
 

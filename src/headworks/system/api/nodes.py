@@ -22,6 +22,7 @@ from headworks.nodes.invitation import VALID_S
 from headworks.store.move_state import Place
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.node_topics import check_removal
 from headworks.system.api.request_body import body_of, caller_of, calling_node, is_set
 from headworks.system.nodes import admission
 from headworks.system.nodes.admission import Admitted, NewNode
@@ -54,13 +55,15 @@ class NodeShape(msgspec.Struct, frozen=True):
 
 class NodeList(msgspec.Struct, frozen=True):
     """Answer of GET /v1/nodes; empty on a platform of one node. `warning`: why this node is cut off. `store`: the
-    server with the store that they share, if no node keeps it.
+    server with the store that they share, if no node keeps it. `topics`: the node that stores the topics, once
+    they are needed.
     """
 
     platform: str
     nodes: list[NodeShape]
     warning: str = ""
     store: str = ""
+    topics: str = ""
     schema: str = "hw.nodes/1"
 
 
@@ -113,7 +116,9 @@ async def nodes(context: ApiContext, http: Http) -> NodeList:
     reports = await several.reports() if several is not None else {}
     refuses = {name: one.refuses for name, one in reports.items()}
     listed = [msgspec.structs.replace(one, refuses=refuses.get(one.name, "")) for one in found.nodes]
-    return msgspec.structs.replace(found, nodes=listed)
+    known = context.broker.topic_place
+    topics = known.node if known.is_needed and listed and not context.broker.external else ""
+    return msgspec.structs.replace(found, nodes=listed, topics=topics)
 
 
 def removal(own: Nodes) -> str:
@@ -229,6 +234,8 @@ async def remove(context: ApiContext, http: Http) -> NodeList:
     own, name = context.nodes, http.path_params["name"]
     shares = await own.apps.shares() if own.apps is not None else {}
     is_up = own.members is not None and own.members.is_up(name)
+    if not is_set(http, "force"):
+        check_removal(context, name)
     await own.remove(name, force=is_set(http, "force"))
     if is_up and name in shares and (apps := ", ".join(sorted(shares[name].apps))):
         text = f"{name} still runs its part of {apps}, which other nodes start now, too; `hw down` there ends it"

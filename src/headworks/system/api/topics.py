@@ -25,13 +25,14 @@ class Topics(msgspec.Struct, frozen=True):
 
     bootstrap: str
     engine: str
-    broker: str  # off, starting, up, or external: a cluster that others look after
+    broker: str  # off, starting, up, or external: a cluster that others look after, or another node
     restarts: int
     faults: dict[str, str]
     topics: dict[str, TopicSpec]
     trouble: str = ""  # why the embedded broker does not start
     away: str = ""  # why an external cluster cannot be used
     other: dict[str, TopicSpec] = {}
+    node: str = ""  # that stores them, if it is another one
     schema: str = "hw.topics/1"
 
 
@@ -41,9 +42,8 @@ async def topics(context: ApiContext, http: Http) -> Topics:
     broker, declared = context.broker, context.topics
     place = await asyncio.to_thread(broker.bootstrap)
     trouble, faults = await asyncio.to_thread(lambda: (broker.trouble(), declared.faults_now()))
-    return Topics(
-        place, broker.engine, broker.state, broker.process.restarts, faults, declared.specs, trouble, declared.away
-    )
+    state, restarts, node = broker.state, broker.process.restarts, broker.topic_place.node * broker.is_elsewhere
+    return Topics(place, broker.engine, state, restarts, faults, declared.specs, trouble, declared.away, node=node)
 
 
 @endpoint("GET", "/v1/self/topics")
@@ -61,5 +61,6 @@ async def start(context: ApiContext, http: Http) -> Topics:
     """The same, once the broker serves: it is started if need be."""
     if not await context.broker.come_up():
         trouble = await asyncio.to_thread(context.topics.trouble) or "the broker does not come up"
-        raise Unavailable(f"cannot use topics: {trouble}", code="no_broker")
+        hint = "`hw node ls` shows which nodes are up; nothing was written" if context.broker.away else ""
+        raise Unavailable(f"cannot use topics: {trouble}", hint=hint, code="no_broker")
     return await topics(context, http)

@@ -82,7 +82,7 @@ async def why(context: ApiContext, http: Http) -> Why:
         description=shape.description,
         output_of=run if run and output else "",
         output=output,
-        topics_trouble=context.topics.away,
+        topics_trouble=context.topics.away or context.broker.away,
         cause=cause,
         alert=alert_about(snapshot.state, name),
     )

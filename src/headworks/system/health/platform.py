@@ -81,9 +81,10 @@ class TopicsHealth:
 
     def measure(self) -> HealthPart:
         """The topics as they are now. Reads files."""
-        parts = [self._cluster() if self._broker.external else self._embedded()]
+        here = self._other_node if self._broker.is_elsewhere else self._embedded
+        parts = [self._cluster() if self._broker.external else here()]
         faults = self._topics.faults_now()
-        if not self._broker.external:
+        if not self._broker.is_remote:
             faults = {**faults, **{place: f"it is damaged: {told}" for place, told in damages(self._home).items()}}
         for name, fault in faults.items():
             parts.append(part(TOPICS, name, HealthState.DEGRADED, f"the topic {name} is not as declared: {fault}"))
@@ -94,6 +95,11 @@ class TopicsHealth:
         return part(
             TOPICS, "cluster", HealthState.FAILED if away else HealthState.OK, away or "the Kafka cluster answers"
         )
+
+    def _other_node(self) -> HealthPart:
+        trouble, node = self._broker.trouble(), self._broker.topic_place.node or "another node"
+        state = HealthState.FAILED if trouble else HealthState.OK
+        return part(TOPICS, "broker", state, trouble or f"the topics are on {node}")
 
     def _embedded(self) -> HealthPart:
         """A broker that ended is running again at once. That it did is shown for a while."""

@@ -4,6 +4,8 @@ The certificate of a caller says which node it is, and the members say whether i
 program without a certificate may only ask to join (`api/application.py`). A certificate of another authority fails in
 the handshake.
 
+A connection for topics is not answered here: the topic link gets it untouched (`nodes/topic_link.py`).
+
 Slow or malformed clients keep no node out. Those that have sent nothing yet, those in their handshake and guests each
 have a limit of their own, at which the oldest of that kind has to go.
 
@@ -17,13 +19,17 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from headworks.errors import Error, Unavailable
+from headworks.home import Layout
 from headworks.host.boot_client_blocking import ask, return_listener, take_listener
 from headworks.nodes.calls import with_own_keys
 from headworks.nodes.identity import PORT, Identity, host_and_port, joined
+from headworks.nodes.topic_calls import GREETING_BYTES_MAX, asks_for_topics
 from headworks.sockets import BACKLOG
+from headworks.streams import handover
 from headworks.system.boot.messages import NODE_SOCKET
 
 if TYPE_CHECKING:
@@ -96,7 +102,7 @@ class NodeListener:
     def __init__(self, server: Server, identity: Identity, is_member: IsMember, sock: socket.socket) -> None:
         self.sock = sock
         self._server, self._is_member = server, is_member
-        self._context = _context(identity)
+        self._context, self._link = _context(identity), Path(identity.home, Layout.LINK_SOCKET)
         self._silent: dict[socket.socket, asyncio.TimerHandle] = {}  # in all three the oldest is the first
         self._greeted: dict[asyncio.Task[None], None] = {}
         self._guests: dict[asyncio.Transport, asyncio.TimerHandle] = {}
@@ -128,10 +134,12 @@ class NodeListener:
     def _begin(self, client: socket.socket) -> None:
         """A client has sent something, or has hung up."""
         try:
-            has_spoken = bool(client.recv(1, socket.MSG_PEEK))
+            greeting = client.recv(GREETING_BYTES_MAX, socket.MSG_PEEK)
+            if is_for_link := asks_for_topics(greeting):
+                handover.send(self._link, client)
         except OSError:
-            has_spoken = False
-        if not has_spoken:
+            greeting, is_for_link = b"", False
+        if not greeting or is_for_link:
             self._hang_up(client)
             return
         self._unwatch(client)

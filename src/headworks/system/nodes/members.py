@@ -48,6 +48,11 @@ class Member(msgspec.Struct, frozen=True):
         """Whether it has these, and none of those with an empty value."""
         return all(self.labels.get(name, "") == value for name, value in labels.items())
 
+    def with_labels(self, labels: dict[str, str]) -> Member:
+        """This member with these, too, and without those with an empty value."""
+        merged = {name: value for name, value in {**self.labels, **labels}.items() if value}
+        return msgspec.structs.replace(self, labels=merged)
+
 
 class Alive(msgspec.Struct, frozen=True):
     """`/alive/NAME`: what a living node says of itself. `place`: its home, and the start of its machine."""
@@ -77,6 +82,14 @@ def joining_key(name: str) -> str:
     return f"{JOINING}/{name}"
 
 
+def last_seen(home: Path) -> dict[str, Seen]:
+    """The members as this node saw them last."""
+    try:
+        return msgspec.json.decode((home / Layout.NODE_MEMBERS).read_bytes(), type=dict[str, Seen])
+    except (OSError, msgspec.DecodeError):
+        return {}  # the store tells it again
+
+
 class Members:
     """What this node knows of all. `about` says what it tells of itself."""
 
@@ -87,7 +100,7 @@ class Members:
         self._alive_s, self._lease = alive_s, -1
         self._copied_at = 0.0  # since when another home is seen to run as this node
         self._entries: dict[str, dict[str, bytes]] = {}  # by prefix, as the store has them now
-        self.seen: dict[str, Seen] = self._read()
+        self.seen: dict[str, Seen] = last_seen(home)
         self.were_up: set[str] = set()  # as the store has said since this node is connected
         self.trouble = ""  # why nothing is known of others
         self.cut_off_at = time.time()  # since when; 0 while the shared store answers
@@ -95,12 +108,6 @@ class Members:
         self._updated = asyncio.Event()  # set when `seen` changes; then there is a new one
         self.changed = asyncio.Event()  # set it when this node has something else to tell of itself
         self.on_change: Callable[[set[str]], None] = lambda removed: None
-
-    def _read(self) -> dict[str, Seen]:
-        try:
-            return msgspec.json.decode(self._file.read_bytes(), type=dict[str, Seen])
-        except (OSError, msgspec.DecodeError):
-            return {}  # the store tells it again
 
     async def is_member(self, name: str, serial: str) -> bool:
         """Whether this certificate is that of a member. One that is not known yet is looked up in the store."""

@@ -30,7 +30,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import msgspec
-from msgspec.structs import replace
 
 import headworks
 from headworks.config.store_address import EMBEDDED
@@ -96,6 +95,7 @@ class Nodes:
         self.shared_store: SharedStore | None = None  # where `shared` is
         self.members: Members | None = None
         self.on_members_changed: Callable[[], None] = lambda: None
+        self.on_changed: Callable[[], object] = lambda: None  # also when this home becomes a node, or ceases to be one
         self.apps: SharedApps | None = None
         self.removed_from = ""  # the platform whose nodes refuse this one
         self.trouble = ""  # why other nodes cannot reach this one
@@ -157,6 +157,7 @@ class Nodes:
         self.shared_store.start()
         self._tasks = [start_task(one) for one in work]
         self._listening = start_task(self._listen(identity, sock))
+        self.on_changed()
 
     async def _listen(self, identity: Identity, sock: socket.socket | None) -> None:
         """Accept other nodes, as soon as the address is free."""
@@ -253,6 +254,7 @@ class Nodes:
             self.refused()
             return
         self.apps.members_changed()
+        self.on_changed()
         self.on_members_changed()
         if self._published is not None:
             self._published.members_changed()
@@ -267,6 +269,7 @@ class Nodes:
         """Change the identity, also for later processes."""
         assert self.identity is not None
         self.identity = identities.save(self._home, self.identity._replace(**changes))
+        self.on_changed()
         return self.identity
 
     # --- changes
@@ -472,6 +475,7 @@ class Nodes:
         from headworks.system.nodes.listener import give_up
 
         self._controller.report(ALONE)
+        self.on_changed()
         await asyncio.to_thread(give_up, self._home, listen)
 
     async def _delete(self, name: str) -> None:
@@ -486,14 +490,10 @@ class Nodes:
             self._known()
             assert self.shared is not None
             assert self.members is not None
-            await update(self.shared, name, lambda one: replace(one, labels=_merged(one.labels, labels)))
+            await update(self.shared, name, lambda one: one.with_labels(labels))
             await self.members.until(lambda seen: name in seen and seen[name].member.has_labels(labels), SEEN_S)
 
     def _known(self) -> Identity:
         if self.identity is None:
             raise NotFound("cannot find any nodes: this platform has only this one", hint=ONE_NODE, code="one_node")
         return self.identity
-
-
-def _merged(old: dict[str, str], new: dict[str, str]) -> dict[str, str]:
-    return {name: value for name, value in {**old, **new}.items() if value}

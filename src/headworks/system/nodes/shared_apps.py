@@ -286,8 +286,8 @@ def _bound_to_node(unit: UnitSpec, trigger: Trigger) -> str:
         return f"the files in {trigger.folder} are on one machine"
     if isinstance(trigger, StoreChange):
         return f"each node has its own {trigger.prefix}"
-    if isinstance(trigger, Data) and (unit.streams == "embedded" or trigger.topic == EVENTS_TOPIC):
-        return f"each node has its own topic {trigger.topic} (`engines: {{streams: …}}` names a cluster for all)"
+    if isinstance(trigger, Data) and trigger.topic == EVENTS_TOPIC:
+        return f"each node has its own topic {trigger.topic}"
     if isinstance(trigger, Cron | Every | Data) and not needs_lease(unit):
         return "its schedule would start its instances on each (`concurrency:` keeps them together)"
     return ""

@@ -2,6 +2,7 @@
 
 It runs once a topic or a stage is declared, its address is configured, topics exist already, or `hw topic` needs it.
 From then on it keeps running. With `streams: kafka://…` there is no embedded broker: the external cluster is used.
+Of several nodes one runs it for all (`system/nodes/shared_topics.py`).
 
 Read next: `own_process.py` (starts and watches it), `headworks/streams/__main__.py` (the broker),
 `system/processes/declared_topics.py`.
@@ -10,8 +11,10 @@ Read next: `own_process.py` (starts and watches it), `headworks/streams/__main__
 from __future__ import annotations
 
 import pwd
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from typing import Protocol
 
 import msgspec
 
@@ -20,6 +23,9 @@ from headworks.config.cluster_connection import place_of
 from headworks.home import Layout
 from headworks.host import installed_code
 from headworks.model.specs import PlatformSpec
+from headworks.nodes import topic_place
+from headworks.nodes.topic_place import TopicPlace
+from headworks.streams.access import OTHER_NODE
 from headworks.streams.address import bootstrap_of
 from headworks.streams.kafka.connection import ClusterConnection
 from headworks.system.boot.connection import BootConnection
@@ -34,8 +40,22 @@ SECRETS_S = 10.0  # so often passwords are read again
 RANK = -1.0  # after all units, which may have something to write until their end
 
 
+class OtherNodes(Protocol):
+    """What a node knows of the topics of the others."""
+
+    is_reached: bool
+    process: OwnProcess
+
+    @property
+    def away(self) -> str: ...
+    def changed(self) -> None: ...
+    def trouble(self) -> str: ...
+    def warning(self) -> str: ...
+    async def come_up(self) -> bool: ...
+
+
 class Broker:
-    """The broker of the platform, embedded or external."""
+    """The broker of the platform: embedded in this node or in another one, or external."""
 
     def __init__(self, home: str, controller: Controller, boot_connection: BootConnection) -> None:
         self._home, self._controller = home, controller
@@ -44,6 +64,9 @@ class Broker:
         self._guests = b""
         self._access = AccessWriter(home)
         self.process = OwnProcess(boot_connection, "@broker", self._wanted)
+        self.topic_place = topic_place.read(home)
+        self.others: OtherNodes | None = None  # once this home is a node
+        self.on_moved: list[Callable[[], None]] = []  # the topics are elsewhere, or can be reached there now
         controller.on_commit.append(self.process.on_commit)
 
     @property
@@ -61,10 +84,40 @@ class Broker:
         return self.engine.startswith("kafka")
 
     @property
+    def is_elsewhere(self) -> bool:
+        """Whether the topics are in the embedded broker of another node."""
+        return self.topic_place.role == "uses" and not self.external
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether this home has none of their files."""
+        return self.external or self.is_elsewhere
+
+    @property
+    def away(self) -> str:
+        """Why the node with the topics cannot be used."""
+        return self.others.away if self.others is not None and self.is_elsewhere else ""
+
+    def move(self, place: TopicPlace) -> None:
+        """Other topics may count from now on."""
+        self.topic_place = place
+        self.process.wake.set()
+        self.reached()
+
+    def reached(self) -> None:
+        """Those who wait for the topics look again."""
+        for tell in self.on_moved:
+            tell()
+
+    @property
     def state(self) -> str:
-        """off, starting, up, or external."""
+        """off, starting, up, or external, which is also another node while it answers."""
         if self.external:
             return "external"
+        if self.is_elsewhere and self.others is not None:
+            if self.others.is_reached and self.others.process.up.is_set():
+                return "external"
+            return "starting" if self.others.process.run else "off"
         return self.process.state
 
     def bootstrap(self) -> str:
@@ -78,17 +131,36 @@ class Broker:
     async def come_up(self) -> bool:
         """Start it if it is not running. Returns whether it is ready."""
         self._asked = True
+        if self.others is not None:
+            self.others.changed()
+            if self.is_elsewhere and ((is_up := await self.others.come_up()) or self.is_elsewhere):
+                return is_up
         return self.external or await self.process.come_up()
 
     def trouble(self) -> str:
-        """Why the embedded broker does not start; empty if there is no problem."""
+        """Why the embedded broker does not start, or cannot be reached; empty if there is no problem."""
+        if self.is_elsewhere and self.others is not None:
+            return self.others.trouble()
         return "" if self.external else self.process.trouble()
 
-    def _wanted(self) -> ProcessSpec | None:
+    def warning(self) -> str:
+        """What a user of several nodes may not expect."""
+        if self.others is None or self.external:
+            return ""
+        if self.is_elsewhere and (spec := self._platform.broker) is not None and (spec.users or spec.listen):
+            return f"`broker:` of this node has no effect: that of {self.topic_place.node} counts, which has the topics"
+        return self.others.warning()
+
+    def is_needed(self) -> bool:
+        """Whether this node needs topics."""
         is_needed = self._asked or self.process.run or self._platform.topics or self.engine != EMBEDDED
         is_needed = is_needed or self._platform.broker is not None
         is_needed = is_needed or any(unit.stage is not None for unit in self._platform.units.values())
-        if self.external or not (is_needed or self._has_topics()):
+        return bool(is_needed) or self._has_topics()
+
+    def _wanted(self) -> ProcessSpec | None:
+        is_for_others = self.topic_place.role == "stores" and self.topic_place.is_needed
+        if self.is_remote or not (is_for_others or self.is_needed()):
             return None
         return ProcessSpec(
             folder=self._folder,
@@ -103,6 +175,20 @@ class Broker:
             prepare=self._prepare,
         )
 
+    def unit_users(self) -> list[int]:
+        """Who runs units with a `user:`."""
+        users = []
+        for name in sorted({unit.user for unit in self._platform.units.values() if unit.user}):
+            with suppress(KeyError):  # a unit with an unknown user does not start either
+                users.append(pwd.getpwnam(name).pw_uid)
+        return users
+
+    @property
+    def is_closed_to_guests(self) -> bool:
+        """Whether this node keeps other users of its machine from some topics."""
+        spec = self._platform.broker
+        return "*" not in self._platform.shared_topics or (spec is not None and spec.local_login)
+
     def _has_topics(self) -> bool:
         return any(not folder.name.startswith("__") for folder in Path(self._home, Layout.TOPICS).glob("*-*"))
 
@@ -113,11 +199,8 @@ class Broker:
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.bootstrap()
         self._access.write(self._platform.broker)
-        platform, users = self._platform, []
-        for name in sorted({unit.user for unit in platform.units.values() if unit.user}):
-            with suppress(KeyError):  # a unit with an unknown user does not start either
-                users.append(pwd.getpwnam(name).pw_uid)
-        guests = msgspec.json.encode({"topics": platform.shared_topics, "users": users})
+        users = [*self.unit_users(), *([OTHER_NODE] if self.topic_place.here else [])]
+        guests = msgspec.json.encode({"topics": self._platform.shared_topics, "users": users})
         if guests != self._guests:
             files.replace(Path(self._home, Layout.BROKER_GUESTS), guests)
             self._guests = guests

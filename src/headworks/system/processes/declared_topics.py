@@ -93,9 +93,11 @@ class DeclaredTopics:
         self._made: dict[str, str] = {}  # the ids of declared topics that are, or were, there
         self._listed_ns = 0  # when the folder of topics had changed last, as we saw it
         self._clients: LastingClient | None = None
+        self._where = broker.topic_place.role, broker.topic_place.node
         self._wake = asyncio.Event()
         controller.on_commit.append(self._committed)
         broker.process.on_up.append(self._wake.set)
+        broker.on_moved.append(self._moved)
 
     @property
     def specs(self) -> dict[str, TopicSpec]:
@@ -105,10 +107,21 @@ class DeclaredTopics:
 
     @property
     def cluster(self) -> str:
-        """Of an external cluster: `asked` until the first attempt is over, then `reached` or `away`."""
+        """Of an external cluster: `asked` until the first attempt is over, then `reached` or `away`. The same of
+        another node with the topics, once they are needed.
+        """
+        if self._broker.is_elsewhere and self._broker.state != "off":
+            return "away" if self._broker.away else "reached" if self._broker.state == "external" else "asked"
         if not self._broker.external:
             return ""
         return "away" if self.away else "reached" if self._answered == self._broker.engine else "asked"
+
+    def _moved(self) -> None:
+        """The same address may lead to another broker now, which has other topics."""
+        place = self._broker.topic_place
+        if (place.role, place.node) != self._where:
+            self._where, self._done, self._made, self._listed_ns = (place.role, place.node), ("", {}), {}, 0
+        self._wake.set()
 
     def _committed(self, state: State, keys: set[str]) -> None:
         if PLATFORM_KEY in keys:
@@ -145,7 +158,7 @@ class DeclaredTopics:
         if (place, specs) == self._done:
             removed = await asyncio.to_thread(self._removed, place)
             if not removed:
-                return ASK_S if self._broker.external else LOOK_S
+                return ASK_S if self._broker.is_remote else LOOK_S
             wanted = {name: specs[name] for name in removed}
             others = {name: fault for name, fault in self.faults.items() if name not in wanted}
             self.faults = {**others, **dict.fromkeys(wanted, REMOVED)}
@@ -199,7 +212,7 @@ class DeclaredTopics:
         the folder where topics are described has changed.
         """
         listed_ns = 0
-        if not self._broker.external:
+        if not self._broker.is_remote:
             with suppress(OSError):
                 listed_ns = (self._home / Layout.TOPIC_SETTINGS).stat().st_mtime_ns
             if listed_ns == self._listed_ns:
@@ -255,7 +268,7 @@ class DeclaredTopics:
             return self.away
         if stuck := self._broker.trouble():
             return stuck
-        damage = {} if self._broker.external else damages(self._home)
+        damage = {} if self._broker.is_remote else damages(self._home)
         faults = [
             f"the topic {name} is not as declared: {fault}"
             for name, fault in self.faults_now().items()
@@ -275,14 +288,14 @@ class DeclaredTopics:
         specs = self.specs if self._broker.external else {}  # they may have changed since the cluster last answered
         single = [name for name in self._single_copies if name in specs and specs[name].replicas is None]
         if not single:
-            return ""
+            return self._broker.warning()
         first, *more = single
         named = f"{first} and {len(more)} more have" if more else f"{first} has"
         return f"{named} one copy in the cluster, which a node may take along: `hw topic replicas {first}`"
 
     def faults_now(self) -> dict[str, str]:
         """With what was removed since we looked last."""
-        if self._broker.external:
+        if self._broker.is_remote:
             found = {**self._wrong_copies, **self.faults}
             return {name: fault for name, fault in found.items() if name in self.specs}
         if (self._broker.bootstrap(), self.specs) != self._done:

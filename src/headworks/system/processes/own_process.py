@@ -170,15 +170,20 @@ class OwnProcess:
         if spec is not None:
             await asyncio.to_thread(spec.prepare)
         if self.run and spec != self._spec:
-            self.up.clear()
-            self._is_stopped = True
-            await self._boot_connection.boot.call("stop", run=self.run)
+            await self.stop()
         elif spec is not None and not self.run:
             left_s = self._ended_at + backoff_s(self._failures + 1, *spec.restart_s) - time.monotonic()
             if left_s > 0:
                 return left_s
             await self._start(spec)
         return None if spec is None else spec.refresh_s
+
+    async def stop(self) -> None:
+        """Have boot end the one that runs, also one that was adopted when none was wanted."""
+        if self.run:
+            self.up.clear()
+            self._is_stopped = True
+            await self._boot_connection.boot.call("stop", run=self.run)
 
     async def _start(self, spec: ProcessSpec) -> None:
         self._number, self._is_stopped = self._number + 1, False

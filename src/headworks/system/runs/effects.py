@@ -244,7 +244,7 @@ class EffectRunner:
                 made.env["HEADWORKS_AFTER"] = " ".join(living.after)
             spawn_request.note_private(self._installation, spec, made)
             trigger_input = living.trigger_input if living is not None else None
-            streams = StreamsEngine.of(self._installation.home, platform)
+            streams = StreamsEngine.of(self._installation.home, platform).for_unit(spec)
             runs = living.after if living is not None else ()
             causes = cause_lines(self._log_subscriptions.output, state, runs, self._clock.now()) if runs else ()
             made.env.update(write_run_input(streams, run, trigger_input, _owner(spec), causes))

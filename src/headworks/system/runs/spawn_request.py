@@ -36,6 +36,8 @@ from headworks.host.unit_python import prepare
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Run
 from headworks.names import instance_of, run_number
+from headworks.nodes import topic_place
+from headworks.nodes.topic_place import TopicPlace, moves_with_position
 from headworks.streams.address import bootstrap_of
 from headworks.streams.kafka.connection import ClusterConnection
 from headworks.system.boot.stop_settings import stop_settings
@@ -115,6 +117,8 @@ def expand(
     The planned time and the arguments of `living` count for tasks only: a service that is restarted on the third day is
     not one of the first.
     """
+    place = topic_place.read(installation.home) if spec.streams.startswith("embedded") else TopicPlace()
+    shared = place.shared_address
     facts = RunFacts(
         home=installation.home,
         run=run,
@@ -123,7 +127,8 @@ def expand(
         arguments=living.arguments if living is not None and spec.kind == "task" else (),
         platform=platform.name,
         root_dir=platform.root,
-        bootstrap=_bootstrap(installation.home, spec.streams),
+        bootstrap=shared if shared and moves_with_position(spec) else _bootstrap(installation.home, spec.streams),
+        shared_topics=(shared, place.here) if shared else None,
         cluster=_cluster(installation.home, spec.streams, run),
         socket=installation.open_socket if spec.user else installation.socket,
         token=installation.token(run),

@@ -1,4 +1,5 @@
-"""Cluster topic: the records of a topic in an external Kafka cluster, as `topic_source.py` describes it.
+"""Cluster topic: the records of a topic in an external Kafka cluster or on another node, as `topic_source.py`
+describes it.
 
 A trigger looks four times a second, for years. So `FollowedTopic` lets the cluster send new records by itself, and asks
 about the topic only now and then, or when records have come: these may be those of a new topic of the same name.
@@ -33,8 +34,8 @@ AHEAD_MS = 60_000  # a record whose time lies further in the future tells nothin
 class ClusterTopic:
     """A topic of an external cluster."""
 
-    def __init__(self, place: Callable[[], Place], topic: str) -> None:
-        self._place, self._topic = place, topic
+    def __init__(self, place: Callable[[], Place], topic: str, kind: str = "kafka") -> None:
+        self._place, self._topic, self._kind = place, topic, kind
         self._client: KafkaClient | None = None
         self._partitions = 0
 
@@ -48,7 +49,7 @@ class ClusterTopic:
             self.close()
             raise
         self._partitions = len(found.partitions)
-        return f"kafka:{found.id}"
+        return f"{self._kind}:{found.id}"
 
     def partitions(self) -> list[str]:
         """As `id` has heard."""
@@ -138,8 +139,8 @@ class _Arrived(NamedTuple):
 class FollowedTopic(ClusterTopic):
     """A topic of which the next records are wanted, whenever they come. `read` waits for nothing."""
 
-    def __init__(self, place: Callable[[], Place], topic: str) -> None:
-        super().__init__(place, topic)
+    def __init__(self, place: Callable[[], Place], topic: str, kind: str = "kafka") -> None:
+        super().__init__(place, topic, kind)
         self._id = ""
         self._ask_at, self._missing = 0.0, 0  # when we look at the topic again; how often in a row it was not there
         self._next: dict[str, int] = {}  # where the cluster goes on, by partition

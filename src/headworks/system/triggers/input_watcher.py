@@ -15,7 +15,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
-from headworks.config.cluster_connection import place_of
 from headworks.core.data_triggers import event_tasks
 from headworks.errors import Error
 from headworks.host.inotify import Inotify
@@ -26,6 +25,7 @@ from headworks.model.specs import TopicSpec
 from headworks.model.state import Now, State
 from headworks.model.trigger_input import EVENTS_TOPIC, TRIGGER_GROUP, WatchedInput
 from headworks.model.triggers import Data, File
+from headworks.nodes import topic_place
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import start_task
 from headworks.system.triggers.new_files import FolderWatch, clear
@@ -72,6 +72,7 @@ class InputWatcher:
         self._folders: dict[int, set[Key]] = {}  # by the number of a folder's notices: whom they wake
         self._notices: Inotify | None = None
         self._topics: dict[Key, TopicWatch] = {}
+        self._read_at: dict[Key, StreamsEngine] = {}
         self._writing_offsets: asyncio.Task[None] | None = None
         self._is_clear = False
         self._event_tasks: frozenset[str] = frozenset()
@@ -83,11 +84,10 @@ class InputWatcher:
             clear(Path(self._home), state)
         units = state.spec.units.values() if state.spec is not None else ()
         engine = state.spec.engines.get("streams", "embedded") if state.spec is not None else "embedded"
-        streams = StreamsEngine(self._home, engine, self._declared)
-        if streams != self._streams:  # records are read elsewhere now
-            for key in [key for key in self._tasks if isinstance(key[1], Data)]:
+        self._streams = StreamsEngine(self._home, engine, self._declared, topic_place.read(self._home))
+        for key, streams in list(self._read_at.items()):
+            if streams != self._streams.for_unit(state.unit(key[0])):  # records are read elsewhere now
                 self._drop(key)
-        self._streams = streams
         self._event_tasks = event_tasks(state.spec.units) if state.spec is not None else frozenset()
         wanted = {(unit.full_name, one) for unit in units for one in unit.triggers if isinstance(one, Data | File)}
         if wanted and self._notices is None:
@@ -98,7 +98,15 @@ class InputWatcher:
             self._drop(key)
         for key in wanted - self._tasks.keys():
             self._wakes[key] = asyncio.Event()
+            if isinstance(key[1], Data):
+                self._read_at[key] = self._streams.for_unit(state.unit(key[0]))
             self._tasks[key] = start_task(self._watch(key, self._wakes[key]))
+
+    def topics_moved(self, state: State) -> None:
+        """Another node has the topics, or answers again."""
+        self.start(state)
+        for key in self._read_at:
+            self._wakes[key].set()
 
     def _declared(self, topic: str) -> TopicSpec | None:
         """How a topic is declared now."""
@@ -109,6 +117,7 @@ class InputWatcher:
         self._tasks.pop(key).cancel()
         del self._wakes[key]
         self._topics.pop(key, None)
+        self._read_at.pop(key, None)
         for number, keys in list(self._folders.items()):
             keys.discard(key)
             if not keys and self._notices is not None:
@@ -138,7 +147,7 @@ class InputWatcher:
 
         unit, trigger = key
         watch: InputWatch = (
-            TopicWatch(self._streams, unit, trigger)
+            TopicWatch(self._read_at[key], unit, trigger)
             if isinstance(trigger, Data)
             else FolderWatch(Path(self._home), unit, trigger)
         )
@@ -146,7 +155,7 @@ class InputWatcher:
         if isinstance(watch, TopicWatch) and trigger.absent_s is None and not is_events:
             self._topics[key] = watch
         pause_s = min(LOOK_S, trigger.stable_s / 4) if isinstance(trigger, File) else LOOK_S
-        if isinstance(trigger, Data) and self._streams.is_cluster and not is_events:
+        if isinstance(trigger, Data) and self._read_at[key].is_remote and not is_events:
             pause_s = ASK_S
         trouble = ""
         noticed: set[Path] = set()
@@ -185,13 +194,15 @@ class InputWatcher:
 
     async def _write_offsets(self) -> None:
         """Show other programs how far the triggers have read."""
-        offsets = GroupOffsets()
+        offsets = {False: GroupOffsets(), True: GroupOffsets()}  # tasks that move may read other topics than the rest
         while True:
             await asyncio.sleep(OFFSETS_EVERY_S)
-            reached: dict[str, dict[Partition, int]] = {}
-            for (unit, _), watch in self._topics.items():
-                reached.setdefault(f"{TRIGGER_GROUP}{unit}", {}).update(watch.reached)
-            await asyncio.to_thread(offsets.write, self._streams, reached)
+            reached: dict[StreamsEngine, dict[str, dict[Partition, int]]] = {}
+            for key, watch in self._topics.items():
+                groups = reached.setdefault(self._read_at[key], {})
+                groups.setdefault(f"{TRIGGER_GROUP}{key[0]}", {}).update(watch.reached)
+            for streams, groups in reached.items():
+                await asyncio.to_thread(offsets[streams.moves].write, streams, groups)
 
     def _watched(self, key: Key) -> WatchedInput | None:
         """What is written down about a trigger."""
@@ -234,7 +245,7 @@ class GroupOffsets:
 
         self._client = self._client or LastingClient(patience_s=0)
         try:
-            with self._client.at(place_of(streams.home, streams.engine)) as cluster:
+            with self._client.at(streams.place()) as cluster:
                 for group, places in changed.items():
                     cluster.commit_offsets(group, places)
                     self._written[group] = places

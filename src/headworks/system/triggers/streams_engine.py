@@ -6,14 +6,16 @@ Read next: `topic_source.py`.
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from headworks.config.cluster_connection import place_of
-from headworks.model.specs import PlatformSpec, TopicSpec
+from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
 from headworks.model.trigger_input import EVENTS_TOPIC
+from headworks.nodes import topic_place
+from headworks.nodes.topic_place import TopicPlace, moves_with_position
 
 if TYPE_CHECKING:
+    from headworks.streams.client.connect import Place
     from headworks.system.triggers.topic_source import TopicSource
 
 
@@ -23,16 +25,41 @@ def undeclared(_: str) -> TopicSpec | None:
 
 
 class StreamsEngine(NamedTuple):
-    """Where the platform's records are. `declared`: how a topic is declared now."""
+    """Where the platform's records are. `declared`: how a topic is declared now. `nodes`: which of several nodes
+    stores them. `moves`: for a task that takes its position to other nodes.
+    """
 
     home: str
     engine: str = "embedded"
     declared: Callable[[str], TopicSpec | None] = undeclared
+    nodes: TopicPlace = TopicPlace()
+    moves: bool = False
 
     @classmethod
     def of(cls, home: str, spec: PlatformSpec | None) -> StreamsEngine:
         """As a configuration says."""
-        return cls(home) if spec is None else cls(home, spec.engines.get("streams", "embedded"), spec.topics.get)
+        if spec is None:
+            return cls(home)
+        return cls(home, spec.engines.get("streams", "embedded"), spec.topics.get, topic_place.read(home))
+
+    def for_unit(self, unit: UnitSpec | None) -> StreamsEngine:
+        """Where the triggers of this unit read."""
+        return self._replace(moves=unit is not None and moves_with_position(unit))
+
+    @property
+    def kind(self) -> str:
+        """What positions of triggers are marked with. That of a task that moves is the same on all nodes."""
+        return "kafka" if self.is_cluster else "node" if self.is_remote and not self.moves else "own"
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether their files are not in this home."""
+        return self.is_cluster or self.nodes.role == "uses" or (self.nodes.role == "own" and self.moves)
+
+    def place(self) -> Place:
+        """What a client connects to."""
+        is_shared = self.moves and not self.is_cluster
+        return (is_shared and self.nodes.shared_address) or place_of(self.home, self.engine)
 
     @property
     def is_cluster(self) -> bool:
@@ -48,6 +75,6 @@ class StreamsEngine(NamedTuple):
 
         if topic == EVENTS_TOPIC:
             return EventsTopic(self.home, topic)
-        if self.is_cluster:
-            return (FollowedTopic if follow else ClusterTopic)(partial(place_of, self.home, self.engine), topic)
+        if self.is_remote:
+            return (FollowedTopic if follow else ClusterTopic)(self.place, topic, self.kind)
         return FileTopic(self.home, topic)

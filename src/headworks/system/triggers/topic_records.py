@@ -76,7 +76,7 @@ class TopicWatch:
     def __init__(self, streams: StreamsEngine, unit: str, trigger: Data) -> None:
         self.busy = False
         self.ignored: Container[str] = ()  # as `matches` uses it
-        self._unit, self._trigger = unit, trigger
+        self._unit, self._trigger, self._kind = unit, trigger, streams.kind
         self._source = streams.open(trigger.topic, follow=True)
         self._as_read = AsRead(streams, trigger.topic)
         self._since_ms = 0  # the first look
@@ -105,7 +105,7 @@ class TopicWatch:
         try:
             name = self._source.id()
         except Error:
-            if since or before.startswith("@kafka:") or self._trigger.absent_s is not None:
+            if since or before.startswith(f"@{self._kind}:") or self._trigger.absent_s is not None:
                 raise
             return DataArrived(self._unit, self._trigger, places={f"{SINCE}{self._since_ms}": (0, 0)})
         if not name:
@@ -148,7 +148,8 @@ class TopicWatch:
         """Where the trigger begins: at the end of a topic that was there before it, at 0 of what came later."""
         known = watched.places if watched is not None else {}
         before, since = marks(known)
-        moved = before.partition(":")[0] not in ("", name.partition(":")[0])  # to or from another Kafka
+        kinds = before.partition(":")[0], name.partition(":")[0]
+        moved = kinds[0] not in ("", kinds[1]) and kinds != ("@node", "@own")  # to or from a broker with a past
         gone = tuple(known) if before and before != name else ()
         if gone:
             where = "its end" if moved else "its first record"

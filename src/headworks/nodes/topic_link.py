@@ -1,0 +1,238 @@
+"""The topic link: `python -m headworks.nodes.topic_link HOME [ADDRESS…]` carries Kafka's protocol between nodes.
+
+    client ── link ══ TLS, through port 443 where nginx has it ══ link ── broker
+
+On a node that uses the topics of another one, it listens where its own broker would. On the node that stores them, the
+system process hands it the connections of other nodes (`system/nodes/listener.py`), and it hands the broker a socket
+without TLS for each. So records take no time from the system process, and connections outlive its restart.
+
+It keeps no record: a producer gets its acknowledgement from the broker, or loses its connection and tries again.
+
+Who starts it: `system/nodes/shared_topics.py`. How a connection begins: `topic_calls.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import socket
+import ssl
+import sys
+from collections.abc import Coroutine
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from headworks.errors import Error, NotFound
+from headworks.home import Layout
+from headworks.nodes import identity as identities
+from headworks.nodes.calls import with_own_keys
+from headworks.nodes.identity import Identity, host_and_port
+from headworks.nodes.topic_calls import (
+    CHUNK_BYTES,
+    OPEN_S,
+    PROTOCOL,
+    LinkSettings,
+    Streams,
+    calling_context,
+    keep_alive,
+    open_link,
+)
+from headworks.sd_notify import Notify
+from headworks.streams import handover
+from headworks.streams.access import ChangingFile
+from headworks.streams.address import bind
+from headworks.streams.broker.server.peer_user import owner
+from headworks.streams.broker.server.server import allow_many_descriptors
+from headworks.streams.handover import NodeClient
+
+HANDSHAKES_MAX = 100  # of callers that have proved nothing yet; the oldest makes room
+SETTINGS_S = 1.0
+LAST_BYTES_S = 5.0  # for one side to take what the other has sent before it hung up
+ROOT = 0
+
+
+class TopicLink:
+    """Both ends: for clients of this node, and for those of others."""
+
+    def __init__(self, identity: Identity) -> None:
+        self._identity, self._home = identity, Path(identity.home)
+        self._file, self._settings = ChangingFile(self._home / Layout.LINK_SETTINGS), LinkSettings()
+        self._calling = calling_context(identity)
+        self._answering = with_own_keys(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), identity)
+        self._answering.minimum_version, self._answering.verify_mode = ssl.TLSVersion.TLSv1_2, ssl.CERT_REQUIRED
+        self._answering.set_alpn_protocols([PROTOCOL])
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._strangers: dict[asyncio.Task[None], None] = {}  # the oldest is the first
+        self._callers: dict[asyncio.StreamWriter, tuple[str, str]] = {}  # with name and serial number
+        self._told = ""
+
+    def refresh(self) -> None:
+        """Follow the settings. A node that was removed loses its connections."""
+        if content := self._file.changed_content():
+            self._settings = msgspec.json.decode(content, type=LinkSettings)
+            for writer, caller in self._callers.items():
+                if not self._is_member(*caller):
+                    writer.transport.abort()
+
+    def _is_member(self, name: str, serial: str) -> bool:
+        known = self._settings.members.get(name)
+        return known is not None and int(known, 16) == int(serial, 16)
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    # --- clients of this node
+
+    def accepted(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """A client has connected."""
+        self._start(self._lead_out((reader, writer)))
+
+    async def _lead_out(self, near: Streams) -> None:
+        self.refresh()
+        settings, sock = self._settings, near[1].get_extra_info("socket")
+        try:
+            if settings.peer is not None:
+                is_guest = owner(sock) not in {ROOT, os.getuid(), *settings.users}
+                client = NodeClient(sock.getsockname()[:2], is_guest, is_guest and settings.is_closed)
+                far = await open_link(self._calling, self._identity.platform, settings.peer, client)
+                self._tell(f"connected with {settings.peer.name}")
+                await _join(near, far)
+        except (Error, OSError) as error:
+            self._tell(error.message if isinstance(error, Error) else str(error))
+        finally:
+            near[1].transport.abort()
+
+    def _tell(self, text: str) -> None:
+        """Clients try again many times a second, so only changes are printed."""
+        if text != self._told:
+            self._told = text
+            with suppress(OSError):
+                print(text, file=sys.stderr, flush=True)
+
+    # --- clients of other nodes
+
+    def take(self, inbox: socket.socket) -> None:
+        """The system process has handed connections over."""
+        for connection, _ in handover.received(inbox):
+            if len(self._strangers) >= HANDSHAKES_MAX:
+                oldest = next(iter(self._strangers))
+                del self._strangers[oldest]
+                oldest.cancel()
+            self._strangers[self._start(self._lead_in(connection))] = None
+
+    async def _lead_in(self, connection: socket.socket) -> None:
+        task, writer = asyncio.current_task(), None
+        assert task is not None
+        try:
+            async with asyncio.timeout(OPEN_S):
+                reader, writer = far = await self._handshake(connection)
+                keep_alive(writer)
+                client = msgspec.json.decode(await reader.readuntil(b"\n"), type=NodeClient)
+            self._strangers.pop(task, None)
+            await self._serve(far, client)
+        except (OSError, EOFError, asyncio.LimitOverrunError, msgspec.DecodeError):
+            pass  # it has given up, or is none of ours
+        finally:
+            self._strangers.pop(task, None)
+            if writer is None:
+                connection.close()
+            else:
+                self._callers.pop(writer, None)
+                writer.transport.abort()
+
+    async def _handshake(self, connection: socket.socket) -> Streams:
+        loop, reader = asyncio.get_running_loop(), asyncio.StreamReader(CHUNK_BYTES)
+        protocol = asyncio.StreamReaderProtocol(reader)
+        transport, _ = await loop.connect_accepted_socket(lambda: protocol, connection, ssl=self._answering)
+        return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
+
+    async def _serve(self, far: Streams, client: NodeClient) -> None:
+        writer = far[1]
+        certificate = writer.get_extra_info("peercert")
+        name = next(value for part in certificate["subject"] for key, value in part if key == "commonName")
+        self.refresh()
+        if not self._is_member(name, certificate["serialNumber"]):
+            return await _refuse(writer, f"it does not know {name} as a node")
+        if self._settings.peer is not None:
+            return await _refuse(writer, f"{self._settings.peer.name} stores them now")
+        ours, theirs = socket.socketpair()
+        with theirs:
+            try:
+                note = msgspec.json.encode(msgspec.structs.replace(client, node=name))
+                handover.send(self._home / Layout.BROKER_SOCKET, theirs, note)
+            except OSError:
+                ours.close()
+                return await _refuse(writer, "its broker takes no connection")
+        self._callers[writer] = name, certificate["serialNumber"]
+        writer.write(b"\n")
+        return await _join(far, await asyncio.open_connection(sock=ours, limit=CHUNK_BYTES))
+
+
+async def _refuse(writer: asyncio.StreamWriter, reason: str) -> None:
+    writer.write(f"{reason}\n".encode())
+    await _hang_up(writer)
+
+
+async def _hang_up(writer: asyncio.StreamWriter) -> None:
+    writer.close()
+    try:
+        with suppress(OSError):
+            async with asyncio.timeout(LAST_BYTES_S):
+                await writer.wait_closed()
+    finally:
+        writer.transport.abort()
+
+
+async def _join(one: Streams, other: Streams) -> None:
+    """Copy in both directions until one side ends."""
+    copies = {asyncio.create_task(_copy(one[0], other[1])), asyncio.create_task(_copy(other[0], one[1]))}
+    try:
+        await asyncio.wait(copies, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for copy in copies:
+            copy.cancel()
+        await asyncio.gather(*copies, _hang_up(one[1]), _hang_up(other[1]), return_exceptions=True)
+
+
+async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    while data := await reader.read(CHUNK_BYTES):
+        writer.write(data)
+        await writer.drain()
+
+
+async def serve(home: Path, addresses: list[str]) -> None:
+    """Serve until a signal ends it."""
+    loop, notify, over = asyncio.get_running_loop(), Notify(), asyncio.Event()
+    loop.add_signal_handler(signal.SIGTERM, over.set)
+    identity = identities.load(home)
+    if identity is None:
+        raise NotFound("cannot reach other nodes: this home is no node")
+    link, inbox = TopicLink(identity), handover.listen(home / Layout.LINK_SOCKET)
+    loop.add_reader(inbox, link.take, inbox)
+    for address in addresses:
+        await asyncio.start_server(link.accepted, sock=bind(*host_and_port(address)), limit=CHUNK_BYTES, backlog=1024)
+    notify.send("READY=1")
+    notify.pulse(loop.call_later)
+    while not over.is_set():
+        link.refresh()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(SETTINGS_S):
+                await over.wait()
+    os._exit(0)  # it keeps nothing, and clients connect again
+
+
+if __name__ == "__main__":
+    logging.getLogger("asyncio").setLevel(logging.CRITICAL)  # any client could fill the disk with its warnings
+    allow_many_descriptors()
+    try:
+        asyncio.run(serve(Path(sys.argv[1]), sys.argv[2:]))
+    except Error as failure:
+        sys.exit(str(failure))

@@ -1,0 +1,67 @@
+"""Topic place: which node stores the embedded topics of a platform, and which topics this node uses.
+
+It is kept in `runtime/node/topics.json`, so a node that is cut off knows it after a restart. A home without that file
+stores its topics itself. Who writes it: `system/nodes/shared_topics.py`. Who carries the records: `topic_link.py`.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Literal
+
+import msgspec
+
+from headworks import files
+from headworks.home import Layout
+from headworks.model.placement import may_move
+from headworks.model.specs import UnitSpec
+from headworks.model.trigger_input import EVENTS_TOPIC
+from headworks.model.triggers import Data
+
+Role = Literal["stores", "uses", "own"]  # those of all nodes; those of another node; topics that only it has
+Choice = Literal["", "own", "shared"]
+
+
+class TopicPlace(msgspec.Struct, frozen=True):
+    """`node` stores the topics; empty while none was chosen. `here`: this node. `is_needed`: some node has needed
+    them. `chosen`: what a user has said. `port`: where a node with topics of its own reaches the shared ones.
+    """
+
+    role: Role = "stores"
+    node: str = ""
+    here: str = ""
+    is_needed: bool = False
+    chosen: Choice = ""
+    port: int = 0
+
+    @property
+    def shared_address(self) -> str:
+        """Where programs of a node with topics of its own find those of all nodes; empty on other nodes."""
+        return f"127.0.0.1:{self.port}" if self.role == "own" else ""
+
+
+def read(home: str | os.PathLike[str]) -> TopicPlace:
+    """What the file says. A damaged one is written again from what the shared store and the disk say."""
+    try:
+        return msgspec.json.decode(Path(home, Layout.NODE_TOPICS).read_bytes(), type=TopicPlace)
+    except (FileNotFoundError, msgspec.DecodeError):
+        return TopicPlace()
+
+
+def save(home: str | os.PathLike[str], place: TopicPlace) -> None:
+    """Replace the file."""
+    files.replace(Path(home, Layout.NODE_TOPICS), msgspec.json.encode(place), durable=True)
+
+
+def role_of(node: str, here: str, chosen: Choice, *, has_records: bool) -> Role:
+    """What a node does when `node` stores the topics. Its own records are left behind only if a user says so. Pure."""
+    if node == here:
+        return "stores"
+    return "own" if chosen == "own" or (has_records and chosen != "shared") else "uses"
+
+
+def moves_with_position(unit: UnitSpec) -> bool:
+    """Whether a task takes its position in a topic to other nodes. It uses the shared topics on each of them."""
+    reads = any(isinstance(one, Data) and one.topic != EVENTS_TOPIC for one in unit.triggers)
+    return reads and unit.kind == "task" and may_move(unit.node)

@@ -1,0 +1,86 @@
+"""Handover: one process of a home passes an open connection to another, with a note, over a Unix socket.
+
+That is how a client of another node comes to the broker (`nodes/topic_link.py`). Only the user of the platform can
+reach these sockets, so the receiver believes the note.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import msgspec
+
+from headworks import files
+from headworks.home import Layout
+from headworks.sockets import short_address
+from headworks.streams.access import OTHER_NODE
+from headworks.streams.broker.server.peer_user import Peer
+
+NOTE_BYTES_MAX = 1024
+
+
+class NodeClient(msgspec.Struct, frozen=True):
+    """A Kafka client of another node. `address`: where it finds the broker there. `is_guest`: neither the platform's
+    user nor that of a unit runs it. `must_log_in`: its node lets no guest in without a password.
+    """
+
+    address: tuple[str, int]
+    is_guest: bool = False
+    must_log_in: bool = False
+    node: str = ""
+
+
+def listen(path: Path) -> socket.socket:
+    """Where connections arrive. Raises OSError."""
+    inbox = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+    try:
+        files.remove(path)
+        os.fchmod(inbox.fileno(), 0o600)  # the file gets this mode
+        with short_address(str(path)) as address:
+            inbox.bind(address)
+    except BaseException:
+        inbox.close()
+        raise
+    return inbox
+
+
+def send(path: Path, connection: socket.socket, note: bytes = b"{}") -> None:
+    """Pass a connection on, without waiting. The caller closes its own copy. Raises OSError."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as outbox:
+        with short_address(str(path)) as address:
+            outbox.connect(address)
+        socket.send_fds(outbox, [note], [connection.fileno()])
+
+
+def received(inbox: socket.socket) -> Iterator[tuple[socket.socket, bytes]]:
+    """The connections that have arrived, with their notes."""
+    while True:
+        try:
+            note, descriptors, _, _ = socket.recv_fds(inbox, NOTE_BYTES_MAX, 1)
+        except BlockingIOError:
+            return
+        for descriptor in descriptors:  # none when this process has too many open files
+            connection = socket.socket(fileno=descriptor)
+            connection.setblocking(False)
+            yield connection, note
+
+
+class NodeClients:
+    """The broker's end. `adopt` takes each client, while `has_room`."""
+
+    def __init__(self, home: Path, adopt: Callable[[socket.socket, Peer], None], has_room: Callable[[], bool]) -> None:
+        self.inbox = listen(home / Layout.BROKER_SOCKET)
+        self._adopt, self._has_room = adopt, has_room
+
+    def take(self, _events: int) -> None:
+        """Something has arrived."""
+        for connection, note in received(self.inbox):
+            if not self._has_room():
+                connection.close()
+                continue
+            client = msgspec.json.decode(note, type=NodeClient)
+            uid = None if client.is_guest else OTHER_NODE
+            self._adopt(connection, Peer(client.node, uid, client.address, secure=client.must_log_in))

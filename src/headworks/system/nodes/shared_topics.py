@@ -1,0 +1,347 @@
+"""Shared topics: one node stores the embedded topics, and the others reach its broker through the topic link.
+
+    /topics/place        the node that stores them; written when a node first needs topics
+    /topics/own/NODE     a node that keeps topics of its own instead
+
+That node is the first one; without a first node, the one that needs topics first. Only a user changes it. A node with
+records on its disk keeps its own topics until a user says otherwise. While the shared store is away, all stays as it
+was (`nodes/topic_place.py`).
+
+Who calls this: `topics_start.py`. Read next: `nodes/topic_link.py`, `processes/broker.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from headworks import files
+from headworks.errors import Corrupt, Error, Refused, Unavailable
+from headworks.home import Layout
+from headworks.host import installed_code
+from headworks.host.process_log import log
+from headworks.nodes import identity as identities
+from headworks.nodes import topic_place
+from headworks.nodes.identity import Identity, Peer
+from headworks.nodes.topic_calls import LinkSettings, calling_context, open_link
+from headworks.nodes.topic_place import Choice, TopicPlace, role_of
+from headworks.store import CreateRev, Delete, Put, Store
+from headworks.streams.address import OWN_HOST, free_port
+from headworks.streams.handover import NodeClient
+from headworks.system.boot.connection import BootConnection
+from headworks.system.loop.tasks import repeat, start_task
+from headworks.system.nodes.members import Member, last_seen
+from headworks.system.nodes.membership import Nodes
+from headworks.system.nodes.mirror import Mirror, decode, encode
+from headworks.system.processes.broker import RANK, WATCHDOG_S, Broker
+from headworks.system.processes.own_process import OwnProcess, ProcessSpec
+
+TOPICS, PLACE, OWN = "/topics", "place", "own/"
+ASK_S, SOON_S = 3.0, 0.2  # between two looks whether the storing node answers; while it is expected to begin
+PATIENCE_S = 20.0  # for a node that is up to start its broker
+STORE_S = 5.0
+GRACE_S = 2.0
+
+
+class Named(msgspec.Struct, frozen=True):
+    """An entry below `/topics`."""
+
+    node: str
+
+
+class SharedTopics:
+    """Decides which topics this node uses, runs the link, and knows whether the storing node answers."""
+
+    def __init__(self, home: str, nodes: Nodes, broker: Broker, boot: BootConnection) -> None:
+        self._home, self._nodes, self._broker = home, nodes, broker
+        self._identity: Identity | None = None
+        self._members: dict[str, Member] = {}
+        self._store: Store | None = None
+        self._mirror: Mirror[Named] | None = None
+        self._following: asyncio.Task[None] | None = None
+        self._settled = asyncio.Lock()
+        self._wake, self._ask = asyncio.Event(), asyncio.Event()
+        self._is_free = False  # the broker of this home has ended, so the link can have its address
+        self._settings = self._written = b""  # of the link
+        self.is_reached, self._failed_at, self._asked_at = False, 0.0, 0.0
+        self._away = ""
+        self.process = OwnProcess(boot, "@link", self._wanted)
+        self.process.on_up += [self._ask.set, broker.reached]
+        broker.process.on_up.append(self.changed)
+        boot.on_seen.append(self._boot_seen)
+
+    async def _boot_seen(self, *_: object) -> None:
+        """A broker or a link of an earlier system process may still run."""
+        self.changed()
+
+    def changed(self) -> None:
+        """The members, the configuration or the need for topics may have changed."""
+        self._wake.set()
+
+    async def follow(self) -> None:
+        """Runs until it is cancelled."""
+        try:
+            await asyncio.gather(repeat(self._turn, self._wake), repeat(self._look, self._ask), self.process.follow())
+        finally:
+            self._follow(None)
+
+    # --- which topics this node uses
+
+    async def _turn(self) -> float | None:
+        self._follow(self._nodes.shared)
+        await self.settle()
+        if self._wanted() is None:
+            await self.process.stop()
+        if self._broker.is_elsewhere and not self._is_free:
+            await self._broker.process.stop()
+            return SOON_S
+        try:
+            async with asyncio.timeout(STORE_S):
+                await self._tell_others()
+        except (Error, TimeoutError):  # the store is away
+            return STORE_S
+        return None
+
+    def _follow(self, store: Store | None) -> None:
+        if store is not self._store:
+            if self._following is not None:
+                self._following.cancel()
+            self._store, self._mirror, self._following = store, None, None
+            if store is not None:
+                self._mirror = Mirror(store, TOPICS, lambda _, data: decode(data, Named))
+                self._mirror.on_change.append(self.changed)
+                self._following = start_task(self._mirror.follow())
+
+    async def settle(self, chosen: Choice | None = None) -> None:
+        """Bring the place of this node up to date. A record that its broker takes while it ends keeps it here."""
+        async with self._settled:
+            has_ended, members = not self._broker.process.run, self._nodes.members
+            seen = members.seen if members is not None else last_seen(Path(self._home))
+            self._members = {name: one.member for name, one in seen.items()}
+            before = self._broker.topic_place
+            entry = self._mirror.values.get(PLACE) if self._mirror is not None else None
+            known = replace(before, node=entry.node, is_needed=True) if entry is not None else before
+            known = known if chosen is None else replace(known, chosen=chosen)
+            self._identity, place = await asyncio.to_thread(self._place, known, before)
+            self._is_free = has_ended and not self._broker.process.run
+            if place != before:
+                self._moved(before, place)
+            self.process.wake.set()
+            self._ask.set()
+
+    def _place(self, known: TopicPlace, before: TopicPlace) -> tuple[Identity | None, TopicPlace]:
+        """In a thread: who this node is, and its place, which is on the disk afterwards."""
+        try:
+            identity = identities.load(self._home)
+        except Corrupt:  # `hw status` says so, and the topics stay where they were
+            return None, before
+        if identity is None:
+            files.remove(Path(self._home, Layout.NODE_TOPICS))
+            return None, TopicPlace()
+        node = known.node if known.is_needed else identity.first_node
+        chosen = "" if node == identity.name else known.chosen  # it will have records that no choice was about
+        has = not chosen and node != identity.name and any(with_records(Path(self._home)))
+        role = role_of(node, identity.name, chosen, has_records=has)
+        port = known.port or (free_port(Path(self._home)) if role == "own" else 0)
+        place = TopicPlace(role, node, identity.name, known.is_needed, chosen, port)
+        if place != topic_place.read(self._home):
+            topic_place.save(self._home, place)
+        return identity, place
+
+    def _moved(self, before: TopicPlace, place: TopicPlace) -> None:
+        if (place.role, place.node) != (before.role, before.node):
+            self.is_reached, self._away, self._failed_at = False, "", 0.0
+            if place.is_needed or place.role == "own":
+                log(described(place))
+        self._broker.move(place)
+
+    async def _tell_others(self) -> None:
+        """Name the node that stores the topics, if none is named and they are needed; say whether this one has its
+        own.
+        """
+        place, mirror, store = self._broker.topic_place, self._mirror, self._store
+        if mirror is None or store is None or mirror.place is None or not place.here:
+            return
+        if PLACE not in mirror.values and not self._broker.external and (place.is_needed or self._broker.is_needed()):
+            key, node = f"{TOPICS}/{PLACE}", place.node if place.node in self._members else place.here
+            await store.txn((CreateRev(key, 0),), (Put(key, encode(Named(node))),))
+        is_own, name = place.role == "own" and not self._broker.external, f"{OWN}{place.here}"
+        if is_own != (name in mirror.values):
+            key = f"{TOPICS}/{name}"
+            await store.txn((), (Put(key, encode(Named(place.here))) if is_own else Delete(key),))
+
+    # --- what users ask
+
+    def with_own_topics(self) -> list[str]:
+        """The nodes that keep topics of their own."""
+        place, known = self._broker.topic_place, self._mirror.values if self._mirror is not None else {}
+        told = {one.node for name, one in known.items() if name.startswith(OWN)} - {place.here, place.node}
+        return sorted((told & self._members.keys()) | ({place.here} if place.role == "own" else set()))
+
+    async def choose(self, choice: Choice) -> None:
+        """Keep topics of its own on this node, or use the shared ones."""
+        place = self._broker.topic_place
+        if place.role == "stores" and choice == "own":
+            hint = "`hw node topics here` on another node ends that; nothing was changed"
+            raise Refused(f"cannot keep the topics of {place.here} to itself: it stores those of all nodes", hint=hint)
+        await self.settle(choice)
+        self.changed()
+
+    async def store_here(self) -> None:
+        """Make this the node that stores the topics of all. No record is copied."""
+        here, store = self._broker.topic_place.here, self._nodes.shared
+        assert store is not None
+        try:
+            async with asyncio.timeout(STORE_S):
+                await store.put(f"{TOPICS}/{PLACE}", encode(Named(here)))
+                while self._broker.topic_place.node != here:
+                    await asyncio.sleep(SOON_S / 4)
+        except TimeoutError:
+            text = f"cannot tell the other nodes that {here} stores the topics: the shared store does not answer"
+            raise Unavailable(text, hint="`hw node topics` shows whether it has taken the change") from None
+
+    def warning(self) -> str:
+        """That this node has its own topics, although no user has asked for it."""
+        place = self._broker.topic_place
+        if place.role != "own" or place.chosen or not place.node or place.node == place.here:
+            return ""
+        text = f"{place.here} keeps its own topics, as they have records; other nodes use those of {place.node}"
+        return f"{text}: `hw node topics`"
+
+    # --- whether the storing node answers
+
+    def trouble(self) -> str:
+        """Why a node that uses the topics of another one cannot do so. Reads the log of the link."""
+        return self.process.trouble() or self._away
+
+    @property
+    def away(self) -> str:
+        """Why the storing node cannot be used; empty while that is not known."""
+        return self._away
+
+    async def come_up(self) -> bool:
+        """Wait until the topics can be used, or a new look has shown that they cannot."""
+        began_at = time.monotonic()
+        self.changed()
+        self._ask.set()
+        while time.monotonic() < began_at + 2 * PATIENCE_S and self._broker.is_elsewhere:
+            if self._asked_at >= began_at and (self._away or (self.is_reached and self.process.up.is_set())):
+                return self.is_reached
+            if await asyncio.to_thread(self.process.trouble):
+                break
+            await asyncio.sleep(SOON_S / 10)
+        return False
+
+    async def _look(self) -> float | None:
+        place, began_at = self._broker.topic_place, time.monotonic()
+        if not self._broker.is_elsewhere or not (place.is_needed or self._broker.is_needed()):
+            self.is_reached, self._away, self._failed_at = False, "", 0.0
+            return None
+        reason = await self._why_not(place)
+        if place.node != self._broker.topic_place.node:
+            return 0.0
+        was_reached, self.is_reached, self._asked_at = self.is_reached, not reason, began_at
+        if not reason:
+            if self._away:
+                log(f"the topics on {place.node} can be used again")
+            self._away, self._failed_at = "", 0.0
+            if not was_reached:
+                self._broker.reached()
+            return ASK_S
+        self._failed_at = self._failed_at or began_at
+        if self._may_begin(place) and not self._away and began_at < self._failed_at + PATIENCE_S:
+            return SOON_S
+        text = f"the topics are on {place.node or 'another node'}: {reason}"
+        if not self._away:
+            log(text)
+        self._away = text
+        return ASK_S / 3
+
+    def _may_begin(self, place: TopicPlace) -> bool:
+        """Whether the storing node may only be starting its broker, or this one its work."""
+        members = self._nodes.members
+        if members is None:
+            return not self._nodes.removed_from
+        return not members.trouble and (not place.node or members.is_up(place.node))
+
+    async def _why_not(self, place: TopicPlace) -> str:
+        if self._identity is None or not place.node:
+            return "none is chosen yet, which needs the shared store"
+        if (peer := self._peer(place)) is None:
+            return "it is no node any more; `hw node topics here` makes this one store them"
+        try:
+            context = await asyncio.to_thread(calling_context, self._identity)
+            _, writer = await open_link(context, self._identity.platform, peer, NodeClient((OWN_HOST, 0)))
+        except Unavailable as error:
+            return error.message.removeprefix(f"cannot use the topics of {peer.name}: ")
+        writer.transport.abort()
+        return ""
+
+    def _peer(self, place: TopicPlace) -> Peer | None:
+        if self._identity is None or place.role == "stores":
+            return None
+        if place.node and place.node == self._identity.first_node:
+            return self._identity.first_peer
+        return Peer(place.node, self._members[place.node].address) if place.node in self._members else None
+
+    # --- the link
+
+    def _wanted(self) -> ProcessSpec | None:
+        place, broker = self._broker.topic_place, self._broker
+        if self._identity is None or broker.external or not (place.is_needed or broker.is_needed()):
+            return None
+        if place.role == "stores" and self._members.keys() <= {place.here}:
+            return None
+        own = [broker.bootstrap()] if place.role == "uses" and self._is_free else []
+        settings = LinkSettings(
+            self._peer(place),
+            {name: one.serial for name, one in self._members.items()},
+            frozenset(broker.unit_users()),
+            broker.is_closed_to_guests,
+        )
+        addresses = (*own, *([f"{OWN_HOST}:{place.port}"] if place.port else []))
+        self._settings = msgspec.json.encode(settings, order="sorted")
+        return ProcessSpec(
+            folder=Path(self._home, Layout.LINK_FOLDER),
+            module="headworks.nodes.topic_link",
+            arguments=(self._home, *addresses),
+            code=(*installed_code.BROKER, "nodes"),
+            grace_s=GRACE_S,
+            rank=RANK,
+            watchdog_s=WATCHDOG_S,
+            settings=" ".join((self._identity.serial, place.node, *addresses)),  # clients connect again after a change
+            prepare=self._prepare,
+        )
+
+    def _prepare(self) -> None:
+        if (settings := self._settings) != self._written:
+            Path(self._home, Layout.LINK_FOLDER).mkdir(mode=0o700, parents=True, exist_ok=True)
+            files.replace(Path(self._home, Layout.LINK_SETTINGS), settings)
+            self._written = settings
+
+
+def with_records(home: Path) -> Iterator[str]:
+    """The topics of this home to which a record was ever written, once for each such partition."""
+    from headworks.system.triggers.topic_source import next_offset
+
+    for folder in (home / Layout.TOPICS).glob("*-*"):
+        try:
+            is_empty = folder.name.startswith("__") or not next_offset(folder)
+        except (Error, OSError):  # what cannot be read may hold records
+            is_empty = False
+        if not is_empty:
+            yield folder.name.rpartition("-")[0]
+
+
+def described(place: TopicPlace) -> str:
+    """A place in words."""
+    if place.role == "stores":
+        return "this node stores the topics of all nodes"
+    if place.role == "uses":
+        return f"this node uses the topics of {place.node}"
+    return f"this node keeps topics of its own; other nodes use those of {place.node or 'another one'}"

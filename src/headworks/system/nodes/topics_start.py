@@ -1,0 +1,55 @@
+"""Starts `shared_topics.py` when the home is a node, or becomes one. A platform of one node never loads it."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from headworks.errors import Error
+from headworks.home import Layout
+from headworks.model.keys import PLATFORM_KEY
+from headworks.model.state import State
+from headworks.system.boot.connection import BootConnection
+from headworks.system.loop.tasks import start_task
+from headworks.system.nodes.membership import Nodes
+from headworks.system.processes.broker import Broker
+
+if TYPE_CHECKING:
+    from headworks.system.nodes.shared_topics import SharedTopics
+
+
+class NodeTopics:
+    """`shared` is None until this home is a node."""
+
+    def __init__(self, home: str, nodes: Nodes, broker: Broker, boot: BootConnection) -> None:
+        self.shared: SharedTopics | None = None
+        self._parts = home, nodes, broker, boot
+        self._task: asyncio.Task[None] | None = None
+        nodes.on_changed = self._changed
+
+    async def start(self) -> None:
+        """Before the first unit starts: find out which topics it uses."""
+        if any(Path(self._parts[0], name).exists() for name in (Layout.NODE_IDENTITY, Layout.NODE_TOPICS)):
+            with suppress(Error, OSError):  # a full disk: it is tried again
+                await self._changed().settle()
+
+    def _changed(self) -> SharedTopics:
+        if self.shared is None:
+            from headworks.system.nodes.shared_topics import SharedTopics
+
+            self.shared = self._parts[2].others = SharedTopics(*self._parts)
+            self._task = start_task(self.shared.follow())
+        self.shared.changed()
+        return self.shared
+
+    def on_commit(self, _: State, keys: set[str]) -> None:
+        """Another configuration may need topics."""
+        if PLATFORM_KEY in keys and self.shared is not None:
+            self.shared.changed()
+
+    def close(self) -> None:
+        """This process ends; the link runs on."""
+        if self._task is not None:
+            self._task.cancel()

@@ -1,0 +1,110 @@
+"""Nodes with topics of their own: one that had records before it joined, and one that buffers while it is cut off.
+And a task with a record trigger that moves between nodes.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from headworks.cli.exit_codes import Exit
+from support.cli import SLEEPER, Site, site
+from support.machines import machines, power_off
+from support.node_topics import WRITER, deploy_counter, given, is_reading, lines, values
+from support.ports import free_port
+from support.waiting import wait_for
+
+pytestmark = pytest.mark.nightly
+
+TOPIC = f"topics: {{orders: {{}}}}{SLEEPER}"
+BUFFER = """
+topics: {buffer: {}}
+services:
+  writer: {command: [python, writer.py, buffer], ready: spawned}
+stages:
+  forward: {from: buffer, to: "shared:readings"}
+"""
+
+
+def join(first: Site, machine: Site, name: str) -> None:
+    word = first.hw("node", "invite", "--json").good().json["word"]
+    machine.hw("node", "join", word, "--node", name, "--address", f"127.0.0.1:{free_port()}").good()
+
+
+def test_records_that_a_node_brings_along_stay_in_use_until_a_user_says_otherwise() -> None:
+    with machines("first") as (first,), site() as edge, site() as empty:
+        first.hw("topic", "produce", "orders", "of-first").good()
+        for machine in (edge, empty):
+            machine.up(TOPIC)
+        edge.hw("topic", "produce", "orders", "of-edge").good()
+        join(first, edge, "edge")
+        join(first, empty, "empty")
+        wait_for(lambda: values(empty, "orders") == ["of-first"], "the shared topics")
+        assert values(edge, "orders") == ["of-edge"]
+        assert "edge keeps its own topics" in edge.hw("status").out
+        wait_for(lambda: "edge keeps topics of its own" in first.hw("node", "topics").out, "the news")
+
+        for machine in (edge, empty):  # as a version before shared topics has left them
+            machine.hw("down").good()
+            (machine.home / "runtime/node/topics.json").unlink()
+            machine.hw("up", str(machine.folder), "-d").good()
+        assert (values(edge, "orders"), values(empty, "orders")) == (["of-edge"], ["of-first"])
+
+        refused = edge.hw("node", "topics", "shared")
+        assert refused.code == Exit.CONFLICT and "records of orders would be left behind" in refused.err
+        edge.hw("topic", "export", "orders", str(edge.root / "orders")).good()
+        assert "still on its disk" in edge.hw("node", "topics", "shared", "--yes").good().out
+        assert values(edge, "orders") == ["of-first"]
+        edge.hw("topic", "import", str(edge.root / "orders"), "edge.orders").good()
+        assert values(first, "edge.orders") == ["of-edge"]
+
+        edge.hw("node", "topics", "here", "--yes").good()
+        wait_for(lambda: values(empty, "orders") == ["of-edge"], "the topics of the other node")
+        wait_for(lambda: "first keeps its own topics" in first.hw("status").out, "the warning")
+        assert values(first, "orders") == ["of-first"]
+        assert "it stores the topics of all nodes" in first.hw("node", "rm", "edge").err
+        assert "edge still stores the topics" in first.hw("node", "drain", "edge").err
+        first.hw("node", "rm", "edge", "--force").good()
+        wait_for(lambda: "it is no node any more" in empty.hw("topic", "ls").err, "the reason")
+
+
+def test_N5_nodes_buffer_while_the_storing_one_is_away_and_deliver_each_record_once() -> None:
+    with machines("first", "north", "south") as (first, *edges):
+        for edge in edges:
+            edge.hw("node", "topics", "own").good()
+            (edge.folder / "writer.py").write_text(
+                WRITER.replace("argv[1], number", f"argv[1], ['{edge.root.name}', number]")
+            )
+            edge.up(BUFFER)
+        wait_for(lambda: all(any(edge.root.name in one for one in values(first, "readings")) for edge in edges), "both")
+        power_off(first)
+        for edge in edges:
+            file = edge.folder / "acknowledged"
+            before = len(lines(file))
+            wait_for(lambda file=file, before=before: len(lines(file)) > before + 50, "records without the other node")
+            (edge.folder / "enough").touch()
+            wait_for((edge.folder / "done").exists, "the last record")
+        first.hw("up", str(first.folder), "-d").good()
+        for edge in edges:
+            written = [f'["{edge.root.name}",{number}]' for number in lines(edge.folder / "acknowledged")]
+            wait_for(lambda last=written[-1]: last in values(first, "readings"), "the buffer to be delivered")
+            assert [one for one in values(first, "readings") if edge.root.name in one] == written
+
+
+def test_a_record_trigger_continues_wherever_its_task_moves() -> None:
+    """From the files of the storing node, through the link, and on a node with topics of its own."""
+    names = "first", "edge", "apart"
+    with machines(*names) as nodes:
+        first = nodes[0]
+        nodes[2].hw("node", "topics", "own").good()
+        file, written = deploy_counter(first), list[str]()
+        wait_for(lambda: is_reading(first, "trigger.count/counter"), "the trigger")
+        for name, machine in (*zip(names, nodes, strict=True), ("first", first)):
+            first.hw("node", "drain", name, "--end").good()
+            for other in sorted(set(names) - {name}):
+                written.append(str(len(written)))
+                nodes[1].hw("topic", "produce", "numbers", written[-1]).good()
+                first.hw("node", "drain", other).good()
+            written.append(str(len(written)))
+            first.hw("topic", "produce", "numbers", written[-1]).good()
+            wait_for(lambda: given(file)[-1] == written[-1], f"the run on {name}")
+            assert given(file) == written and lines(file)[-1].startswith(f"{machine.home} ")

@@ -1,0 +1,151 @@
+"""Embedded topics on two machines: `first` stores them, and `edge` uses them as if they were its own.
+
+The tests share the nodes, and run in this order.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+from confluent_kafka import Consumer, Producer
+
+from headworks.cli.exit_codes import Exit
+from headworks.client import Client
+from support.cli import Site
+from support.machines import machines, power_off
+from support.node_topics import WRITER, given, is_reading, lines, values
+from support.processes import end
+from support.waiting import TIMEOUT_S, wait_for
+
+EDGE = """
+topics:
+  numbers: {}
+  levels: {schema: level.json}
+services:
+  writer: {command: [python, writer.py, numbers], ready: spawned, depends_on: {gate: succeeded}}
+tasks:
+  gate: {command: [sh, -c, "until test -e go; do sleep 0.05; done"], trigger: on-start}
+  counter:
+    command: [sh, -c, "cat $HEADWORKS_RECORDS >> counted"]
+    trigger: {data: {topic: numbers, mode: batch, count: 500, within: 200ms}}
+stages:
+  copy: {from: numbers, to: copied}
+"""
+NOBODY = 65534
+LIST = """
+import socket, struct, sys
+client = socket.create_connection(("127.0.0.1", int(sys.argv[1])))
+request = struct.pack(">hhihi", 3, 1, 1, -1, -1)  # Metadata, of all topics
+client.sendall(struct.pack(">i", len(request)) + request)
+print(client.recv(65536))
+"""
+
+
+@pytest.fixture(scope="module")
+def nodes() -> Iterator[list[Site]]:
+    with machines("first", "edge") as made:
+        first, edge = made
+        assert not (first.home / "runtime/broker/pid").exists() and not (edge.home / "runtime/link").exists()
+        (edge.folder / "writer.py").write_text(WRITER)
+        (edge.folder / "level.json").write_text(json.dumps({"type": "object", "required": ["level"]}))
+        edge.write(EDGE)
+        edge.hw("up", str(edge.folder), "-d").good()
+        wait_for(lambda: is_reading(first, "trigger.main/counter"), "the trigger")
+        yield made
+
+
+def bootstrap(machine: Site) -> str:
+    return str(Client(machine.home).call("GET", "/v1/topics")["bootstrap"])
+
+
+def test_an_unchanged_client_writes_on_one_node_and_reads_on_the_other(nodes: list[Site]) -> None:
+    first, edge = nodes
+    producer, large = Producer({"bootstrap.servers": bootstrap(edge)}), os.urandom(900_000)
+    (broker,) = producer.list_topics(timeout=TIMEOUT_S).brokers.values()
+    assert f"{broker.host}:{broker.port}" == bootstrap(edge) != bootstrap(first), "no client goes around the link"
+    producer.produce("pictures", large)
+    assert producer.flush(TIMEOUT_S) == 0
+    for machine in nodes:
+        settings = {"group.id": machine.root.name, "auto.offset.reset": "earliest"}
+        consumer = Consumer({"bootstrap.servers": bootstrap(machine), **settings})
+        consumer.subscribe(["pictures"])
+        record = consumer.poll(TIMEOUT_S)
+        consumer.close()
+        assert record is not None and record.value() == large
+    assert (first.home / "data/pictures-0").exists() and not (edge.home / "data").exists()
+
+
+def test_a_schema_that_one_node_declares_holds_on_the_other(nodes: list[Site]) -> None:
+    first, edge = nodes
+    first.hw("topic", "produce", "levels", '{"level":1}').good()
+    assert "level" in first.hw("topic", "produce", "levels", "{}").err
+    assert values(edge, "levels") == ['{"level":1}']
+    assert [one["name"] for one in Client(edge.home).call("GET", "/v1/records", filter="lev")["topics"]] == ["levels"]
+
+
+def test_what_stays_on_the_storing_node_says_so(nodes: list[Site]) -> None:
+    first, edge = nodes
+    assert values(first, "events")
+    assert "do not leave first" in edge.hw("topic", "tail", "events").err, "they may hold secrets"
+    assert "type the same on first" in edge.hw("topic", "limits").err
+    assert "it stores those of all nodes" in first.hw("node", "topics", "own").err
+    assert "--yes" in edge.hw("node", "topics", "here").err
+    assert edge.hw("node", "topics").good().out.splitlines() == ["first stores the topics", "edge uses those of first"]
+
+
+def test_N5_no_record_is_lost_or_doubled_when_the_storing_node_dies(nodes: list[Site]) -> None:
+    first, edge = nodes
+    acknowledged = edge.folder / "acknowledged"
+
+    def more() -> None:
+        before = len(lines(acknowledged))
+        wait_for(lambda: len(lines(acknowledged)) > before + 10, "records")
+
+    (edge.folder / "go").touch()
+    more()
+    writer = edge.units()["writer"]["pid"]
+    end([int((edge.home / "runtime/link/pid").read_text().split()[0])])
+    more()
+    power_off(first)
+    away = "the topics are on first: cannot reach the node first"
+    refused = edge.hw("topic", "produce", "numbers", "0")
+    assert refused.code == Exit.UNREACHABLE and away in refused.err
+    assert away in edge.hw("status").out and away in " ".join(edge.hw("why", "counter").out.split())
+    first.hw("up", str(first.folder), "-d").good()
+    more()
+    (edge.folder / "enough").touch()
+    wait_for((edge.folder / "done").exists, "the last record")
+    written = lines(acknowledged)
+    wait_for(lambda: given(edge.folder / "counted")[-1] == values(first, "copied")[-1] == written[-1], "the readers")
+    assert values(first, "numbers") == values(edge, "copied") == given(edge.folder / "counted") == written
+    assert edge.units()["writer"]["pid"] == writer
+    wait_for(lambda: not Client(edge.home).platform()["topics_trouble"], "the end of the trouble")
+
+
+def as_guest(machine: Site) -> str:
+    """What another user of the machine learns of its topics."""
+    command = ["/usr/bin/python3", "-I", "-c", LIST, bootstrap(machine).rpartition(":")[2]]
+    return subprocess.run(command, user=NOBODY, cwd="/", capture_output=True, text=True, check=False).stdout
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="needs root: becoming another user")
+def test_a_node_that_closes_its_topics_to_other_users_keeps_them_out(nodes: list[Site]) -> None:
+    edge = nodes[1]
+    assert "levels" in as_guest(edge)
+    edge.write(f"shared_topics: []{EDGE}")
+    edge.hw("apply", str(edge.folder)).good()
+    wait_for(lambda: as_guest(edge) == "b''\n", "the refusal")
+    assert values(edge, "levels")
+
+
+def test_a_node_that_was_removed_loses_the_topics(nodes: list[Site]) -> None:
+    first, edge = nodes
+    first.hw("node", "rm", "edge").good()
+    wait_for(lambda: "does not know edge" in edge.hw("topic", "ls").err, "the refusal")
+    edge.hw("node", "rm", "edge").good()
+    edge.hw("topic", "produce", "mine", "1").good()
+    assert (edge.home / "data/mine-0").exists()
