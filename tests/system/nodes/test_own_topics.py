@@ -4,12 +4,18 @@ And a task with a record trigger that moves between nodes.
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+
 import pytest
 
 from headworks.cli.exit_codes import Exit
+from headworks.client import Client
+from headworks.errors import Unavailable
+from headworks.streams.client.embedded import EmbeddedClient
 from support.cli import SLEEPER, Site, site
 from support.machines import machines, power_off
 from support.node_topics import WRITER, deploy_counter, given, is_reading, lines, values
+from support.nodes import frozen
 from support.ports import free_port
 from support.waiting import wait_for
 
@@ -32,9 +38,9 @@ def join(first: Site, machine: Site, name: str) -> None:
 
 def test_records_that_a_node_brings_along_stay_in_use_until_a_user_says_otherwise() -> None:
     with machines("first") as (first,), site() as edge, site() as empty:
-        first.hw("topic", "produce", "orders", "of-first").good()
-        for machine in (edge, empty):
+        for machine in (first, edge, empty):
             machine.up(TOPIC)
+        first.hw("topic", "produce", "orders", "of-first").good()
         edge.hw("topic", "produce", "orders", "of-edge").good()
         join(first, edge, "edge")
         join(first, empty, "empty")
@@ -108,3 +114,22 @@ def test_a_record_trigger_continues_wherever_its_task_moves() -> None:
             first.hw("topic", "produce", "numbers", written[-1]).good()
             wait_for(lambda: given(file)[-1] == written[-1], f"the run on {name}")
             assert given(file) == written and lines(file)[-1].startswith(f"{machine.home} ")
+
+
+def test_a_node_that_is_removed_loses_its_connections_while_others_keep_theirs() -> None:
+    with machines("first", "edge", "stolen") as (first, edge, stolen), ExitStack() as closing:
+        places = [Client(one.home).call("POST", "/v1/topics")["bootstrap"] for one in (edge, stolen)]
+        member, removed = (closing.enter_context(EmbeddedClient(place, 0)) for place in places)
+        assert member.topics([]) == removed.topics([]) == {}
+        with frozen(stolen):  # it does nothing about its removal itself
+            first.hw("node", "rm", "stolen").good()
+
+            def is_refused() -> bool:
+                try:
+                    return bool(removed.topics([]))
+                except Unavailable:
+                    removed.close()
+                return "does not know stolen as a node" in (stolen.home / "runtime/link/log").read_text()
+
+            wait_for(is_refused, "the refusal")
+        assert member.topics([]) == {}

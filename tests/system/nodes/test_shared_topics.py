@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import subprocess
 from collections.abc import Iterator
 
@@ -18,7 +19,6 @@ from headworks.client import Client
 from support.cli import Site
 from support.machines import machines, power_off
 from support.node_topics import WRITER, given, is_reading, lines, values
-from support.processes import end
 from support.waiting import TIMEOUT_S, wait_for
 
 EDGE = """
@@ -108,7 +108,7 @@ def test_N5_no_record_is_lost_or_doubled_when_the_storing_node_dies(nodes: list[
     (edge.folder / "go").touch()
     more()
     writer = edge.units()["writer"]["pid"]
-    end([int((edge.home / "runtime/link/pid").read_text().split()[0])])
+    os.kill(edge.pid("link"), signal.SIGKILL)
     more()
     power_off(first)
     away = "the topics are on first: cannot reach the node first"
@@ -145,7 +145,7 @@ def test_a_node_that_closes_its_topics_to_other_users_keeps_them_out(nodes: list
 def test_a_node_that_was_removed_loses_the_topics(nodes: list[Site]) -> None:
     first, edge = nodes
     first.hw("node", "rm", "edge").good()
-    wait_for(lambda: "does not know edge" in edge.hw("topic", "ls").err, "the refusal")
+    wait_for(lambda: "this node was removed" in edge.hw("topic", "ls").err, "the refusal")
     edge.hw("node", "rm", "edge").good()
-    edge.hw("topic", "produce", "mine", "1").good()
-    assert (edge.home / "data/mine-0").exists()
+    wait_for(lambda: edge.hw("topic", "produce", "levels", '{"level":2}').good(), "its own topic")
+    assert values(edge, "levels") == ['{"level":2}'] and values(first, "levels") == ['{"level":1}']

@@ -38,6 +38,7 @@ from headworks.system.loop.tasks import repeat, start_task
 from headworks.system.nodes.members import Member, last_seen
 from headworks.system.nodes.membership import Nodes
 from headworks.system.nodes.mirror import Mirror, decode, encode
+from headworks.system.nodes.moving_topics import MovingTopics
 from headworks.system.processes.broker import RANK, WATCHDOG_S, Broker
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 
@@ -69,7 +70,7 @@ class SharedTopics:
         self._is_free = False  # the broker of this home has ended, so the link can have its address
         self._settings = self._written = b""  # of the link
         self.is_reached, self._failed_at, self._asked_at = False, 0.0, 0.0
-        self._away = ""
+        self._away, self._moving = "", MovingTopics(home)
         self.process = OwnProcess(boot, "@link", self._wanted)
         self.process.on_up += [self._ask.set, broker.reached]
         broker.process.on_up.append(self.changed)
@@ -241,7 +242,7 @@ class SharedTopics:
         place, began_at = self._broker.topic_place, time.monotonic()
         if not self._broker.is_elsewhere or not (place.is_needed or self._broker.is_needed()):
             self.is_reached, self._away, self._failed_at = False, "", 0.0
-            return None
+            return await self._moving.turn(self._broker.controller.state, place) if self.process.run else None
         reason = await self._why_not(place)
         if place.node != self._broker.topic_place.node:
             return 0.0
@@ -270,6 +271,8 @@ class SharedTopics:
         return not members.trouble and (not place.node or members.is_up(place.node))
 
     async def _why_not(self, place: TopicPlace) -> str:
+        if self._nodes.removed_from:
+            return f"this node was removed; after `hw node rm {place.here}` here it has topics of its own"
         if self._identity is None or not place.node:
             return "none is chosen yet, which needs the shared store"
         if (peer := self._peer(place)) is None:

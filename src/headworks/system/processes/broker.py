@@ -58,7 +58,7 @@ class Broker:
     """The broker of the platform: embedded in this node or in another one, or external."""
 
     def __init__(self, home: str, controller: Controller, boot_connection: BootConnection) -> None:
-        self._home, self._controller = home, controller
+        self._home, self.controller = home, controller
         self._folder = Path(home) / Layout.BROKER_FOLDER
         self._asked = False
         self._guests = b""
@@ -71,7 +71,7 @@ class Broker:
 
     @property
     def _platform(self) -> PlatformSpec:
-        return self._controller.state.spec or PlatformSpec("", {})
+        return self.controller.state.spec or PlatformSpec("", {})
 
     @property
     def engine(self) -> str:

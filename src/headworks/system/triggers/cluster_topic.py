@@ -198,11 +198,13 @@ class FollowedTopic(ClusterTopic):
         """Take what has come; whether there was anything."""
         if not self._next:
             return False
-        self._is_drained = True
+        self._is_drained, new = True, dict[str, _Arrived]()
         try:
             for batch in self._connected().arrived({(self._topic, int(place)): at for place, at in self._next.items()}):
                 place = str(batch.partition)
-                self._arrived[place] = _Arrived(self._next[place], batch.records, batch.following)
+                start, records, _ = new.get(place) or (self._next[place], [], 0)
+                records += batch.records  # an embedded broker sends several batches of a partition
+                self._arrived[place] = new[place] = _Arrived(start, records, batch.following)
                 self._next[place] = batch.following
                 self._is_drained = False
         except (Denied, Unavailable):
