@@ -21,6 +21,7 @@ from headworks.cli.exit_codes import Exit
 from support import exclusive
 from support.debian_machines import Machine, debian_machines, only_443, traffic
 from support.debian_programs import fetched, unpacked
+from support.node_topics import WRITER, lines
 from support.postgresql import program
 from support.sizes import FIRST_SEED, size
 from support.tidy import ROOT
@@ -110,6 +111,13 @@ services:
     node: any
     exclusive: true
     upgrade: {{healthy_for: 100ms}}
+"""
+NUMBERS = f"""
+version: 1
+platform: headworks
+topics: {{numbers: {{}}}}
+services:
+  writer: {{command: [python, /srv/own/writer.py, numbers], directory: /{HOME}, ready: spawned}}
 """
 
 
@@ -357,6 +365,34 @@ def test_S3_N5_all_works_through_port_443_and_both_machines_serve_without_their_
         beats.write_text("".join(lines_of(machine) for machine in (first, second)))
     found = exclusive.lives(beats)
     assert len({one.home for one in found}) == 2 and not list(exclusive.overlaps(found, "writer"))
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(900)
+def test_S3_N5_records_pass_port_443_and_none_is_lost_or_doubled_without_the_cable(
+    tmp_path: Path,
+    kit: Path,
+) -> None:
+    with pair(tmp_path, kit) as (first, second):
+        site, acknowledged = second.root / "srv/own", second.root / HOME / "acknowledged"
+        with traffic(first) as seen:
+            join(first, second)
+            site.mkdir()
+            (site / "platform.yaml").write_text(NUMBERS)
+            (site / "writer.py").write_text(WRITER)
+            second.run("hw up /srv/own -d")
+            wait_for(lambda: len(lines(acknowledged)) > 20, "records")
+            first.run("ip link set eth0 down")
+            wait_for(lambda: "the topics are on node1: cannot reach" in second.run("hw status || true"), "the reason")
+            before = len(lines(acknowledged))
+            first.run("ip link set eth0 up")
+            wait_for(lambda: len(lines(acknowledged)) > before + 20, "more records")
+            (second.root / HOME / "enough").touch()
+            wait_for((second.root / HOME / "done").exists, "the last record")
+            for machine in (first, second):
+                assert machine.run("hw topic tail numbers --from earliest --raw").split() == lines(acknowledged)
+                assert listening(machine) == {"0.0.0.0:443", "[::]:443"}
+        assert seen == {"tcp 443"} and not (second.root / HOME / "data").exists()
 
 
 def agree(first: Machine, second: Machine) -> bool:

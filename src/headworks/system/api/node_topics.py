@@ -46,7 +46,7 @@ class NodeTopicsBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 async def place(context: ApiContext, http: Http) -> NodeTopicsShape:
     """Which node stores the topics, and which topics this node uses."""
     shared = _shared(context)
-    await shared.settle()
+    await shared.update()
     known = context.broker.topic_place
     unused = await _with_records(context) if known.role == "uses" else []
     return NodeTopicsShape(known.node, known.here, known.role, shared.with_own_topics(), unused, context.broker.away)

@@ -21,15 +21,18 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks import files
+from headworks.core.deployed_apps import topics_of
 from headworks.errors import Corrupt, Error, Refused, Unavailable
 from headworks.home import Layout
 from headworks.host import installed_code
 from headworks.host.process_log import log
+from headworks.model.specs import TopicSpec
+from headworks.model.state import State
 from headworks.nodes import identity as identities
 from headworks.nodes import topic_place
 from headworks.nodes.identity import Identity, Peer
 from headworks.nodes.topic_calls import LinkSettings, calling_context, open_link
-from headworks.nodes.topic_place import Choice, TopicPlace, role_of
+from headworks.nodes.topic_place import Choice, TopicPlace, moves_with_position, role_of
 from headworks.store import CreateRev, Delete, Put, Store
 from headworks.streams.address import OWN_HOST, free_port
 from headworks.streams.handover import NodeClient
@@ -38,8 +41,8 @@ from headworks.system.loop.tasks import repeat, start_task
 from headworks.system.nodes.members import Member, last_seen
 from headworks.system.nodes.membership import Nodes
 from headworks.system.nodes.mirror import Mirror, decode, encode
-from headworks.system.nodes.moving_topics import MovingTopics
 from headworks.system.processes.broker import RANK, WATCHDOG_S, Broker
+from headworks.system.processes.declared_topics import with_converted_schemas
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 
 TOPICS, PLACE, OWN = "/topics", "place", "own/"
@@ -65,7 +68,7 @@ class SharedTopics:
         self._store: Store | None = None
         self._mirror: Mirror[Named] | None = None
         self._following: asyncio.Task[None] | None = None
-        self._settled = asyncio.Lock()
+        self._updating = asyncio.Lock()
         self._wake, self._ask = asyncio.Event(), asyncio.Event()
         self._is_free = False  # the broker of this home has ended, so the link can have its address
         self._settings = self._written = b""  # of the link
@@ -95,7 +98,7 @@ class SharedTopics:
 
     async def _turn(self) -> float | None:
         self._follow(self._nodes.shared)
-        await self.settle()
+        await self.update()
         if self._wanted() is None:
             await self.process.stop()
         if self._broker.is_elsewhere and not self._is_free:
@@ -118,9 +121,9 @@ class SharedTopics:
                 self._mirror.on_change.append(self.changed)
                 self._following = start_task(self._mirror.follow())
 
-    async def settle(self, chosen: Choice | None = None) -> None:
+    async def update(self, chosen: Choice | None = None) -> None:
         """Bring the place of this node up to date. A record that its broker takes while it ends keeps it here."""
-        async with self._settled:
+        async with self._updating:
             has_ended, members = not self._broker.process.run, self._nodes.members
             seen = members.seen if members is not None else last_seen(Path(self._home))
             self._members = {name: one.member for name, one in seen.items()}
@@ -190,7 +193,7 @@ class SharedTopics:
         if place.role == "stores" and choice == "own":
             hint = "`hw node topics here` on another node ends that; nothing was changed"
             raise Refused(f"cannot keep the topics of {place.here} to itself: it stores those of all nodes", hint=hint)
-        await self.settle(choice)
+        await self.update(choice)
         self.changed()
 
     async def store_here(self) -> None:
@@ -326,6 +329,38 @@ class SharedTopics:
             Path(self._home, Layout.LINK_FOLDER).mkdir(mode=0o700, parents=True, exist_ok=True)
             files.replace(Path(self._home, Layout.LINK_SETTINGS), settings)
             self._written = settings
+
+
+class MovingTopics:
+    """On a node with topics of its own, a task that may move still uses the shared ones. So the topics of its app are
+    declared there, too: no other node need have the app.
+    """
+
+    def __init__(self, home: str) -> None:
+        self._home = Path(home)
+        self._done: tuple[str, dict[str, TopicSpec]] = "", {}
+
+    async def turn(self, state: State, place: TopicPlace) -> float | None:
+        """One look; how long until the next one if nothing happens."""
+        units = state.spec.units.values() if state.spec is not None and place.shared_address else ()
+        apps = {unit.app for unit in units if moves_with_position(unit)} & state.deployments.keys()
+        wanted = {name: one for app in apps for name, one in topics_of(state, state.deployments[app]).items()}
+        if wanted and (place.node, wanted) != self._done:
+            try:
+                await asyncio.to_thread(self._declare, place.shared_address, wanted)
+            except Error:  # the storing node is away; the trigger of the task says so
+                return ASK_S
+            self._done = place.node, wanted
+        return None
+
+    def _declare(self, address: str, wanted: dict[str, TopicSpec]) -> None:
+        from headworks.streams.client.connect import connect
+        from headworks.streams.client.topics import declare
+
+        with connect(address, 0) as client:
+            specs = [with_converted_schemas(self._home, one) for one in wanted.values()]
+            for name, fault in declare(client, specs, embedded=True).items():
+                log(f"the shared topic {name} is not as declared: {fault}")
 
 
 def with_records(home: Path) -> Iterator[str]:

@@ -33,7 +33,7 @@ class NodeTopics:
         """Before the first unit starts: find out which topics it uses."""
         if any(Path(self._parts[0], name).exists() for name in (Layout.NODE_IDENTITY, Layout.NODE_TOPICS)):
             with suppress(Error, OSError):  # a full disk: it is tried again
-                await self._changed().settle()
+                await self._changed().update()
 
     def _changed(self) -> SharedTopics:
         if self.shared is None:
