@@ -49,7 +49,8 @@ def test_S15_S16_a_node_and_a_kafka_node_are_lost_for_good() -> None:
         power_off(lost)
         before = len(lines(acknowledged))
         (left,) = [one for one in nodes[1:] if one is not lost]
-        wait_for(lambda: left.hw("unhold", "count/counter").good() and "counter" in left.units(), "the task to move")
+        wait_for(lambda: "continues here" in left.hw("why", "count/counter").out, "the task to move with its hold")
+        left.hw("unhold", "count/counter").good()
         wait_for(lambda: len(lines(acknowledged)) > before + 50, "records afterwards", timeout_s=120)
         (first.folder / "enough").touch()
         wait_for((first.folder / "done").exists, "the last record")
