@@ -22,8 +22,8 @@ from headworks.nodes.invitation import VALID_S
 from headworks.store.move_state import Place
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.node_topics import check_removal
 from headworks.system.api.request_body import body_of, caller_of, calling_node, is_set
+from headworks.system.api.topics import check_removal
 from headworks.system.nodes import admission
 from headworks.system.nodes.admission import Admitted, NewNode
 from headworks.system.nodes.membership import ONE_NODE, Nodes, Settings
