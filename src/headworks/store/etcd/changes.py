@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
+from typing import NamedTuple
 
 import msgspec
 
@@ -28,19 +29,30 @@ from headworks.store.types import Batch, Token
 
 SILENCE_S = 15.0  # the record is written every 5 s, so a watch that is silent for longer is dead
 REVISION_S, REVISIONS_MAX = 0.1, 1000  # it may be silent so much longer for each revision of the next message
+DOUBLINGS_MAX = 3
 MESSAGE_BYTES_MAX = 64 << 20
 EXHAUSTED = 8  # the code of gRPC for a message that is too long
 
 
-async def changes(gateway: Gateway, keys: Keys, after: Token, *, live: bool = False) -> AsyncGenerator[Batch, None]:
+class _Manner(NamedTuple):
+    live: bool
+    in_parts: bool
+    revision_s: float
+
+
+async def changes(
+    gateway: Gateway, keys: Keys, after: Token, *, live: bool = False, silences: int = 0
+) -> AsyncGenerator[Batch, None]:
     """Every batch after this place, for as long as the connection lasts; that of the record has no events. Raises
     `Compacted` or `Unavailable`.
 
     `live` ends when the store gets another history. What is older may name former ones: a backup has them, too.
+    `silences`: the watches before this one that were given up in a row. A busy etcd gets more time after each.
     """
+    revision_s = REVISION_S * 2 ** min(silences, DOUBLINGS_MAX)
     for in_parts in (False, True):
         try:
-            async with aclosing(_watched(gateway, keys, after, live=live, in_parts=in_parts)) as batches:
+            async with aclosing(_watched(gateway, keys, after, _Manner(live, in_parts, revision_s))) as batches:
                 async for batch in batches:
                     after = batch.token
                     yield batch
@@ -50,15 +62,14 @@ async def changes(gateway: Gateway, keys: Keys, after: Token, *, live: bool = Fa
                 raise Unavailable(error.message) from error
 
 
-async def _watched(
-    gateway: Gateway, keys: Keys, after: Token, *, live: bool, in_parts: bool
-) -> AsyncGenerator[Batch, None]:
+async def _watched(gateway: Gateway, keys: Keys, after: Token, manner: _Manner) -> AsyncGenerator[Batch, None]:
+    live, in_parts, revision_s = manner
     request = WatchRequest(WatchCreation(keys.first, keys.end, max(1, after.rev), prev_kv=True, fragment=in_parts))
     revision: list[Change] = []  # those of one revision
     at = newest = after.rev
 
     def silence_s() -> float:
-        return SILENCE_S + REVISION_S * min(max(0, newest - at), REVISIONS_MAX)
+        return SILENCE_S + revision_s * min(max(0, newest - at), REVISIONS_MAX)
 
     async with aclosing(gateway.follow("/v3/watch", request, silence_s, MESSAGE_BYTES_MAX)) as lines:
         async for line in lines:

@@ -23,7 +23,7 @@ from contextlib import aclosing
 from headworks.durations import backoff_s
 from headworks.errors import Error
 from headworks.store.errors import Compacted, HistoryLost
-from headworks.store.etcd.changes import changes
+from headworks.store.etcd.changes import SILENCE_S, changes
 from headworks.store.etcd.gateway import Gateway
 from headworks.store.etcd.identity import identify, is_same
 from headworks.store.etcd.keys import Keys
@@ -85,21 +85,23 @@ class EtcdHistory:
 
     async def follow(self) -> None:
         """Publish all changes."""
-        failures, has_gap = 0, False
+        failures, silences, has_gap = 0, 0, False
         while True:
+            heard_at = boottime()
             try:
                 now = await identify(self._gateway, self._keys.identity, self.now, write=has_gap)
                 if has_gap or not is_same(now, self.feed.place):
                     self._restart(now)
                     has_gap = False
-                async with aclosing(changes(self._gateway, self._keys, self.feed.place, live=True)) as batches:
+                watch = changes(self._gateway, self._keys, self.feed.place, live=True, silences=silences)
+                async with aclosing(watch) as batches:
                     async for batch in batches:
                         self._publish(batch)
-                        failures = 0
+                        failures, silences, heard_at = 0, 0, boottime()
             except Compacted:  # this process was away for long
                 failures, has_gap = failures + 1, True
             except Exception as error:
-                failures += 1
+                failures, silences = failures + 1, silences + (boottime() > heard_at + SILENCE_S)
                 if not isinstance(error, Error):
                     log.exception("cannot follow the changes in etcd; trying again")
             await asyncio.sleep(backoff_s(failures, PAUSE_S, PAUSE_S_MAX) * random.random())
