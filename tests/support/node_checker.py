@@ -14,6 +14,7 @@ import math
 import time
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -127,18 +128,24 @@ def notes(root: Path) -> list[Note]:
 
 
 def until_all_run(root: Path, nodes: Sequence[Site]) -> None:
-    """Wait until each service has lived, each task was run for a time after now, and each node has stored something."""
+    """Wait until each service has lived, each node has stored something, and each task was run for a time after now.
+    On a busy machine tasks need long for the times that have piled up, so only a standstill counts as a failure.
+    """
     since, planned = now(), datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
-    def all_run() -> bool:
+    def reached(before: dict[str, str]) -> dict[str, str]:
+        """The planned time that each task has reached."""
         recent = [one for one in exclusive.lives(root / "beats") if one.last > since]
-        living = {one.unit for one in recent if one.unit in WRITERS or one.nominal_at > planned}
+        times = {one.unit: one.nominal_at for one in recent}
+        living = {unit for unit, at in times.items() if unit in WRITERS or at > min(planned, before.get(unit, ""))}
         storing = {one.home for one in notes(root) if one.began > since and one.key.startswith("/shared")}
         missing = {*WRITERS, *TASKS, *(str(node.home) for node in nodes)} - living - storing
         assert not missing, missing
-        return True
+        return {unit: times[unit] for unit in TASKS}
 
-    wait_for(all_run, "all units to run again")
+    times: dict[str, str] = {}
+    while min(times.values(), default="") <= planned:
+        times = wait_for(partial(reached, times), "all units to run again")
 
 
 def findings(root: Path, nodes: Sequence[Site], restores: Sequence[Restore]) -> Iterator[str]:
