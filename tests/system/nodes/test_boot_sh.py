@@ -359,6 +359,7 @@ def test_S3_N5_all_works_through_port_443_and_both_machines_serve_without_their_
             assert serves(first) and serves(second) and "writer" not in programs(second)
             second.run("ip link set eth0 up")
             wait_for(lambda: agree(first, second), "one place for each instance")
+            wait_for(lambda: list(programs(second, "shop")) == ["web.2"] and agree(first, second), "its instance back")
             wait_for(lambda: serves(second), "answers of the other machine")
         assert seen == {"tcp 443"}
         beats = tmp_path / "beats"

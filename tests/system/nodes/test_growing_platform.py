@@ -5,6 +5,8 @@ The tests share the two nodes, and each continues where the one before has ended
 
 from __future__ import annotations
 
+import os
+import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -128,3 +130,14 @@ def test_a_task_starts_once_after_each_run_on_another_node_also_when_it_moves(no
     lines = counted.read_text().splitlines()
     assert [line.split()[0] for line in lines] == ["plant/fetch#1", "plant/fetch#2@edge"]
     assert all('"kind":"RunEnded"' in line for line in lines)
+
+
+def test_S17_a_service_learns_of_a_death_on_another_node(nodes: list[Site]) -> None:
+    first, edge = nodes
+    deploy(first, PLANT.replace("follow: stop", "follow: end")).good()
+    first.until("web", "ready")
+    (first.root / "open").unlink()  # its next run does not become ready
+    os.kill(edge.until("db", "ready")["pid"], signal.SIGKILL)
+    wait_for(lambda: "web" not in programs(first, "plant"), "its stop")
+    (first.root / "open").touch()
+    first.until("web", "ready")

@@ -7,6 +7,7 @@ has left them.
 from __future__ import annotations
 
 import asyncio
+import subprocess
 import time
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -17,7 +18,7 @@ from websockets.exceptions import ConnectionClosed
 from headworks.client import Client
 from headworks.nodes.calls import connect
 from headworks.nodes.identity import Peer, load
-from support.cli import SLEEPER, Site, site, troubles
+from support.cli import HW, SLEEPER, Site, site, troubles
 from support.etcd import etcd_cluster
 from support.machines import machines, power_off
 from support.ports import free_port
@@ -135,6 +136,22 @@ def test_a_move_that_was_interrupted_continues_with_the_same_command(plant: Plan
     wait_for(lambda: set(states(plant.edge).values()) == {"up"} == set(states(plant.first).values()))
 
 
+def use_all_commands(writer: Site, reader: Site) -> None:
+    """C11: `hw store put`, `watch`, `ls`, `get` and `rm`."""
+    key, told = "/shared/user/watched", reader.root / "told"
+    with told.open("wb") as out:
+        watching = subprocess.Popen([HW, "store", "watch", key], env=reader.environment(), stdout=out)
+    try:
+        wait_for(lambda: writer.hw("store", "put", key, "1").good() and f"  {key}\n" in told.read_text(), "the change")
+        assert key in reader.hw("store", "ls", "/shared/user").good().out and reader.hw("store", "get", key).out == "1"
+        writer.hw("store", "rm", key).good()
+        wait_for(lambda: f"  {key}  removed\n" in told.read_text(), "the removal")
+        assert key not in reader.hw("store", "ls", "/shared/user").good().out
+    finally:
+        watching.terminate()
+        watching.wait()
+
+
 @pytest.mark.nightly
 def test_each_engine_takes_the_store_of_the_others(plant: Plant) -> None:
     with etcd_cluster() as etcd, zookeeper() as keeper:
@@ -142,6 +159,7 @@ def test_each_engine_takes_the_store_of_the_others(plant: Plant) -> None:
             plant.edge.hw("store", "move", place).good()
             plant.first.hw("store", "put", KEY, place).good()
             assert value(plant.edge) == place
+            use_all_commands(plant.first, plant.edge)
             wait_for(lambda: set(states(plant.edge).values()) == {"up"} == set(states(plant.first).values()))
     plant.edge.hw("store", "put", KEY, "spelt").good()
 

@@ -46,13 +46,14 @@ HOW_TO, REFERENCE = DOCS / "how-to/move-to-postgresql.md", DOCS / "reference/sha
 RESTORED = "keeps what it runs, and does not follow the shared store: it was restored from a backup"
 
 
-def deploy(machine: Site, app: str, release: str, more: str = "") -> None:
+def deploy(machine: Site, app: str, release: str, more: str = "", *, waits: bool = True) -> None:
     """From an archive. Its test waits while there is a file `gate` in the root of the site."""
     file, archive = machine.root / "app.yaml", machine.root / f"{app}-{release}.tar.gz"
     file.write_text(APP.format(app=app, release=release, more=more, gate=machine.root / "gate"))
     with tarfile.open(archive, "w:gz") as packed:
         packed.add(file, "app.yaml")
-    machine.hw("deploy", str(archive)).good()
+    done = machine.hw("deploy", str(archive), *(() if waits else ("--timeout", "1")))
+    assert done.code == (0 if waits else 124), done.err
 
 
 def running(nodes: list[Site]) -> dict[str, int]:
@@ -139,6 +140,33 @@ def test_zookeepers_own_client_shows_the_tree_of_an_app() -> None:
         wait_for(lambda: json.loads(value(f"processes/{on_edge}"))["pid"] in running([edge]).values())
         power_off(edge)
         wait_for(lambda: processes() == {"api.1@first", "api.2@first"})
+
+
+def test_U12_T13_the_next_leader_goes_on_with_an_upgrade_and_a_cancel_returns() -> None:
+    with postgresql() as server, machines("first", "edge") as (first, edge):
+        first.hw("store", "move", server.url("plant")).good()
+        deploy(first, "shop", "1.0")
+        is_first = first.hw("store", "get", "/shared/_cs/elect/leader").good().out == "first"
+        leader, other = (first, edge) if is_first else (edge, first)
+
+        def upgrade() -> list[str]:
+            return [other.hw("store", "get", f"/shared/app/shop/upgrade/{key}").good().out for key in ("from", "to")]
+
+        def folders(*nodes: Site) -> list[str]:
+            return [folder_of(pid) for name, pid in running([*nodes]).items() if name.startswith("shop/")]
+
+        (other.root / "gate").touch()
+        deploy(other, "shop", "2.0", waits=False)
+        wait_for(lambda: sorted(folders(first, edge)) == ["1.0", "2.0"] and upgrade() == ["1.0", "2.0"], "the middle")
+        power_off(leader)
+        (other.root / "gate").unlink()
+        wait_for(lambda: folders(other) == ["2.0", "2.0"] and upgrade() == ["", ""], "the end of the upgrade")
+        (other.root / "gate").touch()
+        deploy(other, "shop", "3.0", waits=False)
+        wait_for(lambda: "3.0" in folders(other) and upgrade() == ["2.0", "3.0"], "the next upgrade")
+        other.hw("upgrade", "shop", "--cancel", "--detach").good()
+        (other.root / "gate").unlink()
+        wait_for(lambda: folders(other) == ["2.0", "2.0"] and upgrade() == ["", ""], "the return")
 
 
 class Backed(NamedTuple):
