@@ -20,7 +20,7 @@ fix: environment  ## let ruff format and mend what it can
 	@.venv/bin/ruff format src tests scripts examples benchmarks
 
 bench: environment  ## the tables of docs/benchmarks.md, beside the peers (about half an hour)
-	@for part in starts supervision supervision_scale reloads upgrades consumer_upgrades latency deaths store scheduling values values_redis streams console placement failover conversion; do $(python) benchmarks/write.py $$part || exit 1; done
+	@for part in starts supervision supervision_scale reloads upgrades consumer_upgrades latency deaths store scheduling values values_redis streams console placement failover crash_loop discovery conversion; do $(python) benchmarks/write.py $$part || exit 1; done
 
 sim: environment  ## the simulation with ten times as many seeds
 	@SIMULATION_SEEDS=20000 $(python) scripts/stages.py --patience 10 simulation

@@ -1,0 +1,133 @@
+"""Crash loop: whether a service that fails at every start delays the restarts of the others.
+
+    python benchmarks/crash_loop.py                # 100 seconds
+    python benchmarks/crash_loop.py --seconds 10
+
+One service exits at once, has reached its limit of failures, and is started again ten times a second (`backoff_max:
+100ms`; the default is once a minute). Its 100 siblings are killed one after the other, and the time counts from the
+signal until the first instruction of the next run. Short periods with and without the crash loop take turns in random
+order, so other work on the machine affects both alike.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import random
+import select
+import signal
+import sys
+import time
+from collections import deque
+from pathlib import Path
+from statistics import median, quantiles
+
+import machine
+
+sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
+
+from support.cli import site
+from support.platform import Platform
+from support.waiting import TIMEOUT_S, wait_for
+
+SIBLINGS = 100
+PERIOD_S = 1.0
+PAUSE_S = 0.015  # between two kills: a sibling has lived for more than a second when it is its turn again
+TARGET = 0.2
+RESAMPLES = 400
+UNITS = """
+services:
+  sibling:
+    command: [sh, -c, "echo $$ > {root}/births; exec sleep 86400"]
+    instances: {count}
+    ready: spawned
+    restart: {{reset_after: 500ms, intensity: 100 in 1s}}
+  crasher:
+    command: [sh, -c, "test -e {root}/crashes || exec sleep 86400; echo >> {root}/crashed; exit 1"]
+    ready: spawned
+    restart: {{backoff: 100ms, backoff_max: 100ms, jitter: 0, reset_after: 1h}}
+"""
+Period = list[float]  # the milliseconds of its restarts
+
+
+class Siblings:
+    """The pids that the siblings write into a pipe when they begin, the oldest first."""
+
+    def __init__(self, path: Path) -> None:
+        os.mkfifo(path)
+        self._pipe, self.pids = os.open(path, os.O_RDWR), deque[int]()
+
+    def wait(self) -> None:
+        """Until all live."""
+        while len(self.pids) < SIBLINGS:
+            if not select.select([self._pipe], [], [], TIMEOUT_S)[0]:
+                sys.exit("a sibling was not started")
+            self.pids.extend(map(int, os.read(self._pipe, 65536).split()))
+
+    def period(self) -> Period:
+        found, until = [], time.perf_counter() + PERIOD_S
+        while (killed_at := time.perf_counter()) < until:
+            os.kill(self.pids.popleft(), signal.SIGKILL)
+            self.wait()
+            found.append((time.perf_counter() - killed_at) * 1e3)
+            time.sleep(random.uniform(PAUSE_S, 1.5 * PAUSE_S))
+        return found
+
+
+def switch(platform: Platform, root: Path, *, crashes: bool) -> None:
+    """Have the crash loop run, or its service sleep. Its failures are not forgotten meanwhile."""
+    file = root / "crashes"
+    if crashes == file.exists():
+        return
+    if crashes:
+        file.touch()
+        os.kill(platform.instance("main/crasher")["pid"], signal.SIGKILL)
+    else:
+        file.unlink()
+        wait_for(lambda: Path(f"/proc/{platform.instance('main/crasher')['pid']}/comm").read_text() == "sleep\n")
+
+
+def measure(seconds: float) -> tuple[dict[bool, list[Period]], int]:
+    """The periods without and with the crash loop, and how often the service has crashed."""
+    with site() as here:
+        siblings, platform = Siblings(here.root / "births"), Platform(here.home)
+        here.up(UNITS.format(root=here.root, count=SIBLINGS))
+        siblings.wait()
+        switch(platform, here.root, crashes=True)
+        wait_for(lambda: platform.instance("main/crasher")["restarts"] > 20, "its limit")
+        found: dict[bool, list[Period]] = {False: [], True: []}
+        before, until = (here.root / "crashed").stat().st_size, time.monotonic() + seconds
+        while time.monotonic() < until:
+            for crashes in random.sample((False, True), 2):
+                switch(platform, here.root, crashes=crashes)
+                time.sleep(0.05)
+                found[crashes].append(siblings.period())
+        return found, (here.root / "crashed").stat().st_size - before
+
+
+def p99(periods: list[Period]) -> float:
+    return quantiles([one for period in periods for one in period], n=100, method="inclusive")[98]
+
+
+def change(pairs: list[tuple[Period, Period]]) -> float:
+    return p99([crashing for _, crashing in pairs]) / p99([calm for calm, _ in pairs]) - 1
+
+
+def main() -> None:
+    options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    options.add_argument("--seconds", type=float, default=100)
+    found, crashes = measure(max(options.parse_args().seconds, 1))
+    print(f"{machine.describe()}\n\n| kill -9 a sibling → it runs again | restarts | median | p99 |\n|---|---|---|---|")
+    for title, periods in (("no crash loop", found[False]), (f"beside {crashes:,} crashes", found[True])):
+        times = [one for period in periods for one in period]
+        print(f"| {title} | {len(times):,} | {median(times):.1f} ms | {p99(periods):.1f} ms |")
+    pairs = list(zip(found[False], found[True], strict=True))
+    low, *_, high = quantiles([change(random.choices(pairs, k=len(pairs))) for _ in range(RESAMPLES)], n=20)
+    spread = f"{low * 100:+.0f} % and {high * 100:+.0f} %"
+    mark = " ✗" if abs(change(pairs)) > TARGET else ""
+    print(f"| change; target ±{TARGET:.0%} | | | {change(pairs):+.0%}{mark} |".replace("%", " %"))
+    print(f"\nWith the periods drawn again at random, 90 % of the changes lie between {spread}.")
+
+
+if __name__ == "__main__":
+    main()

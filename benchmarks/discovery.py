@@ -1,0 +1,197 @@
+"""Discovery: how soon another node finds a new instance of a service, and forgets a dead one.
+
+    python benchmarks/discovery.py                 # about a minute
+    python benchmarks/discovery.py --starts 3
+
+Two real nodes on this machine, each behind its nginx. A service with `publish: {name: …}` is started on the second one,
+and writes down when it listens. Then it is killed, and not restarted. On the first node, which publishes a service of
+its own, a browser asks for the name, and a program lists the processes of the app in the shared store. In the end the
+second node is stopped with SIGSTOP, so it falls silent as after a power cut.
+"""
+
+from __future__ import annotations
+
+import argparse
+import http.client
+import os
+import signal
+import socket
+import ssl
+import sys
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from statistics import median
+
+import machine
+import psutil
+
+sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
+
+from headworks.client import Client
+from headworks.errors import NotFound
+from headworks.nodes import nginx as front
+from headworks.nodes.identity import load
+from support.cli import Site, site
+from support.debian_programs import unpacked
+from support.nginx import module, nginx, three_ports
+from support.ports import free_port
+from support.processes import end
+from support.waiting import wait_for
+
+NAME = "shop.example.com"
+ROWS = {  # with their targets in seconds
+    "an instance listens → its name leads to it": 1.0,
+    "… it is listed": 1.0,
+    "kill -9 the instance → its name leads nowhere": 1.0,
+    "… it is not listed": 1.0,
+    "its node falls silent → its name leads nowhere": 7.5,
+    "… it is not listed any more": 7.5,
+}
+WEB = """
+import os, socket, sys, time
+server = socket.create_server(("127.0.0.1", int(sys.argv[1])))
+with open(sys.argv[2], "w") as file:
+    print(os.getpid(), time.monotonic(), file=file)
+socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto(b"READY=1", os.environ["NOTIFY_SOCKET"].replace("@", "\\0", 1))
+while True:
+    with server.accept()[0] as line:
+        line.recv(4096)
+        line.sendall(b"HTTP/1.0 200 OK\\r\\n\\r\\n")
+"""
+APP = """
+version: 1
+app: shop
+services:
+  web:
+    command: [python3, -IS, web.py, "{port}", {root}/web]
+    node: edge
+    ready: {{notify: 30s}}
+    restart: {{policy: never}}
+    publish: {{port: {port}, name: {name}}}
+    upgrade: {{healthy_for: 100ms}}
+  other: {{command: [sleep, "86400"], node: first, ready: spawned, publish: {other}, upgrade: {{healthy_for: 100ms}}}}
+"""
+NGINX = """#!/bin/sh
+[ "$1" != -V ] || exec echo --with-stream >&2
+exec {program} -g "load_module {module}; {user}" "$@"
+"""
+
+
+def with_nginx(folder: Path) -> None:
+    """Have the nodes find Debian's nginx, which is only unpacked."""
+    program, user = unpacked("nginx") / "usr/sbin/nginx", "" if os.geteuid() else "user root;"
+    with suppress(NotFound):
+        front.program()
+        return
+    (folder / "nginx").write_text(NGINX.format(program=program, module=module(), user=user))
+    (folder / "nginx").chmod(0o755)
+    os.environ["PATH"] += f":{folder}"
+
+
+@contextmanager
+def two_nodes() -> Iterator[tuple[Site, Site, int]]:
+    """The nodes, and the port at which browsers reach the first one."""
+    with ExitStack() as closing:
+        first, edge, ports = closing.enter_context(site()), closing.enter_context(site()), (free_port(), free_port())
+        with_nginx(first.root)
+        first.up()
+        for node, name, port in zip((first, edge), ("first", "edge"), ports, strict=True):
+            place = "--node", name, "--address", f"127.0.0.1:{port}", "--listen", f"127.0.0.1:{three_ports()}"
+            words = ("invite",) if node is first else ("join", first.hw("node", "invite", "--json").good().json["word"])
+            node.hw("node", *words, *place).good()
+            identity, folder = load(str(node.home)), node.root / "front"
+            assert identity is not None
+            folder.mkdir()
+            text = front.configuration(identity, front.Front([f"127.0.0.1:{port}"], "", str(folder), module()))
+            closing.enter_context(nginx(folder, text, port))
+        (first.folder / "shop").mkdir()
+        (first.folder / "shop/web.py").write_text(WEB)
+        app = APP.format(port=free_port(), other=free_port(), name=NAME, root=first.root)
+        (first.folder / "shop/app.yaml").write_text(app)
+        first.hw("deploy", str(first.folder / "shop")).good()
+        yield first, edge, ports[0]
+
+
+class Seeker:
+    """What programs find on one node."""
+
+    def __init__(self, node: Site, port: int) -> None:
+        self._client, self._port = Client(node.home), port
+        self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
+
+    def _connect(self) -> ssl.SSLSocket:
+        return self._tls.wrap_socket(socket.create_connection(("127.0.0.1", self._port), 10), server_hostname=NAME)
+
+    def answers(self) -> bool:
+        connection = http.client.HTTPConnection(NAME)
+        with self._connect() as connection.sock:
+            connection.request("GET", "/")
+            return connection.getresponse().status == 200
+
+    def is_unknown(self) -> bool:
+        """Whether nginx has no instance to try for the name."""
+        try:
+            self._connect().close()
+        except ssl.SSLError as error:
+            return "UNRECOGNIZED_NAME" in str(error)
+        return False
+
+    def is_listed(self) -> bool:
+        entries = self._client.call("GET", "/v1/store", prefix="/shared/app/shop/processes")["entries"]
+        return any(one["key"].endswith("/web@edge") for one in entries)
+
+    def times(self, happen: Callable[[], object], *, lives: bool) -> list[float]:
+        """When the name and the list have followed what happens."""
+
+        def when(holds: Callable[[], bool]) -> float:
+            wait_for(holds, "the first node to follow")
+            return time.monotonic()
+
+        with ThreadPoolExecutor() as threads:
+            both = self.answers if lives else self.is_unknown, lambda: self.is_listed() == lives
+            found = threads.map(when, both)
+            happen()
+            return list(found)
+
+
+def measure(starts: int) -> Iterator[tuple[int, float]]:
+    """The number of a row, and seconds."""
+    with two_nodes() as (first, edge, port):
+        seeker, note = Seeker(first, port), first.root / "web"
+        seeker.times(lambda: None, lives=True)
+        for _ in range(starts):
+            pid, killed_at = int(note.read_text().split()[0]), time.monotonic()
+            gone = seeker.times(lambda pid=pid: os.kill(pid, signal.SIGKILL), lives=False)  # type: ignore[misc]
+            yield from enumerate((at - killed_at for at in gone), 2)
+            found = seeker.times(lambda: Client(edge.home).ask("start", ["shop/web"]), lives=True)
+            yield from enumerate(max(0.0, at - float(note.read_text().split()[1])) for at in found)
+        boot = psutil.Process(edge.pid("boot"))
+        processes, failed_at = [boot, *boot.children(recursive=True)], time.monotonic()
+        try:
+            gone = seeker.times(lambda: [one.suspend() for one in processes], lives=False)
+        finally:
+            end(processes)
+        yield from enumerate((at - failed_at for at in gone), 4)
+
+
+def main() -> None:
+    options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    options.add_argument("--starts", type=int, default=50)
+    found = defaultdict(list)
+    for row, seconds in measure(max(options.parse_args().starts, 1)):
+        found[row].append(seconds)
+    print(
+        f"{machine.describe()}\n\n| seen on another node | times | median | longest | target |\n|---|---|---|---|---|"
+    )
+    for row, (title, target) in enumerate(ROWS.items()):
+        longest = f"{max(found[row]):.2f} s{' ✗' if max(found[row]) > target else ''}"
+        print(f"| {title} | {len(found[row])} | {median(found[row]):.2f} s | {longest} | ≤ {target:g} s |")
+
+
+if __name__ == "__main__":
+    main()
