@@ -99,7 +99,7 @@ class Layout:
     NODE_AUTHORITY = "runtime/node/authority.pem"  # the certificate that has signed those of all nodes
     NODE_AUTHORITY_KEY = "runtime/node/authority-key.pem"  # the private key of that, on nodes that invite others
     NODE_MEMBERS = "runtime/node/members.json"  # all nodes, as this one saw them last
-    NODE_STORE = "runtime/node/store.json"  # where the store is that all nodes share, and its passwords
+    NODE_STORE = "runtime/node/store.json"  # where the shared store is, the routes to it, and its passwords
     NODE_TOPICS = "runtime/node/topics.json"  # which node stores the topics, and which ones this node uses
     NODE_SHARE = "runtime/node/share.json"  # what this node runs of the apps that several nodes have
 
