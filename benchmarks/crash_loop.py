@@ -2,11 +2,12 @@
 
     python benchmarks/crash_loop.py                # 100 seconds
     python benchmarks/crash_loop.py --seconds 10
+    python benchmarks/crash_loop.py --pause 0.1    # ten crashes a second
 
-One service exits at once, has reached its limit of failures, and is started again ten times a second (`backoff_max:
-100ms`; the default is once a minute). Its 100 siblings are killed one after the other, and the time counts from the
-signal until the first instruction of the next run. Short periods with and without the crash loop take turns in random
-order, so other work on the machine affects both alike.
+One service exits at once, has reached its limit of failures, and is started again once a second, as runit and s6 do
+(`backoff_max: 1s`; the default is once a minute). Its 100 siblings are killed one after the other, and the time counts
+from the signal until the first instruction of the next run. Short periods with and without the crash loop take turns
+in random order, so other work on the machine affects both alike.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ services:
   crasher:
     command: [sh, -c, "test -e {root}/crashes || exec sleep 86400; echo >> {root}/crashed; exit 1"]
     ready: spawned
-    restart: {{backoff: 100ms, backoff_max: 100ms, jitter: 0, reset_after: 1h}}
+    restart: {{backoff: 100ms, backoff_max: {pause_s}s, jitter: 0, reset_after: 1h}}
 """
 Period = list[float]  # the milliseconds of its restarts
 
@@ -87,14 +88,14 @@ def switch(platform: Platform, root: Path, *, crashes: bool) -> None:
         wait_for(lambda: Path(f"/proc/{platform.instance('main/crasher')['pid']}/comm").read_text() == "sleep\n")
 
 
-def measure(seconds: float) -> tuple[dict[bool, list[Period]], int]:
+def measure(seconds: float, pause_s: float) -> tuple[dict[bool, list[Period]], int]:
     """The periods without and with the crash loop, and how often the service has crashed."""
     with site() as here:
         siblings, platform = Siblings(here.root / "births"), Platform(here.home)
-        here.up(UNITS.format(root=here.root, count=SIBLINGS))
+        here.up(UNITS.format(root=here.root, count=SIBLINGS, pause_s=pause_s))
         siblings.wait()
         switch(platform, here.root, crashes=True)
-        wait_for(lambda: platform.instance("main/crasher")["restarts"] > 20, "its limit")
+        wait_for(lambda: platform.instance("main/crasher")["restarts"] > 11, "its limit")
         found: dict[bool, list[Period]] = {False: [], True: []}
         before, until = (here.root / "crashed").stat().st_size, time.monotonic() + seconds
         while time.monotonic() < until:
@@ -116,7 +117,9 @@ def change(pairs: list[tuple[Period, Period]]) -> float:
 def main() -> None:
     options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     options.add_argument("--seconds", type=float, default=100)
-    found, crashes = measure(max(options.parse_args().seconds, 1))
+    options.add_argument("--pause", type=float, default=1.0, help="seconds between two crashes")
+    asked = options.parse_args()
+    found, crashes = measure(max(asked.seconds, 1), asked.pause)
     print(f"{machine.describe()}\n\n| kill -9 a sibling → it runs again | restarts | median | p99 |\n|---|---|---|---|")
     for title, periods in (("no crash loop", found[False]), (f"beside {crashes:,} crashes", found[True])):
         times = [one for period in periods for one in period]
