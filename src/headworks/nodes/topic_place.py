@@ -7,6 +7,7 @@ stores its topics itself. Who writes it: `system/nodes/shared_topics.py`. Who ca
 from __future__ import annotations
 
 import os
+from functools import lru_cache
 from pathlib import Path
 from typing import Literal
 
@@ -49,9 +50,16 @@ def read(home: str | os.PathLike[str]) -> TopicPlace:
         return TopicPlace()
 
 
+@lru_cache(maxsize=16)
+def remembered(home: str) -> TopicPlace:
+    """As `read`, for the process that writes the file: a thousand starts need not read it a thousand times."""
+    return read(home)
+
+
 def save(home: str | os.PathLike[str], place: TopicPlace) -> None:
     """Replace the file."""
     files.replace(Path(home, Layout.NODE_TOPICS), msgspec.json.encode(place), durable=True)
+    remembered.cache_clear()
 
 
 def role_of(node: str, here: str, chosen: Choice, *, has_records: bool) -> Role:

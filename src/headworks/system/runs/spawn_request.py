@@ -117,7 +117,7 @@ def expand(
     The planned time and the arguments of `living` count for tasks only: a service that is restarted on the third day is
     not one of the first.
     """
-    place = topic_place.read(installation.home) if spec.streams.startswith("embedded") else TopicPlace()
+    place = topic_place.remembered(installation.home) if spec.streams.startswith("embedded") else TopicPlace()
     shared = place.shared_address
     facts = RunFacts(
         home=installation.home,

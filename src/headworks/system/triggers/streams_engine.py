@@ -40,7 +40,7 @@ class StreamsEngine(NamedTuple):
         """As a configuration says."""
         if spec is None:
             return cls(home)
-        return cls(home, spec.engines.get("streams", "embedded"), spec.topics.get, topic_place.read(home))
+        return cls(home, spec.engines.get("streams", "embedded"), spec.topics.get, topic_place.remembered(str(home)))
 
     def for_unit(self, unit: UnitSpec | None) -> StreamsEngine:
         """Where the triggers of this unit read."""
