@@ -62,6 +62,12 @@ def save(home: str | os.PathLike[str], place: TopicPlace) -> None:
     remembered.cache_clear()
 
 
+def remove(home: str | os.PathLike[str]) -> None:
+    """This home is no node any more."""
+    files.remove(Path(home, Layout.NODE_TOPICS))
+    remembered.cache_clear()
+
+
 def role_of(node: str, here: str, chosen: Choice, *, has_records: bool) -> Role:
     """What a node does when `node` stores the topics. Its own records are left behind only if a user says so. Pure."""
     if node == here:

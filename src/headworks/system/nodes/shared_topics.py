@@ -145,7 +145,7 @@ class SharedTopics:
         except Corrupt:  # `hw status` says so, and the topics stay where they were
             return None, before
         if identity is None:
-            files.remove(Path(self._home, Layout.NODE_TOPICS))
+            topic_place.remove(self._home)
             return None, TopicPlace()
         node = known.node if known.is_needed else identity.first_node
         chosen = "" if node == identity.name else known.chosen  # it will have records that no choice was about

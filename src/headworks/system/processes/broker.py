@@ -101,7 +101,6 @@ class Broker:
     def move(self, place: TopicPlace) -> None:
         """Other topics may count from now on."""
         self.topic_place = place
-        topic_place.remembered.cache_clear()  # the file is removed when this home leaves its platform
         self.process.wake.set()
         self.reached()
 
