@@ -192,8 +192,17 @@ class AllTrouble(Trouble):
 class FirstNodeTrouble(AllTrouble):
     """The first node keeps the store."""
 
+    _is_copied = False
+
     def kinds(self) -> list[Fault]:
         return [*super().kinds(), self.fill_disk_of_store]
+
+    def choose(self, free: list[Site]) -> tuple[Site, Fault]:
+        node, fault = super().choose(free)
+        if self._is_copied and fault == self.move_leader:  # nodes refuse a backup from before a move
+            self._coming.insert(0, fault)
+            return node, self.fill_disk_of_store
+        return node, fault
 
     def fill_disk_of_store(self, _: Site) -> None:
         self.rest()
@@ -209,8 +218,10 @@ class FirstNodeTrouble(AllTrouble):
     def copy(self) -> Callable[[], str]:
         first, file = self.nodes[0], self.root / f"{len(self.restores)}.tar"
         first.hw("backup", str(file)).good()
+        self._is_copied = True
 
         def restore() -> str:
+            self._is_copied = False
             power_off(first)
             for path in first.home.iterdir():
                 shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()

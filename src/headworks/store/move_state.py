@@ -104,7 +104,7 @@ def next_step(wanted: Place, move: str, found: StoreState) -> Step:
     seal = found.seal
     if seal is None or seal.stage == "copying":
         if found.origin is None and wanted.number:
-            return Step(wanted, problem="it is empty")
+            return Step(wanted, problem="it is empty, or a backup from before the store was first moved")
         if found.number < wanted.number:
             return Step(wanted, problem="it is an earlier one: a backup from before the store was moved")
         if found.origin is not None and found.origin.place != wanted:

@@ -217,7 +217,12 @@ async def test_a_commit_at_which_the_server_gives_up_is_unknown() -> None:
                     await store.put("/a", b"2")
             finally:
                 tracer.terminate()
-        assert (await wait_for_async(lambda: store.get("/a"), "the server")).value == b"2"
+
+        async def is_found() -> bool:
+            """Other sessions live a moment longer than the one that has failed, and see the old value."""
+            return (await store.get("/a")).value == b"2"
+
+        await wait_for_async(is_found, "the server to recover the commit")
         await store.close()
 
 

@@ -164,6 +164,13 @@ def test_R3_the_system_process_dies_at_each_commit(shop: Shop, way: str) -> None
 @pytest.mark.nightly
 @pytest.mark.parametrize("way", WAYS)
 def test_boot_dies_with_the_system_process_after_each_commit(shop: Shop, way: str) -> None:
+    """On a busy machine several commits pass between two kills, so it may take more than one upgrade."""
+    deaths = 0
+    while deaths < DEATHS_MIN // 2:
+        deaths += _upgrade_with_deaths_of_boot(shop, way)
+
+
+def _upgrade_with_deaths_of_boot(shop: Shop, way: str) -> int:
     shop.prepare(way)
     expected = shop.begin_with_deaths(way, ["after_commit:1", "after_commit:2"])
     deaths, left = 0, shop.deaths_left()
@@ -180,8 +187,9 @@ def test_boot_dies_with_the_system_process_after_each_commit(shop: Shop, way: st
         left = shop.deaths_left()
     shop.end_deaths()
     print(f"{way}: {deaths} deaths of both")
-    assert deaths >= DEATHS_MIN // 2
+    assert deaths
     shop.has_exactly(expected)
+    return deaths
 
 
 def _is_upgrading(home: Path) -> bool:

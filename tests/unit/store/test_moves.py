@@ -33,7 +33,7 @@ def origin(place: Place) -> Origin:
         (StoreState(origin(Place(5, "b.example"))), "go to b.example"),
         (StoreState(origin(HERE), Seal("came", "filling", OLD), "came"), "unseal"),
         (StoreState(origin(HERE), Seal("other", "filling", NEW), "other"), "go to c"),
-        (StoreState(), "it is empty"),
+        (StoreState(), "it is empty, or a backup from before the store was first moved"),
         (StoreState(origin(OLD)), "it is an earlier one: a backup from before the store was moved"),
         (StoreState(origin(OLD), Seal("m", "moved", HERE)), "it was left for b"),
     ],
