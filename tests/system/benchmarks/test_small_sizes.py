@@ -54,6 +54,8 @@ SMALL: dict[str, tuple[str, ...]] = {  # what to run: lines that must be in the 
     "streams_engine --seconds 0.1": ("compaction",),
     "conversion --records 1000 --rounds 1": ("| two converters |",),
     "failover --failures 2": ("| PostgreSQL, the leader fails: exclusive service |",),
+    "crash_loop --seconds 2 --pause 0.1": ("| no crash loop |",),
+    "discovery --starts 2": ("| an instance listens → its name leads to it |",),
     "placement --nodes 20 --units 500": ("| one more unit |",),
     "shared_store --rounds 1": ("| writers | transactions ÷ inserts |", "| 16 |"),
     "store_faults --events 20000 --faults 12 --in-pairs": ("| embedded |", "| postgresql ", "| etcd ", "| zookeeper "),

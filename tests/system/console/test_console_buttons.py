@@ -202,14 +202,17 @@ class Compared:
         return found
 
 
-def on_page(tab: Tab, name: str) -> Locator:
+def on_page(platform: Platform, tab: Tab, name: str) -> Locator:
     """The button itself."""
     button = BUTTONS[name]
+    if name == "Try again":
+        call(platform, ask("unhold", button.about))
     tab.open("overview")
     tab.open(button.place)
     if name == "Try again":
         tab.page.get_by_role("checkbox", name="Select all rows").check()
         tab.page.get_by_role("group", name="Selected units").get_by_role("button", name="Restart", exact=True).click()
+        call(platform, ask("hold", button.about))  # while the question is open: held units are not offered a restart
         tab.page.get_by_role("dialog").get_by_role("button", name="Restart", exact=True).click()
         expect(tab.page.locator(".notice.bad").last).to_contain_text("1 failed")
         return tab.page.get_by_role("button", name=name)
@@ -241,8 +244,8 @@ def test_a_button_its_command_and_the_api_do_the_same(platform: Platform, tab: T
 
     def press(_: object) -> None:
         if name != "Try again":  # viewers do not get that far
-            expect(on_page(viewer, name)).to_be_disabled()
-        button = on_page(tab, name)
+            expect(on_page(platform, viewer, name)).to_be_disabled()
+        button = on_page(platform, tab, name)
         posts.clear()
         compared.begin()
         lines.append(str(button.get_attribute("data-action")))
@@ -278,7 +281,7 @@ def test_every_button_works_at_the_other_widths_and_themes(platform: Platform, b
             compared = Compared(platform, button)
 
             def press(_: object, name: str = name, compared: Compared = compared) -> None:
-                found = on_page(tab, name)
+                found = on_page(platform, tab, name)
                 compared.begin()
                 carry_out(tab, found, name)
 
