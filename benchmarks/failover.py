@@ -95,6 +95,13 @@ def has_both(node: Site) -> bool:
     return all(units.get(unit, {}).get("pid") for unit in UNITS)
 
 
+def has_release(node: Site) -> bool:
+    """Whether a node has prepared a release of the app."""
+    return bool(Client(node.home).call("GET", "/v1/apps/shop/releases")["releases"]) and any(
+        (node.home / "modules/shop/version").glob("[!.]*")
+    )
+
+
 def is_back(node: Site, other: Site) -> bool:
     """Whether a node is up, and has ended what the other one runs by now."""
     states = {one["state"] for one in Client(other.home).call("GET", "/v1/nodes")["nodes"]}
@@ -110,6 +117,7 @@ def platform(store: str, failures: int) -> list[dict[str, float]]:
             nodes[0].hw("store", "move", server.url("plant")).good()
         deploy(nodes[0])
         found, (node, other) = [], nodes[-2:]
+        wait_for(lambda: has_release(other), "the other node to fetch the release")  # else it dies with the first one
         for _ in range(failures):
             time.sleep(random.uniform(0, RENEWED_S))
             if not has_both(node):
