@@ -304,8 +304,8 @@ async def test_a_thousand_watches_continue_after_a_lost_connection() -> None:
             revs += [await site.store.put(f"/w/{at}/{turn}", b"") for at in range(10)]
             engine = client.engine
             assert isinstance(engine, Remote)
-            if engine._connection is not None:
-                engine._connection._link._connection.connection.transport.abort()  # type: ignore[attr-defined]
+            await client.status()  # so it is connected again
+            engine._connection._link._connection.connection.transport.abort()  # type: ignore[union-attr]
         found = await asyncio.gather(*(upto(watch, revs[-10 + at % 10]) for at, watch in enumerate(watches)))
         for at, batches in enumerate(found):
             assert [batch.rev for batch in batches] == revs[at % 10 :: 10]
