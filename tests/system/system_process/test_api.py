@@ -239,7 +239,7 @@ def test_live_data_over_one_websocket(platform: Platform) -> None:
 
 
 def test_the_description_is_true(platform: Platform) -> None:
-    """Each answer fits the schema that the OpenAPI document gives for it (but those that need a session or a stage)."""
+    """Each answer fits its schema in the OpenAPI document (but those that need a session, a stage or other nodes)."""
     document = platform.get("/openapi.json")
     platform.ask("run", "report")
     with closing(speaker(platform, "web.1")) as unit:
@@ -253,7 +253,7 @@ def test_the_description_is_true(platform: Platform) -> None:
     described = 0
     for path, calls in document["paths"].items():
         answer = calls.get("get", {}).get("responses", {}).get("200", {}).get("content", {}).get("application/json")
-        if answer and "/sessions/" not in path and path != "/v1/self/stage":
+        if answer and "/sessions/" not in path and path not in ("/v1/self/stage", "/v1/nodes/topics"):
             url = path.format_map(values) + queries.get(path, "")
             found = json.loads(call(place, "GET", url))
             jsonschema.validate(found, answer["schema"] | {"components": document["components"]})
