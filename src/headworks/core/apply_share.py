@@ -78,6 +78,8 @@ def share_applied(draft: Draft, event: ShareApplied, now: Now) -> None:
     for unit in [draft.unit(f"{app}/{name}") for name in event.units]:
         if unit is not None and takes_stop_along(unit):
             _wanted_as_before(draft, unit, had, stopped, now)
+    for name in sorted(({f"{app}/{name}" for name in event.came_started} & draft.instances.keys()) - had):
+        put_instance(draft, draft.instances[name], up=True)
     named = sorted(_instances(event.units))
     text = ", ".join(named[:NAMED_MAX]) + (f" and {len(named) - NAMED_MAX} more" if len(named) > NAMED_MAX else "")
     record_event(draft, "ShareApplied", app, now, f"{app}: this node runs {text}", instances=named)
@@ -87,6 +89,11 @@ def takes_stop_along(unit: UnitSpec) -> bool:
     """Whether a unit may move, and runs unless an operator has stopped it: always, or within its hours."""
     runs = unit.triggers == (OnStart(),) or hours_of(unit) is not None
     return unit.kind == "service" and may_move(unit.node) and runs
+
+
+def takes_start_along(unit: UnitSpec) -> bool:
+    """Whether a service may move, and runs only once an operator or an event has started it."""
+    return unit.kind == "service" and may_move(unit.node) and not takes_stop_along(unit)
 
 
 def _wanted_as_before(draft: Draft, unit: UnitSpec, had: Set[str], stopped: Set[str], now: Now) -> None:

@@ -197,7 +197,8 @@ class ReleasePrepared(msgspec.Struct, frozen=True):
 class ShareApplied(msgspec.Struct, frozen=True):
     """This node runs these instances of an app, by the names of the units in the app. If it does not have the app, it
     gets this release at once, without steps and tests: other nodes run it. `held`: the app is stopped, so what is new
-    here does not start. `came_held`, `came_stopped`: nor do these instances, if they are new here.
+    here does not start. `came_held`, `came_stopped`: nor do these instances, if they are new here. `came_started`:
+    these do, without a trigger.
     """
 
     app: str
@@ -206,6 +207,7 @@ class ShareApplied(msgspec.Struct, frozen=True):
     held: bool = False
     came_held: tuple[str, ...] = ()
     came_stopped: tuple[str, ...] = ()
+    came_started: tuple[str, ...] = ()
 
 
 class UnitLeased(msgspec.Struct, frozen=True):

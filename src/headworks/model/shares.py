@@ -159,7 +159,7 @@ class SharedApp(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=T
 class AppShare(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """What a node runs of an app. `request`: what has brought this release. `is_new`: no node has proved it yet, so it
     comes in steps, with tests. `leaving`: those of the instances that belong to another node, for the next leader.
-    `came_held`, `came_stopped`: those that were held, or stopped, on the node that they came from.
+    `came_held`, `came_stopped`, `came_started`: those that were held, stopped or started on their last node.
     """
 
     release: int
@@ -171,6 +171,7 @@ class AppShare(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=Tr
     leaving: dict[str, Here] = {}
     came_held: tuple[str, ...] = ()
     came_stopped: tuple[str, ...] = ()
+    came_started: tuple[str, ...] = ()
 
     def instances(self) -> list[str]:
         """`api.2`, and `db` for a unit without numbers."""
@@ -205,7 +206,8 @@ class AppReport(Struct, frozen=True, omit_defaults=True):
     `coming`: instances that have not been ready yet; another node that runs one of them keeps it until then. `held`:
     all are held, and none runs. `waits_for`: units of other nodes that a release cannot pass here without. `on_hold`:
     instances that an operator holds, named as in `AppShare.instances`. `stopped`: the same for `hw stop`.
-    `stopped_until`: when the hours of such an instance end (wall clock); it starts with the next ones.
+    `stopped_until`: when the hours of such an instance end (wall clock); it starts with the next ones. `started`:
+    services that run only because an operator or an event has started them.
     """
 
     release: int = 0
@@ -218,6 +220,7 @@ class AppReport(Struct, frozen=True, omit_defaults=True):
     on_hold: tuple[str, ...] = ()
     stopped: tuple[str, ...] = ()
     stopped_until: dict[str, float] = {}
+    started: tuple[str, ...] = ()
 
     def stopped_at(self, now: float) -> tuple[str, ...]:
         """The instances that are still stopped: the last report of a node that is gone may be days old."""

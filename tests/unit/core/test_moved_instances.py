@@ -12,7 +12,7 @@ from headworks.model.placement import Here, NodeChoice
 from headworks.model.shares import AppReport, AppShare, PlacedUnit
 from headworks.model.specs import Ready, UnitSpec
 from headworks.model.state import Exit, Now, Request, State, Verb
-from headworks.model.triggers import Hours
+from headworks.model.triggers import Hours, Manual
 from headworks.schedules.calendar import Window
 from support.releases import release, service, task
 from support.shared_apps import ModelCluster
@@ -131,6 +131,20 @@ def test_nothing_starts_that_comes_held_or_for_a_stopped_app() -> None:
     node.gets(AppShare(1, {"web": (1, 2)}, came_held=("web.1",)))
     node.gets(AppShare(1, {"web": (1, 2), "mail": None}, held=True))
     assert node.running() == {"web.2"}
+
+
+def test_T2_a_service_that_was_started_by_hand_runs_on_its_next_node() -> None:
+    by_hand = replace(WEB, triggers=(Manual(),))
+    last, following = OneNode(by_hand, MAIL), OneNode(by_hand, MAIL)
+    last.gets(AppShare(1, {"web": (1, 2), "mail": None}))
+    assert not last.report().started
+    last.ask("start", "web.1")
+    assert last.report().started == ("web.1",)
+    following.gets(AppShare(1, {"web": (1, 2)}, came_started=last.report().started))
+    assert following.running() == {"web.1"}
+    following.ask("stop", "web.1")
+    following.gets(AppShare(1, {"web": (1, 2), "mail": None}, came_started=("web.1",)))
+    assert following.running() == {"mail"} and not following.report().started
 
 
 def test_the_hold_of_a_task_without_a_lease_is_reported() -> None:

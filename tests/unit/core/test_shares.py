@@ -41,16 +41,17 @@ def test_the_instances_of_a_node_that_vanishes_come_to_another_one_and_one_retur
     assert made.places() == {("db", 0): ["n1"], ("api", 1): ["n1"], ("api", 2): ["n2"]}
 
 
-def test_a_stop_is_in_a_share_only_until_its_node_has_the_instance() -> None:
+@pytest.mark.parametrize("mark", ["stopped", "started"])
+def test_a_stop_or_start_is_in_a_share_only_until_its_node_has_the_instance(mark: str) -> None:
     made = deployed()
     made.is_gone("n2")
     report = made.cluster.reports["n2"]
-    stopped = replace(report, apps={"a": replace(report.apps["a"], stopped=("api.1",))})
-    made.cluster = replace(made.cluster, reports={**made.cluster.reports, "n2": stopped})
+    marked = replace(report, apps={"a": replace(report.apps["a"], **{mark: ("api.1",)})})
+    made.cluster = replace(made.cluster, reports={**made.cluster.reports, "n2": marked})
     made.lead()
-    assert made.cluster.shares["n1"].apps["a"].came_stopped == ("api.1",)
+    assert getattr(made.cluster.shares["n1"].apps["a"], f"came_{mark}") == ("api.1",)
     made.come_to_rest()
-    assert not made.cluster.shares["n1"].apps["a"].came_stopped, "else it would return after `hw start`"
+    assert not getattr(made.cluster.shares["n1"].apps["a"], f"came_{mark}"), "else it would undo the next command"
 
 
 def test_a_release_spreads_again_what_a_vanished_node_had() -> None:

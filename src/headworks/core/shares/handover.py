@@ -34,6 +34,7 @@ class _Mark(NamedTuple):
 
 HELD = _Mark(lambda report, _: report.on_hold, lambda share: share.came_held)
 STOPPED = _Mark(AppReport.stopped_at, lambda share: share.came_stopped)
+STARTED = _Mark(lambda report, _: report.started, lambda share: share.came_started)
 
 
 class _Turn(NamedTuple):
@@ -86,13 +87,13 @@ class Handover:
             if units:
                 is_held = state.hold is not None and state.hold.held
                 made = AppShare(turn.release, units, turn.request, turn.is_new, turn.is_back, is_held, leaving)
-                held, stopped = (self._came(mark, node, name, made) for mark in (HELD, STOPPED))
-                found[name] = replace(made, came_held=held, came_stopped=stopped)
+                held, stopped, started = (self._came(mark, node, name, made) for mark in (HELD, STOPPED, STARTED))
+                found[name] = replace(made, came_held=held, came_stopped=stopped, came_started=started)
         return replace(before, apps=found, draining=self.cluster.nodes[node].draining)
 
     def _came(self, mark: _Mark, node: str, app: str, share: AppShare) -> tuple[str, ...]:
-        """The instances that were held, or stopped, before they came to this node: they must not start there. Once it
-        has them, its report counts: an operator may start them.
+        """The instances that were held, stopped or started before they came to this node: they stay so. Once it has
+        them, its report counts: an operator may change that.
         """
         before = self.cluster.share(node, app)
         had, found = (before.instances(), mark.in_share(before)) if before is not None else ([], ())
@@ -103,7 +104,7 @@ class Handover:
         return tuple(one for one in share.instances() if one in (found if one in had else self._marked[mark, app]))
 
     def _marked_on(self, node: str, mark: _Mark, app: str) -> set[str]:
-        """What a node holds or has stopped, or is going to."""
+        """What has this mark on a node, or is going to."""
         if (share := self.cluster.share(node, app)) is None:
             return set()
         coming = () if self.cluster.has_share(node) else mark.in_share(share)

@@ -93,7 +93,7 @@ def _shares(
         if rest is None or not moving.isdisjoint(rest[1].apps) or handover.brings(name):
             new = handover.share(name)
             share = written if written is not None and written == new else new
-            is_coming = any(one.came_held or one.came_stopped for one in share.apps.values())
+            is_coming = any(one.came_held or one.came_stopped or one.came_started for one in share.apps.values())
             rest = (target, share) if _runs(share) == target and not is_coming else None
             shares[name] = share
         else:

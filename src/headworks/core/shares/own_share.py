@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from headworks.core.apply_share import restricted, takes_stop_along
+from headworks.core.apply_share import restricted, takes_start_along, takes_stop_along
 from headworks.core.deployed_apps import release_of
 from headworks.core.elsewhere import waits_for
 from headworks.core.placement import matches
@@ -24,7 +24,7 @@ from headworks.model.events import Requested, ShareApplied, UpgradeControlled, U
 from headworks.model.placement import Here, Node, may_move
 from headworks.model.releases import Deployment, Release
 from headworks.model.shares import BY, AppReport, AppShare, NodeShare, SharedApp, SharedRelease, Wanted
-from headworks.model.state import Now, Request, State
+from headworks.model.state import Now, Request, State, Status
 from headworks.names import app_of, number_of, split_app
 from headworks.schedules.windows import is_open
 
@@ -118,7 +118,8 @@ def next_event(
 
 
 def _applied(app: str, share: AppShare) -> ShareApplied:
-    return ShareApplied(app, share.release, share.units, share.held, share.came_held, share.came_stopped)
+    came = share.came_held, share.came_stopped, share.came_started
+    return ShareApplied(app, share.release, share.units, share.held, *came)
 
 
 def _during_upgrade(state: State, deployment: Deployment, share: AppShare) -> ShareApplied | UpgradeControlled | None:
@@ -142,7 +143,7 @@ def report_of(state: State, app: str, share: AppShare | None, node: str) -> AppR
     )
     stopped = dict(_stopped(state, app))
     until = {name: at for name, at in stopped.items() if at is not None}
-    found = replace(found, stopped=tuple(sorted(stopped)), stopped_until=until)
+    found = replace(found, stopped=tuple(sorted(stopped)), stopped_until=until, started=_started(state, app))
     if share is not None and not share.held:
         found = replace(found, on_hold=_on_hold(state, app))
     if is_busy:
@@ -186,6 +187,14 @@ def _stopped(state: State, app: str) -> Iterator[tuple[str, float | None]]:
                 yield split_app(one.name)[1], None
         elif (cursor := fired.cursors.get(hours.place)) is not None and is_open(hours.window, cursor):
             yield split_app(one.name)[1], closing_after(hours.window, cursor)
+
+
+def _started(state: State, app: str) -> tuple[str, ...]:
+    """Instances of services that may move, and that no trigger would start on their next node."""
+    wanted = (one for one in state.instances.values() if one.up and one.status not in (Status.DONE, Status.FAILED))
+    units = ((one.name, state.unit(one.unit)) for one in wanted if app_of(one.unit) == app)
+    mine = (name for name, unit in units if unit is not None and takes_start_along(unit) and unit.has_instance(name))
+    return tuple(sorted(split_app(name)[1] for name in mine))
 
 
 def _coming(state: State, app: str) -> dict[str, Here]:
