@@ -33,6 +33,16 @@ def wheels(folder: Path, extras: Iterable[str] = ()) -> None:
         _pack(package, folder)
 
 
+def package_index(folder: Path, extras: Iterable[str]) -> None:
+    """Fill a new folder with what pip would fetch to install a clone: also the build backend, and no Headworks."""
+    wheels(folder, extras)
+    next(folder.glob("headworks-*")).unlink()
+    found: dict[str, Distribution] = {}
+    _add(tomllib.loads((ROOT / "pyproject.toml").read_text())["build-system"]["requires"], found)
+    for package in found.values():
+        _pack(package, folder)
+
+
 def _add(requirements: Iterable[str], found: dict[str, Distribution], extras: Iterable[str] = ()) -> None:
     """What these need, and what that needs in turn."""
     for required in map(Requirement, requirements):

@@ -26,7 +26,7 @@ from support.postgresql import program
 from support.sizes import FIRST_SEED, size
 from support.tidy import ROOT
 from support.waiting import wait_for
-from support.wheels import wheels
+from support.wheels import package_index, wheels
 
 MACHINES = size("BOOT_SH_MACHINES", 1)
 WHOLE_S = 30.0  # longer than a run takes
@@ -272,6 +272,27 @@ def the_platform_of_the_user_who_called_sudo(machine: Machine) -> None:
     machine.run("export SUDO_USER=alice; hw install-service && hw down && systemctl start headworks-plant")
     wait_for(lambda: machine.run("stat -c %U /proc/$(pgrep -x -f 'sleep 86321')") == "alice\n", "the service of alice")
     assert machine.run("find ~alice/.headworks ! -user alice") == ""
+
+
+@pytest.mark.nightly
+def test_N1_the_first_machine_installs_from_a_clone_and_equips_the_next(tmp_path: Path, kit: Path) -> None:
+    """A folder stands in for the package index, which lacks one of the clients."""
+    with debian_machines(tmp_path) as (first, second):
+        clone = first.root / "opt/clone"
+        subprocess.run(["git", "clone", "--quiet", "--depth=1", f"file://{ROOT}", str(tmp_path / "clone")], check=True)
+        shutil.copytree(tmp_path / "clone", clone, symlinks=True)
+        shutil.copy(ROOT / "boot.sh", clone)
+        shutil.copytree(kit / "debs", clone / "debs")
+        package_index(tmp_path / "index", set(EXTRAS) - {"kafka"})
+        shutil.copytree(tmp_path / "index", first.root / "opt/index")
+        command = "cd /opt/clone && PIP_NO_INDEX=1 PIP_FIND_LINKS=/opt/index ./boot.sh 2>/dev/null"
+        assert "clients that are missing: kafka\n" in first.run(command)
+        again = first.run(command)
+        assert "installing" not in again
+        unneeded = shutil.ignore_patterns("env", "installed")
+        shutil.copytree(first.root / "opt/headworks", second.root / "opt/kit", ignore=unneeded)
+        second.run(f"cd /opt/kit && {again.splitlines()[-1].strip().removeprefix('sudo ')}")
+        wait_for(lambda: nodes(first) == {"node1": "up", "node2": "up"}, "both nodes")
 
 
 @pytest.mark.nightly
