@@ -191,6 +191,20 @@ def test_a_stop_moves_with_its_instance_and_with_no_other(nodes: list[Site]) -> 
     wait_for(lambda: [running(one).keys() for one in nodes] == [{"api.1", "db"}, {"api.2"}])
 
 
+@pytest.mark.nightly
+def test_a_service_that_was_started_by_hand_is_replaced_when_its_node_dies() -> None:
+    with machines("first", "edge") as (first, edge):
+        (first.root / "shop").mkdir()
+        service = "{command: [sleep, '86400'], node: any, instances: 2, ready: spawned, trigger: manual}"
+        (first.root / "shop/app.yaml").write_text(f"version: 1\napp: shop\nservices: {{tool: {service}}}\n")
+        first.hw("deploy", str(first.root / "shop")).good()
+        (name,) = wait_for(lambda: [name for name in edge.units() if name.startswith("tool")])
+        first.hw("start", f"shop/{name}").good()
+        assert running(edge).keys() == {name}
+        power_off(edge)
+        wait_for(lambda: running(first).keys() == {name}, "the replacement")
+
+
 def test_an_app_is_stopped_and_started_on_all_nodes(nodes: list[Site]) -> None:
     assert "shop is stopped" in nodes[0].hw("app", "stop", "shop").good().out
     assert not any(running(one) for one in nodes)

@@ -218,7 +218,7 @@ class OwnShare:
             self._reported, self._reported_to = report, history
 
     async def tell_holds(self) -> None:
-        """Wait until the leader can know what is held or stopped here, if the store answers: a drain may follow."""
+        """Wait until the leader can know what is held, stopped or started here, if the store answers."""
         self._wake.set()
         with suppress(TimeoutError):
             async with asyncio.timeout(TELL_S):
@@ -236,7 +236,7 @@ class OwnShare:
 
 
 def _holds(reports: Iterable[tuple[str, AppReport]]) -> dict[str, tuple[tuple[str, ...], ...]]:
-    return {app: (one.on_hold, one.stopped) for app, one in reports if one.on_hold or one.stopped}
+    return {app: marks for app, one in reports if any(marks := (one.on_hold, one.stopped, one.started))}
 
 
 def _is_done(state: State, event: Change) -> bool:
