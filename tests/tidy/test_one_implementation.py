@@ -32,6 +32,7 @@ CONCERNS = {
     "the app of a unit": Concern(
         r'app, _, \w+ = \S+\.partition\("/"|(unit|instance|full)\.partition\("/"', ("names.py",)
     ),
+    "relaying a connection": Concern(r"while \w+ := await \w+\.read\(.*\n +\w+\.write\(", ("streams/relay.py",)),
     "keys of the store": Concern(r'key\.split\("/"', ("model/keys.py",)),
 }
 SOURCES = sources(ROOT / "src/headworks")

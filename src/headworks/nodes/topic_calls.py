@@ -20,14 +20,13 @@ from headworks.errors import Unavailable
 from headworks.nodes.calls import context_of, unreachable
 from headworks.nodes.identity import Identity, Peer, host_and_port, server_name
 from headworks.streams.handover import NodeClient
+from headworks.streams.relay import CHUNK_BYTES, Streams
 
 PROTOCOL = "headworks-topics/1"
 GREETING_BYTES_MAX = 4096
 OPEN_S = 5.0
-CHUNK_BYTES = 256 * 1024
 SILENT_MS = 20_000  # a connection ends when the other machine has confirmed nothing for so long
 KEEP_ALIVE = {socket.TCP_KEEPIDLE: 5, socket.TCP_KEEPINTVL: 5, socket.TCP_KEEPCNT: 3}
-Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class LinkSettings(msgspec.Struct, frozen=True):

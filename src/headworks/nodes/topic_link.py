@@ -32,16 +32,7 @@ from headworks.home import Layout
 from headworks.nodes import identity as identities
 from headworks.nodes.calls import with_own_keys
 from headworks.nodes.identity import Identity, host_and_port
-from headworks.nodes.topic_calls import (
-    CHUNK_BYTES,
-    OPEN_S,
-    PROTOCOL,
-    LinkSettings,
-    Streams,
-    calling_context,
-    keep_alive,
-    open_link,
-)
+from headworks.nodes.topic_calls import OPEN_S, PROTOCOL, LinkSettings, calling_context, keep_alive, open_link
 from headworks.sd_notify import Notify
 from headworks.streams import handover
 from headworks.streams.access import ChangingFile
@@ -49,6 +40,7 @@ from headworks.streams.address import bind
 from headworks.streams.broker.server.peer_user import owner
 from headworks.streams.broker.server.server import allow_many_descriptors
 from headworks.streams.handover import NodeClient
+from headworks.streams.relay import CHUNK_BYTES, Streams, relay
 
 HANDSHAKES_MAX = 100  # of callers that have proved nothing yet; the oldest makes room
 SETTINGS_S = 1.0
@@ -192,20 +184,11 @@ async def _hang_up(writer: asyncio.StreamWriter) -> None:
 
 
 async def _join(one: Streams, other: Streams) -> None:
-    """Copy in both directions until one side ends."""
-    copies = {asyncio.create_task(_copy(one[0], other[1])), asyncio.create_task(_copy(other[0], one[1]))}
+    """Relay until one side ends; the other one still gets what was sent before."""
     try:
-        await asyncio.wait(copies, return_when=asyncio.FIRST_COMPLETED)
+        await relay(one, other)
     finally:
-        for copy in copies:
-            copy.cancel()
-        await asyncio.gather(*copies, _hang_up(one[1]), _hang_up(other[1]), return_exceptions=True)
-
-
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    while data := await reader.read(CHUNK_BYTES):
-        writer.write(data)
-        await writer.drain()
+        await asyncio.gather(_hang_up(one[1]), _hang_up(other[1]), return_exceptions=True)
 
 
 async def serve(home: Path, addresses: list[str]) -> None:

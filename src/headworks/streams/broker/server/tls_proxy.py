@@ -14,19 +14,18 @@ import socket
 import ssl
 import threading
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from headworks.streams.certificate import name_used
+from headworks.streams.relay import CHUNK_BYTES, Streams, relay
 
 HANDSHAKE_S = 10.0
 SHUTDOWN_S = 5.0  # for a client to take the last bytes
 GRACE_S = 2.0  # for connections that end together with the proxy
 PAUSE_S = 1.0  # after an error, such as too many open files
-CHUNK_BYTES = 256 * 1024
 KEEP_ALIVE = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 15, socket.TCP_KEEPCNT: 4}  # a cable may be unplugged
 MAPPED = "::ffff:"  # how a socket for IPv6 shows addresses of IPv4
 Deliver = Callable[[socket.socket, str, tuple[str, int]], None]
-Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class TlsProxy:
@@ -107,7 +106,8 @@ class TlsProxy:
                 inside = await asyncio.open_connection(sock=ours)
                 name = name_used(outside[1].get_extra_info("ssl_object"))  # the certificate has it, too
                 self._deliver(theirs, host, (name or address[0].removeprefix(MAPPED), address[1]))
-                await _join(outside, inside)
+                with closing(inside[1]):
+                    await relay(outside, inside)
             finally:
                 outside[1].close()
                 await outside[1].wait_closed()
@@ -123,21 +123,3 @@ class TlsProxy:
             ssl_shutdown_timeout=SHUTDOWN_S,
         )
         return reader, asyncio.StreamWriter(transport, protocol, reader, self._loop)
-
-
-async def _join(one: Streams, other: Streams) -> None:
-    """Copy in both directions until one side ends."""
-    copies = {asyncio.ensure_future(_copy(one[0], other[1])), asyncio.ensure_future(_copy(other[0], one[1]))}
-    try:
-        await asyncio.wait(copies, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        for copy in copies:
-            copy.cancel()
-        await asyncio.gather(*copies, return_exceptions=True)
-        other[1].close()
-
-
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    while data := await reader.read(CHUNK_BYTES):
-        writer.write(data)
-        await writer.drain()
