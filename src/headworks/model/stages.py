@@ -127,6 +127,11 @@ def is_position(group: str, metadata: str) -> bool:
     return _TO in group and metadata.startswith(f"{READS_HERE} ")
 
 
+def is_of_other_topic(group: str, metadata: str, topic_id: str) -> bool:
+    """Whether a stage keeps this offset at the topic that it writes, while it means a place in a source elsewhere."""
+    return is_position(group, metadata) and not metadata.startswith(f"{READS_HERE} {topic_id}")
+
+
 def target_of_group(group: str) -> str:
     """The label of the target in a group; empty if that is no group of a stage."""
     return group.partition(_TO)[2]

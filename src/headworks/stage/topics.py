@@ -19,6 +19,7 @@ from headworks.stage.chain import Chain, Handover
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.interface import Backlog, Batch, FormerSource, Position
 from headworks.stage.notes import Noted
+from headworks.streams.client.group_offsets import short_id
 from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
@@ -38,7 +39,7 @@ def id_of(client: KafkaClient, name: str) -> tuple[str, int]:
             topic = client.topics([name])[name]
         except NotFound as error:  # it may be about to be created
             raise Unavailable(error.message, hint=error.hint) from error
-        return topic.id.hex[:16] if topic.id.int else "", len(topic.partitions)
+        return short_id(topic.id), len(topic.partitions)
 
     return client.persist(look)
 

@@ -197,6 +197,34 @@ def test_records_are_read_until_a_time_or_an_offset(here: Site) -> None:
     here.hw("topic", "rm", "hours", "--yes").good()
 
 
+def test_the_newest_records_are_found_behind_markers_and_in_each_partition(here: Site) -> None:
+    with EmbeddedClient(about(here)["bootstrap"]) as client:
+        client.create_topic("turns", 2, {"retention.ms": "-1"})
+        client.producer().append("turns", [Record(None, b"old", timestamp_ms=1000)] * 3, 1)
+        writer = client.transactions("turns")
+        for value in (b"1", b"2", b"3", b"aborted"):
+            writer.append("turns", [Record(None, value, timestamp_ms=2000)], 0)
+            if value == b"aborted":
+                writer.abort()
+            else:
+                writer.commit("turns", {})
+    tail = ("topic", "tail", "turns", "--raw", "-n")
+    assert here.hw(*tail, "1").out == "3\n"
+    assert here.hw(*tail, "4").out == "old\n1\n2\n3\n"
+    here.hw("topic", "rm", "turns", "--yes").good()
+
+
+def test_a_stage_has_no_lag_in_the_topic_that_keeps_its_position_in_another_cluster(here: Site) -> None:
+    with EmbeddedClient(about(here)["bootstrap"]) as client:
+        client.create_topic("means", 1, {})
+        ours = client.topics(["means"])["means"].id.hex[:16]
+        for group, read in (("main.in.to.means", "0123456789abcdef"), ("main.out.to.kafka.central.means", ours)):
+            client.commit_offsets(group, {("means", 0): 0}, f"stage {read}")
+    rows = here.hw("topic", "lag", "--topic", "means", "--json").good().json["partitions"]
+    assert [one["group"] for one in rows] == ["main.out.to.kafka.central.means"]
+    here.hw("topic", "rm", "means", "--yes").good()
+
+
 def test_groups_are_seen_and_moved(here: Site) -> None:
     here.hw("topic", "produce", "recipes", "bread", "-k", "b").good()
     shown = here.hw("topic", "reset", "cook", "recipes", "--to", "earliest")

@@ -6,7 +6,7 @@ import codecs
 import json
 import sys
 import time
-from collections import deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
@@ -125,23 +125,21 @@ def show_records(cli: CliContext, where: tuple[KafkaClient, Answer], name: str, 
         time_ms, offset = parse_position(choice.start)
         places = {one: at for one, at in group_offsets.offsets_at(cluster, name, time_ms, offset).items() if one in own}
     else:
-        places = cluster.offsets(own, START) if test else _last_places(cluster, ends, choice.limit or NEWEST)
+        places = cluster.offsets(own, START)
 
     reader = TopicReader(cli, name, about) if choice.converted else None
 
-    def chosen(until: Mapping[TopicPartition, int] | None) -> Iterator[tuple[int, Record]]:
-        found = follow_records(cluster, places, until)
+    def chosen(found: Iterable[tuple[int, Record]]) -> Iterator[tuple[int, Record]]:
         if reader is not None:
             found = reader.convert_all(found, lambda told: cli.message(told, "yellow"))
         return (one for one in found if test is None or test(*one))
 
     if choice.start is None:
-        newest = deque(chosen(ends), choice.limit or NEWEST)
-        found: Iterable[tuple[int, Record]] = sorted(newest, key=_in_time)
-    elif choice.follow:
-        found = islice(chosen(None), choice.limit)
+        count = choice.limit or NEWEST
+        read = follow_records(cluster, places, ends) if test else _last_records(cluster, ends, count)
+        found: Iterable[tuple[int, Record]] = _newest(chosen(read), count)
     else:
-        found = islice(chosen(ends), choice.limit)
+        found = islice(chosen(follow_records(cluster, places, None if choice.follow else ends)), choice.limit)
     if cli.form == "json" and not choice.follow:
         records = [json.loads(RecordFields(*one).line(name)) for one in found]
         cli.show({"schema": "hw.records/1", "records": records}, lambda *_: [])
@@ -149,20 +147,34 @@ def show_records(cli: CliContext, where: tuple[KafkaClient, Answer], name: str, 
     with until_output_closes():
         print_records(cli, name, found, choice.raw)
         if choice.follow and choice.start is None:
-            print_records(cli, name, chosen(None), choice.raw)
+            print_records(cli, name, chosen(follow_records(cluster, dict(ends), None)), choice.raw)
 
 
-def _last_places(cluster: KafkaClient, ends: Mapping[TopicPartition, int], count: int) -> dict[TopicPartition, int]:
-    """Where the newest records of each partition begin."""
-    starts = cluster.offsets(list(ends), START)
-    return {one: max(starts[one], end - count) for one, end in ends.items()}
+def _last_records(cluster: KafkaClient, ends: Mapping[TopicPartition, int], count: int) -> list[tuple[int, Record]]:
+    """At least so many records of each partition, as far as it has them. Not every offset has one: transactions and
+    compaction leave gaps. So this reads further and further back.
+    """
+    starts, until, span = cluster.offsets(list(ends), START), dict(ends), count
+    found, counts = list[tuple[int, Record]](), Counter[int]()
+    while until := {one: at for one, at in until.items() if at > starts[one] and counts[one[1]] < count}:
+        places = {one: max(starts[one], at - span) for one, at in until.items()}
+        earlier = list(follow_records(cluster, dict(places), until))
+        counts.update(partition for partition, _ in earlier)
+        found, until, span = earlier + found, places, 2 * span
+    return found
+
+
+def _newest(found: Iterable[tuple[int, Record]], count: int) -> list[tuple[int, Record]]:
+    """The newest among the last records of each partition, in the order of their times."""
+    last = defaultdict[int, deque[tuple[int, Record]]](lambda: deque(maxlen=count))
+    for one in found:
+        last[one[0]].append(one)
+    return sorted(chain(*last.values()), key=_in_time)[-count:]
 
 
 def newest_records(cluster: KafkaClient, name: str, count: int) -> list[tuple[int, Record]]:
     """The newest records of a topic in the order of their times, with their partitions."""
-    ends = cluster.offsets(partitions_of(cluster, name), END)
-    newest = sorted(follow_records(cluster, _last_places(cluster, ends, count), ends), key=_in_time)
-    return newest[-count:]
+    return _newest(_last_records(cluster, cluster.offsets(partitions_of(cluster, name), END), count), count)
 
 
 def _in_time(one: tuple[int, Record]) -> tuple[int, int]:

@@ -5,10 +5,12 @@ Used by `hw topic lag`, `hw topic reset`, metrics. Changing them is part of the 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple, TypeVar
+from uuid import UUID
 
 from headworks.errors import Conflict, Corrupt, Refused
+from headworks.model.stages import is_of_other_topic, target_of_group
 from headworks.model.trigger_input import TRIGGER_GROUP
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
 
@@ -58,7 +60,13 @@ def readers(cluster: KafkaClient) -> list[str]:
 def lags(cluster: KafkaClient, groups: Iterable[str], topic: str | None = None) -> list[Lag]:
     """How far behind groups are, in all topics or one. It is unknown for partitions that are damaged."""
     found = cluster.offsets_of_groups(list(groups))
-    places = sorted({place for own in found.values() for place in own if topic in (None, place[0])} & _there(cluster))
+    topics = cluster.topics()  # groups may remember topics that are gone
+    there = {(name, part.number) for name, one in topics.items() for part in one.partitions if topic in (None, name)}
+    for group, own in found.items():
+        if written := {name for name, _ in there.intersection(own) if f".{name}." in f".{target_of_group(group)}."}:
+            for place in _of_other_topics(cluster, group, {name: short_id(topics[name].id) for name in written}):
+                own.pop(place, None)
+    places = sorted({place for own in found.values() for place in own} & there)
     ends, _ = cluster.offsets_and_damage(places, END)
     return [
         Lag(group, *place, own[place], ends[place])
@@ -68,9 +76,18 @@ def lags(cluster: KafkaClient, groups: Iterable[str], topic: str | None = None) 
     ]
 
 
-def _there(cluster: KafkaClient) -> set[TopicPartition]:
-    """Groups may remember topics that are gone."""
-    return {(name, part.number) for name, topic in cluster.topics().items() for part in topic.partitions}
+def short_id(topic_id: UUID) -> str:
+    """How the position of a stage names a topic; empty in old clusters."""
+    return topic_id.hex[:16] if topic_id.int else ""
+
+
+def _of_other_topics(cluster: KafkaClient, group: str, ids: Mapping[str, str]) -> list[TopicPartition]:
+    """Where a stage only keeps its position in a source elsewhere: it does not read there, so that is no lag."""
+    try:
+        found = cluster.committed(group).items()
+    except Corrupt:  # `hw topic lag` says so
+        return []
+    return [place for place, one in found if place[0] in ids and is_of_other_topic(group, one.metadata, ids[place[0]])]
 
 
 def check_movable(group: str) -> None:
