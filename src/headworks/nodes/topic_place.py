@@ -27,6 +27,7 @@ Choice = Literal["", "own", "shared"]
 class TopicPlace(msgspec.Struct, frozen=True):
     """`node` stores the topics; empty while none was chosen. `here`: this node. `is_needed`: some node has needed
     them. `chosen`: what a user has said. `port`: where a node with topics of its own reaches the shared ones.
+    `stale_runs`: of stages that were running when `shared_address` changed last.
     """
 
     role: Role = "stores"
@@ -35,6 +36,7 @@ class TopicPlace(msgspec.Struct, frozen=True):
     is_needed: bool = False
     chosen: Choice = ""
     port: int = 0
+    stale_runs: tuple[str, ...] = ()
 
     @property
     def shared_address(self) -> str:
@@ -75,7 +77,11 @@ def role_of(node: str, here: str, chosen: Choice, *, has_records: bool) -> Role:
     return "own" if chosen == "own" or (has_records and chosen != "shared") else "uses"
 
 
-def moves_with_position(unit: UnitSpec) -> bool:
-    """Whether a task takes its position in a topic to other nodes. It uses the shared topics on each of them."""
-    reads = any(isinstance(one, Data) and one.topic != EVENTS_TOPIC for one in unit.triggers)
-    return reads and unit.kind == "task" and may_move(unit.node)
+def uses_shared(unit: UnitSpec) -> bool:
+    """Whether a unit uses the shared topics on each node: what it reads must not depend on where it is placed."""
+    return may_move(unit.node)
+
+
+def is_triggered_by_shared(unit: UnitSpec) -> bool:
+    """Whether such a unit has a trigger that reads them."""
+    return uses_shared(unit) and any(isinstance(one, Data) and one.topic != EVENTS_TOPIC for one in unit.triggers)

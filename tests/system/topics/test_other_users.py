@@ -2,26 +2,22 @@
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
-from confluent_kafka import Consumer
 
 from headworks.errors import Denied, Error
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import START
-from support.broker_server import Wire
 from support.cli import Site, site
+from support.other_users import NOBODY, as_nobody, is_answered, read_as_shop
 from support.processes import end_tree
 from support.terminal import Terminal
 from support.waiting import wait_for
 
-NOBODY = 65534
 PLATFORM = """
 topics: {orders: {}}
 services:
@@ -44,24 +40,6 @@ def here() -> Iterator[Site]:
         finally:
             end_tree(session.pid)
             session.hang_up()
-
-
-def as_nobody(work: Callable[[], Any]) -> Any:
-    """What `work` gives as another user who has the same primary group."""
-    there, here = os.pipe()
-    child = os.fork()
-    if not child:
-        try:
-            os.setgroups([])
-            os.setuid(NOBODY)
-            os.write(here, json.dumps(work()).encode())
-        finally:
-            os._exit(0)
-    os.close(here)
-    with open(there, "rb") as told:
-        answer = told.read()
-    os.waitpid(child, 0)
-    return json.loads(answer)
 
 
 def seen(address: str, others: Iterable[str] = ()) -> dict[str, str]:
@@ -100,24 +78,6 @@ def test_the_configuration_says_what_is_shared(here: Site) -> None:
 
     wait_for(changed, "the broker to have heard of it")
     assert seen(address)["orders"] == "read"
-
-
-def is_answered(address: str) -> bool:
-    """Whether a client that has not logged in gets a list of topics."""
-    with Wire(address) as wire:
-        wire.send("Metadata", 4, topics=None, allow_auto_topic_creation=False)
-        return bool(wire.receive())
-
-
-def read_as_shop(address: str) -> str:
-    """The first record of `orders`, as the user `shop` of the broker reads it."""
-    how = {"bootstrap.servers": address, "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-256"}
-    login = {"sasl.username": "shop", "sasl.password": "hunter2"}
-    reader = Consumer({**how, **login, "group.id": "shop", "auto.offset.reset": "earliest"})
-    reader.subscribe(["orders"])
-    message: Any = wait_for(lambda: reader.poll(0.1), "a record")
-    reader.close()
-    return str(message.error() or message.value().decode())
 
 
 def test_other_users_log_in_if_the_configuration_says_so(here: Site) -> None:

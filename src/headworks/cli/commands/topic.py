@@ -6,6 +6,7 @@ command that is used starts the embedded broker. What they do is in `cli/topics/
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -25,11 +26,14 @@ if TYPE_CHECKING:
 START_S = 60.0  # for the broker's first start on a busy machine
 CONNECT_S = 5.0
 PATIENCE_S = 10.0
+SHARED = "shared:"
 
 
 @contextmanager
-def connected(cli: CliContext) -> Iterator[tuple[KafkaClient, Answer]]:
-    """A connection to wherever records live, and what the platform says about topics (`hw.topics/1`)."""
+def connected(cli: CliContext, *, shared: bool = False) -> Iterator[tuple[KafkaClient, Answer]]:
+    """A connection to wherever records live, and what the platform says about topics (`hw.topics/1`). `shared`: to
+    the topics of all nodes, also if this node has its own.
+    """
     from headworks.config.cluster_connection import connection_of
     from headworks.streams.client.connect import connect
 
@@ -48,10 +52,15 @@ def connected(cli: CliContext) -> Iterator[tuple[KafkaClient, Answer]]:
             about["node"] = known.node if known.role == "uses" else ""
         else:
             about = cli.client().call("POST", "/v1/topics", timeout_s=START_S)
+    own = about["bootstrap"]
+    if shared or _is_in_moving_unit(cli):
+        about = _about_shared(cli, about)
     place = connection_of(cli.home, about["engine"]) or about["bootstrap"]
     node = about.get("node")  # then the files of this home say nothing about the topics; the link's folder has none
     try:
         with connect(place, PATIENCE_S, cli.home / Layout.LINK_FOLDER if node else cli.home) as cluster:
+            if about["bootstrap"] != own:
+                _wait_for_link(cluster, about)
             yield cluster, about
     except Error as error:
         if node and error.code == "no_such_topic" and _is_journal(error.message.rpartition(" ")[2]):
@@ -61,6 +70,40 @@ def connected(cli: CliContext) -> Iterator[tuple[KafkaClient, Answer]]:
             text, hint = f"cannot reach the topics on {node} any more", "`hw status` says why"
             raise Unavailable(text, hint=hint, code=error.code) from error
         raise
+
+
+@contextmanager
+def _connected_for(cli: CliContext, name: str) -> Iterator[tuple[KafkaClient, Answer, str]]:
+    """As `connected`, for a name that may be `shared:TOPIC`; and the name of the topic there."""
+    with connected(cli, shared=name.startswith(SHARED)) as (cluster, about):
+        yield cluster, about, name.removeprefix(SHARED)
+
+
+def _is_in_moving_unit(cli: CliContext) -> bool:
+    """Whether a unit calls this that uses the shared topics on a node with its own."""
+    shared, home = os.environ.get("HEADWORKS_SHARED_BOOTSTRAP"), os.environ.get("HEADWORKS_HOME", "")
+    return bool(shared) and shared == os.environ.get("HEADWORKS_BOOTSTRAP") and Path(home) == cli.home
+
+
+def _about_shared(cli: CliContext, about: Answer) -> Answer:
+    """What this node declares is about its own topics."""
+    from headworks.nodes import topic_place
+
+    known = topic_place.read(cli.home)
+    if not known.shared_address or not about["engine"].startswith("embedded"):
+        return about
+    declared = about["topics"] if _is_in_moving_unit(cli) else {}
+    there = {"bootstrap": known.shared_address, "broker": "external", "node": known.node}
+    return {**about, **there, "topics": declared, "faults": {}}
+
+
+def _wait_for_link(cluster: KafkaClient, about: Answer) -> None:
+    """The system process has only waited for the broker of this node; the link or the other broker may be starting."""
+    try:
+        cluster.persist(lambda: cluster.topics([]))
+    except Unavailable as error:
+        text = f"cannot reach the topics on {about['node'] or 'another node'}"
+        raise Unavailable(text, hint="`hw node ls` shows which nodes are up; nothing was written") from error
 
 
 def _is_journal(name: str) -> bool:
@@ -116,8 +159,8 @@ def describe(cli: CliContext, name: str) -> None:
     """Show the partitions, settings and readers of a topic."""
     from headworks.cli.topics import tables
 
-    with connected(cli) as (cluster, about):
-        answer = tables.describe_topic(cluster, about, name)
+    with _connected_for(cli, name) as (cluster, about, topic_name):
+        answer = tables.describe_topic(cluster, about, topic_name)
     cli.show(answer, tables.topic_view)
 
 
@@ -144,8 +187,8 @@ def tail(cli: CliContext, /, name: str, **choice: Any) -> None:
     """
     from headworks.cli.topics.records import RecordFilter, show_records
 
-    with connected(cli) as (cluster, about):
-        show_records(cli, (cluster, about), name, RecordFilter(**choice))
+    with _connected_for(cli, name) as (cluster, about, topic_name):
+        show_records(cli, (cluster, about), topic_name, RecordFilter(**choice))
 
 
 @topic.command()
@@ -166,8 +209,8 @@ def produce(cli: CliContext, /, name: str, values: tuple[str, ...], **choice: An
     """Write VALUES as records. Without any, each line of standard input is one."""
     from headworks.cli.topics.records import write_records
 
-    with connected(cli) as (cluster, about):
-        write_records(cli, (cluster, about), name, values, choice)
+    with _connected_for(cli, name) as (cluster, about, topic_name):
+        write_records(cli, (cluster, about), topic_name, values, choice)
 
 
 @topic.command()
@@ -323,8 +366,8 @@ def export(cli: CliContext, name: str, folder: Path) -> None:
     """Copy a topic into FOLDER, as files in Kafka's own format."""
     from headworks.cli.topics.export_import import write_files
 
-    with connected(cli) as (cluster, _):
-        write_files(cli, cluster, name, folder)
+    with _connected_for(cli, name) as (cluster, _, topic_name):
+        write_files(cli, cluster, topic_name, folder)
 
 
 @topic.command("import")

@@ -20,7 +20,7 @@ from headworks.errors import NotFound, Refused
 from headworks.model.specs import UnitSpec
 from headworks.model.stages import Address, StageSpec, parse_address
 from headworks.names import short
-from headworks.nodes import topic_place
+from headworks.nodes.topic_place import uses_shared
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.places import table_source, transform_of
 from headworks.stage.transform import Program, Transform
@@ -33,7 +33,7 @@ from headworks.streams.window_sql import WindowQuery
 
 def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
     """Print the results. `sql`: instead of the stage's own."""
-    launch = _launch(cli, name)
+    unit, launch = _launch(cli, name)
     stage = msgspec.json.decode(launch.env["HEADWORKS_STAGE"], type=StageSpec)
     if sql is not None:
         if problem := query_problem(sql):
@@ -41,7 +41,7 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
         stage = msgspec.structs.replace(stage, sql=sql, program=(), plugin="")
     source = parse_address(stage.source)
     with chdir(launch.directory):  # addresses and programs name files from there
-        found = _newest(cli, source, limit)
+        found = _newest(cli, source, limit, moves=uses_shared(unit))
         if not found:
             raise NotFound(f"cannot try {name}: {source.name} has no records")
         transform = Program(stage.program, launch.env) if stage.program else transform_of(stage, str(cli.home))
@@ -60,13 +60,12 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
         cli.message(transform.doubt, "yellow")
 
 
-def _newest(cli: CliContext, source: Address, limit: int) -> list[Record]:
-    """As the stage would get them."""
-    place = topic_place.read(cli.home).shared_address if source.is_shared else source.place
-    if source.kind == "kafka" and place:
-        with connect(place) as cluster:
+def _newest(cli: CliContext, source: Address, limit: int, *, moves: bool) -> list[Record]:
+    """As the stage would get them. `moves`: it uses the shared topics on every node."""
+    if source.kind == "kafka" and not source.is_shared:
+        with connect(source.place) as cluster:
             return [record for _, record in newest_records(cluster, source.name, limit)]
-    with connected(cli) as (cluster, about):
+    with connected(cli, shared=source.is_shared or moves) as (cluster, about):
         if source.kind in ("topic", "kafka"):
             found, reader = newest_records(cluster, source.name, limit), TopicReader(cli, source.name, about)
             return [record for _, record in reader.convert_all(found, lambda told: cli.message(told, "yellow"))]
@@ -75,7 +74,7 @@ def _newest(cli: CliContext, source: Address, limit: int) -> list[Record]:
             return table.newest(limit)
 
 
-def _launch(cli: CliContext, name: str) -> Launch:
+def _launch(cli: CliContext, name: str) -> tuple[UnitSpec, Launch]:
     """The stage as it is applied, with its variables and secrets."""
     platform = cli.client().config(everything=True)["spec"]
     found = {full: one for full, one in platform["units"].items() if one.get("stage")}
@@ -92,7 +91,8 @@ def _launch(cli: CliContext, name: str) -> Launch:
         interpreter_dir=os.path.dirname(sys.executable),
         path=os.environ.get("PATH", ""),
     )
-    return expand_unit(msgspec.convert(found[full], UnitSpec), facts)
+    unit = msgspec.convert(found[full], UnitSpec)
+    return unit, expand_unit(unit, facts)
 
 
 def _transformed(stage: StageSpec, transform: Transform, found: list[Record]) -> tuple[list[Record], list[str]]:

@@ -110,6 +110,7 @@ async def storing_node(context: ApiContext, http: Http) -> NodeTopicsShape:
 async def choose(context: ApiContext, http: Http) -> NodeTopicsShape:
     """Have this node keep topics of its own, use the shared ones, or store those of all."""
     shared, body = _shared(context), await body_of(http, NodeTopicsBody, BODY_BYTES_MAX)
+    await shared.update()  # it may have joined just now
     known = context.broker.topic_place
     if body.use == "here":
         if known.role != "stores" and known.is_needed and not body.yes:

@@ -13,6 +13,7 @@ Who calls this: `topics_start.py`. Read next: `nodes/topic_link.py`, `processes/
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -26,13 +27,14 @@ from headworks.errors import Corrupt, Error, Refused, Unavailable
 from headworks.home import Layout
 from headworks.host import installed_code
 from headworks.host.process_log import log
+from headworks.model.events import Requested
 from headworks.model.specs import TopicSpec
-from headworks.model.state import State
+from headworks.model.state import Instance, Request, State
 from headworks.nodes import identity as identities
 from headworks.nodes import topic_place
 from headworks.nodes.identity import Identity, Peer
 from headworks.nodes.topic_calls import LinkSettings, calling_context, open_link
-from headworks.nodes.topic_place import Choice, TopicPlace, moves_with_position, role_of
+from headworks.nodes.topic_place import Choice, TopicPlace, role_of, uses_shared
 from headworks.store import CreateRev, Delete, Put, Store
 from headworks.streams.address import OWN_HOST, free_port
 from headworks.streams.handover import NodeClient
@@ -50,6 +52,7 @@ ASK_S, SOON_S = 3.0, 0.2  # between two looks whether the storing node answers; 
 PATIENCE_S = 20.0  # for a node that is up to start its broker
 STORE_S = 5.0
 GRACE_S = 2.0
+BY = "a change of the topics of this node"
 
 
 class Named(msgspec.Struct, frozen=True):
@@ -135,6 +138,7 @@ class SharedTopics:
             self._is_free = has_ended and not self._broker.process.run
             if place != before:
                 self._moved(before, place)
+            self._restart_stages(place, is_new=place.shared_address != before.shared_address)
             self.process.wake.set()
             self._ask.set()
 
@@ -152,7 +156,9 @@ class SharedTopics:
         has = not chosen and node != identity.name and any(with_records(Path(self._home)))
         role = role_of(node, identity.name, chosen, has_records=has)
         port = known.port or (free_port(Path(self._home)) if role == "own" else 0)
-        place = TopicPlace(role, node, identity.name, known.is_needed, chosen, port)
+        place = TopicPlace(role, node, identity.name, known.is_needed, chosen, port, known.stale_runs)
+        if place.shared_address != before.shared_address:
+            place = replace(place, stale_runs=tuple(running_stages(self._broker.controller.state)))
         if place != topic_place.read(self._home):
             topic_place.save(self._home, place)
         return identity, place
@@ -163,6 +169,18 @@ class SharedTopics:
             if place.is_needed or place.role == "own":
                 log(described(place))
         self._broker.move(place)
+
+    def _restart_stages(self, place: TopicPlace, *, is_new: bool) -> None:
+        """A stage learns at its start where `shared:` is. If it ran on, it would deliver to a topic of that name on
+        this node, and those records would never reach the shared one. A request for each, so that none waits.
+        """
+        controller = self._broker.controller
+        if place.here and (is_new or place.stale_runs) and not controller.state.shutting_down:
+            for run, instance in running_stages(controller.state).items():
+                if is_new or run in place.stale_runs:
+                    name = f"t-{hashlib.blake2b(run.encode(), digest_size=5).hexdigest()}"
+                    request = Request(name, "restart", (instance.name,), BY, controller.now().wall)
+                    controller.report(Requested(request))
 
     async def _tell_others(self) -> None:
         """Name the node that stores the topics, if none is named and they are needed; say whether this one has its
@@ -205,8 +223,9 @@ class SharedTopics:
                 await store.put(f"{TOPICS}/{PLACE}", encode(Named(here)))
                 while self._broker.topic_place.node != here:
                     await asyncio.sleep(SOON_S / 4)
-        except TimeoutError:
+        except (TimeoutError, Unavailable) as error:
             text = f"cannot tell the other nodes that {here} stores the topics: the shared store does not answer"
+            text += f" ({error.message})" if isinstance(error, Unavailable) else ""
             raise Unavailable(text, hint="`hw node topics` shows whether it has taken the change") from None
 
     def warning(self) -> str:
@@ -332,7 +351,7 @@ class SharedTopics:
 
 
 class MovingTopics:
-    """On a node with topics of its own, a task that may move still uses the shared ones. So the topics of its app are
+    """On a node with topics of its own, a unit that may move still uses the shared ones. So the topics of its app are
     declared there, too: no other node need have the app.
     """
 
@@ -343,12 +362,12 @@ class MovingTopics:
     async def turn(self, state: State, place: TopicPlace) -> float | None:
         """One look; how long until the next one if nothing happens."""
         units = state.spec.units.values() if state.spec is not None and place.shared_address else ()
-        apps = {unit.app for unit in units if moves_with_position(unit)} & state.deployments.keys()
+        apps = {unit.app for unit in units if uses_shared(unit)} & state.deployments.keys()
         wanted = {name: one for app in apps for name, one in topics_of(state, state.deployments[app]).items()}
         if wanted and (place.node, wanted) != self._done:
             try:
                 await asyncio.to_thread(self._declare, place.shared_address, wanted)
-            except Error:  # the storing node is away; the trigger of the task says so
+            except Error:  # the storing node is away; the unit or its trigger says so
                 return ASK_S
             self._done = place.node, wanted
         return None
@@ -361,6 +380,14 @@ class MovingTopics:
             specs = [with_converted_schemas(self._home, one) for one in wanted.values()]
             for name, fault in declare(client, specs, embedded=True).items():
                 log(f"the shared topic {name} is not as declared: {fault}")
+
+
+def running_stages(state: State) -> dict[str, Instance]:
+    """The instances of stages that are meant to run on, by the ids of their runs."""
+    units = state.spec.units if state.spec is not None else {}
+    stages = {name for name, unit in units.items() if unit.stage is not None}
+    found = (one for one in state.instances.values() if one.unit in stages and one.up) if stages else ()
+    return {one.run.id: one for one in found if one.run is not None and one.run.stop_at is None}
 
 
 def with_records(home: Path) -> Iterator[str]:

@@ -37,7 +37,7 @@ from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Run
 from headworks.names import instance_of, run_number
 from headworks.nodes import topic_place
-from headworks.nodes.topic_place import TopicPlace, moves_with_position
+from headworks.nodes.topic_place import TopicPlace, uses_shared
 from headworks.streams.address import bootstrap_of
 from headworks.streams.kafka.connection import ClusterConnection
 from headworks.system.boot.stop_settings import stop_settings
@@ -118,7 +118,7 @@ def expand(
     not one of the first.
     """
     place = topic_place.remembered(installation.home) if spec.streams.startswith("embedded") else TopicPlace()
-    shared = place.shared_address
+    shared, moves = place.shared_address, uses_shared(spec)
     facts = RunFacts(
         home=installation.home,
         run=run,
@@ -127,8 +127,8 @@ def expand(
         arguments=living.arguments if living is not None and spec.kind == "task" else (),
         platform=platform.name,
         root_dir=platform.root,
-        bootstrap=shared if shared and moves_with_position(spec) else _bootstrap(installation.home, spec.streams),
-        shared_topics=(shared, place.here) if shared else None,
+        bootstrap=shared if shared and moves else _bootstrap(installation.home, spec.streams),
+        shared_topics=(shared, "" if moves else place.here) if shared else None,  # one position on all nodes
         cluster=_cluster(installation.home, spec.streams, run),
         socket=installation.open_socket if spec.user else installation.socket,
         token=installation.token(run),

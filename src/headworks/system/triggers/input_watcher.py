@@ -202,7 +202,7 @@ class InputWatcher:
                 groups = reached.setdefault(self._read_at[key], {})
                 groups.setdefault(f"{TRIGGER_GROUP}{key[0]}", {}).update(watch.reached)
             for streams, groups in reached.items():
-                await asyncio.to_thread(offsets[streams.moves].write, streams, groups)
+                await asyncio.to_thread(offsets[streams.is_shared].write, streams, groups)
 
     def _watched(self, key: Key) -> WatchedInput | None:
         """What is written down about a trigger."""

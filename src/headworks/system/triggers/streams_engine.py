@@ -12,7 +12,7 @@ from headworks.config.cluster_connection import place_of
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
 from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.nodes import topic_place
-from headworks.nodes.topic_place import TopicPlace, moves_with_position
+from headworks.nodes.topic_place import TopicPlace, is_triggered_by_shared
 
 if TYPE_CHECKING:
     from headworks.streams.client.connect import Place
@@ -26,13 +26,14 @@ def undeclared(_: str) -> TopicSpec | None:
 
 class StreamsEngine(NamedTuple):
     """Where the platform's records are. `declared`: how a topic is declared now. `nodes`: which of several nodes
-    stores them. `moves`: for a task that takes its position to other nodes.
+    stores them. `is_shared`: for a unit that may move. `moves`: for a task that takes its position along then.
     """
 
     home: str
     engine: str = "embedded"
     declared: Callable[[str], TopicSpec | None] = undeclared
     nodes: TopicPlace = TopicPlace()
+    is_shared: bool = False
     moves: bool = False
 
     @classmethod
@@ -44,7 +45,9 @@ class StreamsEngine(NamedTuple):
 
     def for_unit(self, unit: UnitSpec | None) -> StreamsEngine:
         """Where the triggers of this unit read."""
-        return self._replace(moves=unit is not None and moves_with_position(unit))
+        if unit is None or not is_triggered_by_shared(unit):
+            return self._replace(is_shared=False, moves=False)
+        return self._replace(is_shared=True, moves=unit.kind == "task")
 
     @property
     def kind(self) -> str:
@@ -54,11 +57,11 @@ class StreamsEngine(NamedTuple):
     @property
     def is_remote(self) -> bool:
         """Whether their files are not in this home."""
-        return self.is_cluster or self.nodes.role == "uses" or (self.nodes.role == "own" and self.moves)
+        return self.is_cluster or self.nodes.role == "uses" or (self.nodes.role == "own" and self.is_shared)
 
     def place(self) -> Place:
         """What a client connects to."""
-        is_shared = self.moves and not self.is_cluster
+        is_shared = self.is_shared and not self.is_cluster
         return (is_shared and self.nodes.shared_address) or place_of(self.home, self.engine)
 
     @property
