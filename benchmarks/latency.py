@@ -7,10 +7,11 @@
     producer ─► raw ─┬─► handler
                      └─► stage with SQL ─► good ─► handler
 
-Both paths run at the same time, by default with topics that sync each write to the disk. Each record is due at its own
-millisecond and is timed from then, so a producer that has to wait makes the figures worse, not better. The upgrade is a
-new release, which replaces both handlers and the stage at once. The changes are five calls of `hw apply`: they insert
-two stages before that one, reorder them, bypass one and remove both. Each record must arrive exactly once then.
+Both paths run at the same time, with topics that sync each write to the disk: first with one partition, the default,
+then with three. Each record is due at its own millisecond and is timed from then, so a producer that has to wait makes
+the figures worse, not better. The upgrade is a new release, which replaces both handlers and the stage at once. The
+changes are five calls of `hw apply`: they insert two stages before that one, reorder them, bypass one and remove both.
+Each record must arrive exactly once then.
 
 Before that, the same records are appended to a plain file and synced, and timed in the same way. No durable path can be
 faster than that. The direct path waits for the disk once, the path through the stage three times.
@@ -47,6 +48,7 @@ from support.consumer_upgrades import Shop
 from support.waiting import wait_for
 
 RATE, KEYS, WARM_UP = 1000, 100, 2000
+DISK_S_MAX = 10
 VALUE = b'{"n": %d, "due": %d, "celsius": 21.5}'
 TIMING = struct.Struct("qq")  # the number of a record, and the nanoseconds that it took
 HANDLER = f"""
@@ -185,32 +187,39 @@ def measure(found: dict[str, Found], phases: list[str], seconds: int, like: Topi
                 path.add(figures(phase, timings(here, topic, numbers)))
 
 
+def column(phases: list[str], seconds: int, like: TopicSpec) -> tuple[list[Row], Found]:
+    """All figures for topics like this one."""
+    disk, rows = Found("the disk alone"), list[Row]()
+    ours = Found(f"{like.partitions} partition{'s' * (like.partitions > 1)}")
+    disk.add(figures("steady", disk_alone(min(seconds, DISK_S_MAX))))
+    found = {topic: Found(title) for topic, title in PATHS.items()}
+    if of_releases := [phase for phase in phases if phase != "changes"]:
+        measure(found, of_releases, seconds, like)
+    if "changes" in phases:
+        measure_changes(found, seconds, like)
+    paths = list(found.values())
+    for phase, path in [("steady", disk), *((phase, path) for phase in phases for path in paths)]:
+        words, target = ("", None) if path is disk else (PHASES[phase][0], PHASES[phase][1][paths.index(path)])
+        title = f"{path.title}: median" if path is disk else f"{path.title}, {seconds} s{words}: median"
+        for name, told in (("p50", title), ("p99", "… p99"), ("max", "… the slowest record")):
+            rows.append(Row(f"{title} {name}", told, "{:.1f} ms", target if name == "p99" else None, compared=False))
+            ours.add({rows[-1].key: path.values[f"{phase} {name}"][0]})
+    return rows, ours
+
+
 def main() -> None:
     """Run, then print the table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=int, default=60)
-    parser.add_argument("--partitions", type=int, default=3)
+    parser.add_argument("--partitions", type=int, nargs="+", default=[1, 3])
     parser.add_argument("--durability", choices=("group", "none"), default="group")
     parser.add_argument("--only", choices=PHASES)
     options = parser.parse_args()
-    print(f"{machine.describe()}, {options.partitions} partitions\n", flush=True)
+    print(f"{machine.describe()}\n", flush=True)
     phases = [options.only] if options.only else list(PHASES)
-    like = TopicSpec("", partitions=options.partitions, durability=options.durability)
-    disk, rows, ours = Found("the disk alone"), list[Row](), Found("Headworks")
-    disk.add(figures("steady", disk_alone(options.seconds)))
-    found = {topic: Found(title) for topic, title in PATHS.items()}
-    if of_releases := [phase for phase in phases if phase != "changes"]:
-        measure(found, of_releases, options.seconds, like)
-    if "changes" in phases:
-        measure_changes(found, options.seconds, like)
-    paths = list(found.values())
-    for phase, path in [("steady", disk), *((phase, path) for phase in phases for path in paths)]:
-        words, target = ("", None) if path is disk else (PHASES[phase][0], PHASES[phase][1][paths.index(path)])
-        title = f"{path.title}, {options.seconds} s{words}: median"
-        for name, told in (("p50", title), ("p99", "… p99"), ("max", "… the slowest record")):
-            rows.append(Row(f"{title} {name}", told, "{:.1f} ms", target if name == "p99" else None))
-            ours.add({rows[-1].key: path.values[f"{phase} {name}"][0]})
-    print(table(rows, [ours]))
+    likes = [TopicSpec("", partitions=count, durability=options.durability) for count in options.partitions]
+    columns = [column(phases, options.seconds, like) for like in likes]
+    print(table(columns[0][0], [found for _, found in columns]))
 
 
 if __name__ == "__main__":

@@ -30,7 +30,7 @@ SMALL: dict[str, tuple[str, ...]] = {  # what to run: lines that must be in the 
         "| … handled twice | ≤ 0 | 0 |",
         "| … out of the order of their key | ≤ 0 | 0 |",
     ),
-    "latency --seconds 4": ("| producer → stage → handler, 4 s with an upgrade: median |",),
+    "latency --seconds 4 --partitions 2": ("| producer → stage → handler, 4 s with an upgrade: median |",),
     "channel_kills --kills 8": ("| all | 8 |",),  # whole rounds of four
     "deaths --seeds 10 --kills 3": (
         "| … runs, schedules and requests that were lost or done twice | ≤ 0 | 0 |",
