@@ -13,6 +13,7 @@ import random
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
+from itertools import chain, repeat
 
 from headworks.errors import Conflict, Error, Unavailable
 from headworks.store import CreateRev, Delete, Get, List, NotExists, Op, Put, Store, Token, TxnResult
@@ -175,8 +176,8 @@ async def hold(store: Store, *others: Store) -> History:
 
 
 async def lead(store: Store) -> History:
-    """Candidates that take turns."""
-    history = History()
+    """Candidates that take turns. The first term is long, so that a second leader shows even on a slow engine."""
+    history, lengths_s = History(), chain([0.5], repeat(0.002))
 
     async def stand() -> None:
         lease = await store.lease(60)
@@ -187,7 +188,7 @@ async def lead(store: Store) -> History:
             except Conflict:
                 continue
             term = Term(leader.token, time.monotonic(), 0.0)
-            await asyncio.sleep(0.002)
+            await asyncio.sleep(next(lengths_s))
             term.ended_at = time.monotonic()
             history.terms.append(term)
             await leader.resign()
