@@ -48,11 +48,12 @@ def deliveries_of(spec: StageSpec, number: int, over: threading.Event) -> list[D
         is_link = target.kind == "kafka" and cluster_of(source) is not None and not is_own
         way = Way(is_own, spec.instances == 1, Receipts(client_of(source), group) if is_link else None)
         writer = target_of(target, there, topics, over, way)
+        title = target.shown if target.is_shared else target.label
         if spec.window_s:
-            made.append(WindowDelivery(target.label, (reader, writer), spec.sql, (spec.window_s, spec.late_s)))
+            made.append(WindowDelivery(title, (reader, writer), spec.sql, (spec.window_s, spec.late_s)))
         else:
             transform = transform_of(spec, os.environ.get("HEADWORKS_HOME", ""))
-            made.append(Delivery(target.label, (reader, writer), transform))
+            made.append(Delivery(title, (reader, writer), transform))
     return made
 
 
