@@ -25,7 +25,7 @@ bench: environment  ## the tables of docs/benchmarks.md, beside the peers (about
 sim: environment  ## the simulation with ten times as many seeds
 	@SIMULATION_SEEDS=20000 $(python) scripts/stages.py --patience 10 simulation
 
-nightly: environment  ## everything in full size, for hours: new seeds, many kills, all zones; SMALL=1: about an hour
+nightly: environment  ## everything in full size, for hours: new seeds, many kills, all zones; SMALL=1: an hour and a half
 	@failed=; \
 	./test --nightly $(if $(SMALL),--small) || failed="$$failed tests"; \
 	$(python) benchmarks/time_oracle.py $(if $(SMALL),--quick --for 1m) || failed="$$failed time_oracle"; \

@@ -20,8 +20,6 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-import pytest
-
 from support.debian_programs import unpacked
 from support.processes import started
 from support.systemd import systemd
@@ -113,8 +111,12 @@ def debian_machines(folder: Path, *, behind_router: bool = False) -> Iterator[tu
 def only_443(machine: Machine) -> None:
     """Give it a firewall that lets in port 443 only."""
     shutil.copytree(unpacked(*NFTABLES), machine.root / "opt/nft", symlinks=True)
-    program = "PATH=/opt/nft/usr/sbin LD_LIBRARY_PATH=$(echo /opt/nft/usr/lib/*-linux-gnu)"
-    machine.run(f"set -e; export {program}; {ONLY_443}")
+    machine.run(f"set -e; {_use_nft(Path('/opt/nft'))}; {ONLY_443}")
+
+
+def _use_nft(folder: Path) -> str:
+    """The line of a script after which `nft` is the program that was unpacked there."""
+    return f"export PATH={folder}/usr/sbin:$PATH LD_LIBRARY_PATH=$(echo {folder}/usr/lib/*-linux-gnu)"
 
 
 def _cable(*ends: tuple[str, str]) -> None:
@@ -126,13 +128,12 @@ def _cable(*ends: tuple[str, str]) -> None:
 @contextmanager
 def _router(outside: str, inside: str) -> Iterator[None]:
     """It translates addresses, and drops what the inside has not asked for without a word."""
-    if shutil.which("nft") is None:
-        pytest.skip("needs the package nftables")
+    script = f"{_use_nft(unpacked(*NFTABLES))}; {ROUTER}"
     with started(["unshare", "--net", "sh", "-c", "echo; exec sleep 86400"], stdout=subprocess.PIPE) as router:
         assert router.stdout is not None and router.stdout.readline()
         _cable(("eth0", outside), ("outside", str(router.pid)))
         _cable(("eth0", inside), ("inside", str(router.pid)))
-        subprocess.run(["nsenter", "--net", f"--target={router.pid}", "sh", "-ec", ROUTER], check=True)
+        subprocess.run(["nsenter", "--net", f"--target={router.pid}", "sh", "-ec", script], check=True)
         yield
 
 
