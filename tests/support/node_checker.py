@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -151,7 +151,8 @@ def until_all_run(root: Path, nodes: Sequence[Site]) -> None:
 def findings(root: Path, nodes: Sequence[Site], restores: Sequence[Restore]) -> Iterator[str]:
     """What contradicts one of the four statements."""
     lives, written = exclusive.lives(root / "beats"), notes(root)
-    told = [line for node in nodes for line in node.hw("events", "--kind", "RunFailed").good().out.splitlines()]
+    asked = "events", "--kind", "RunFailed", "-n", "100000"
+    told = {line for node in nodes for line in node.hw(*asked).good().out.splitlines()}
     for unit in WRITERS:
         yield from exclusive.overlaps(lives, unit)
     for unit in TASKS:
@@ -179,12 +180,14 @@ def _repeated(runs: Sequence[exclusive.Life], restores: Sequence[Restore]) -> It
         first[run.nominal_at] = run
 
 
-def _left_out(runs: Sequence[exclusive.Life], told: Sequence[str]) -> Iterator[str]:
+def _left_out(runs: Sequence[exclusive.Life], told: Collection[str]) -> Iterator[str]:
     """Planned times without a run. One that was about to start when its node failed has an unknown end, and is told."""
     seen = {datetime.fromisoformat(run.nominal_at).timestamp() for run in runs}
     lost = [at for at in range(int(min(seen)), int(max(seen))) if at not in seen]
     unknown = {line.split()[2] for line in told if f"shop/{runs[0].unit}#" in line and "end unknown" in line}
-    if len(lost) > len(unknown := unknown - {run.run for run in runs}):
+    unknown -= {run.run for run in runs}
+    print(f"{runs[0].unit}: {len(lost)} left out, {len(unknown)} told among {len(told)} failed runs")
+    if len(lost) > len(unknown):
         yield f"{runs[0].unit} was not run for {lost}; only these are told: {unknown}"
 
 
