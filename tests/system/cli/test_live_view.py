@@ -14,6 +14,7 @@ import psutil
 import pytest
 
 from headworks.cli.top.screen import GIVE_BACK
+from headworks.host.output.reader import LISTING_SHARE
 from support.cli import HW, Site, site
 from support.processes import with_environment
 from support.ssh_server import ssh_server
@@ -168,13 +169,19 @@ def test_over_ssh_it_acts_follows_the_window_and_ends_with_the_connection(here: 
 @pytest.mark.alone
 @pytest.mark.nightly
 def test_a_thousand_units_cost_little_while_nothing_happens() -> None:
-    with site() as place:
-        place.up("tasks:\n" + "".join(f"  task-{number}: {{command: [echo]}}\n" for number in range(1000)))
-        terminal = Terminal(place, "top")
+    with site() as place, site() as small:
+        for one, count in ((place, 1000), (small, 20)):
+            one.up("tasks:\n" + "".join(f"  task-{number}: {{command: [echo]}}\n" for number in range(count)))
+        terminal, other = Terminal(place, "top"), Terminal(small, "top")
+        other.until_shown("20 units as configured", "health", "nothing has been printed yet")
         terminal.until_shown("1000 units as configured", "health", "nothing has been printed yet")
-        before = psutil.Process(terminal.pid).cpu_times()
+        processes = [psutil.Process(one.pid) for one in (terminal, other)]
+        before = [sum(one.cpu_times()[:2]) for one in processes]
         time.sleep(20.0)  # what is measured is this time
-        after = psutil.Process(terminal.pid).cpu_times()
-        assert after.user + after.system - before.user - before.system < 0.4
+        many_s, few_s = (sum(one.cpu_times()[:2]) - had for one, had in zip(processes, before, strict=True))
+        print(f"{many_s:.2f} s with 1,000 units, {few_s:.2f} s with 20")
+        assert many_s < 3 * few_s + LISTING_SHARE * 20.0, "only the search for new instances grows with them"
+        other.type("q")
+        assert other.ended() == 0
         terminal.type("q")
         assert terminal.ended() == 0

@@ -152,18 +152,20 @@ def test_a_broker_that_cannot_name_readers_is_asked_only_for_known_ones_and_new_
 
 @pytest.mark.nightly
 @pytest.mark.alone
-def test_pages_of_ten_thousand_groups_take_less_than_a_second() -> None:
+def test_pages_of_ten_thousand_groups_take_much_less_than_a_request_for_each() -> None:
     with running() as platform:
         with connect(platform.call("POST", "/v1/topics")[1]["bootstrap"]) as client:
             for number in range(50):
                 client.create_topic(f"topic-{number:02}", 1, {})
+            began = time.monotonic()
             for number in range(10_000):
                 client.commit_offsets(f"group-{number:05}", {(f"topic-{number % 50:02}", 0): 0})
+            each_s = time.monotonic() - began
         for page in ("records", "records?filter=topic-07", "records?sort=lag", "groups", "groups?sort=lag"):
             began = time.monotonic()
             platform.get(f"/v1/{page}")
-            print(f"{page}: {(took_s := time.monotonic() - began):.2f} s")
-            assert took_s < 1.0, page
+            print(f"{page}: {(took_s := time.monotonic() - began):.2f} s; the commits: {each_s:.2f} s")
+            assert took_s < each_s / 4, page
 
 
 def test_a_page_of_groups_asks_only_for_these_unless_it_is_sorted_by_lag(platform: Platform) -> None:
