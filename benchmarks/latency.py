@@ -219,7 +219,7 @@ def main() -> None:
     phases = [options.only] if options.only else list(PHASES)
     likes = [TopicSpec("", partitions=count, durability=options.durability) for count in options.partitions]
     columns = [column(phases, options.seconds, like) for like in likes]
-    print(table(columns[0][0], [found for _, found in columns]))
+    print(table(columns[0][0], [found for _, found in columns], all_ours=True))
 
 
 if __name__ == "__main__":

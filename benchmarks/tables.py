@@ -53,8 +53,10 @@ def ratio(row: Row, ours: Found, others: Sequence[Found]) -> str:
     return f"{max(min(theirs), 0.01) / max(mine, 0.01):.1f}×"
 
 
-def table(rows: Sequence[Row], found: Sequence[Found], **names: object) -> str:
-    """Markdown: the ratio (when something is compared), the target, us, the peers. `names` are put into the titles."""
+def table(rows: Sequence[Row], found: Sequence[Found], *, all_ours: bool = False, **names: object) -> str:
+    """Markdown: the ratio (when something is compared), the target, us, the peers. `all_ours`: the targets hold for
+    each column. `names` are put into the titles.
+    """
     ours, peers = found[0], found[1:]
     compared = bool(peers) and any(row.compared for row in rows)
     head = ["", *(["ratio"] if compared else []), "target", *(one.title for one in found)]
@@ -62,8 +64,9 @@ def table(rows: Sequence[Row], found: Sequence[Found], **names: object) -> str:
     for row in (row for row in rows if row.key in ours.values):
         target = "" if row.target is None else f"≤ {row.target:g} {row.form.partition(' ')[2]}".strip()
         cells = [one.cell(row) for one in found]
-        if row.target is not None and (ours.median(row.key) or 0) > row.target:
-            cells[0] += " ✗"
+        for number, one in enumerate(found if all_ours else [ours]):
+            if row.target is not None and (one.median(row.key) or 0) > row.target:
+                cells[number] += " ✗"
         lines.append(
             [
                 row.title.format(**names),
