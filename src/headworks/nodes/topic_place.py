@@ -17,6 +17,7 @@ from headworks import files
 from headworks.home import Layout
 from headworks.model.placement import may_move
 from headworks.model.specs import UnitSpec
+from headworks.model.stages import SHARED, is_topic
 from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.model.triggers import Data
 
@@ -84,4 +85,17 @@ def uses_shared(unit: UnitSpec) -> bool:
 
 def is_triggered_by_shared(unit: UnitSpec) -> bool:
     """Whether such a unit has a trigger that reads them."""
-    return uses_shared(unit) and any(isinstance(one, Data) and one.topic != EVENTS_TOPIC for one in unit.triggers)
+    return uses_shared(unit) and _has_record_trigger(unit)
+
+
+def needs_other_node(unit: UnitSpec, role: Role) -> bool:
+    """Whether a unit, as a stage or by a trigger, is known to use topics that another node stores."""
+    addresses = (unit.stage.source, *unit.stage.targets) if unit.stage is not None else ()
+    if any(one.startswith(f"{SHARED}:") for one in addresses):
+        return role != "stores"
+    is_elsewhere = role == "uses" or (role == "own" and uses_shared(unit))
+    return is_elsewhere and (_has_record_trigger(unit) or any(map(is_topic, addresses)))
+
+
+def _has_record_trigger(unit: UnitSpec) -> bool:
+    return any(isinstance(one, Data) and one.topic != EVENTS_TOPIC for one in unit.triggers)

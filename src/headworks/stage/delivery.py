@@ -23,6 +23,7 @@ from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.stage.interface import Backlog, Batch, FormerSource, Position, Source, Target
 from headworks.stage.transform import Result, Transform
 from headworks.streams.log.record_batch import Record
+from headworks.unit.storing_node import StoringNode
 
 READ_S = 0.5  # the longest wait for records, and so for the end
 LOOK_S = 5.0  # between two looks at what waits
@@ -56,6 +57,7 @@ class Delivery:
         self._looked_at = 0.0
         self._is_resumed = False  # source and target agree on the position
         self._buried: set[tuple[int, int]] = set()  # of the present batch, parts of which may be repeated
+        self._storing_node = StoringNode()
         self.progress = Progress()
         self.delay_s = self._target.delay_s + USUAL_S  # records that wait longer are notable
 
@@ -223,7 +225,7 @@ class Delivery:
 
     def _report(self, error: Error, failures: int) -> None:
         """Say what is wrong, once, and what waits meanwhile."""
-        problem = error.message + (f" ({error.hint})" if error.hint else "")
+        problem = str(self._storing_node.named_in(error))
         if problem != self.progress.problem:
             level = logging.WARNING if isinstance(error, Unavailable) else logging.ERROR
             log.log(level, "%s: %s; it is tried again", self.name, problem)

@@ -64,6 +64,7 @@ from headworks.streams.log.record_batch import Record
 from headworks.unit import this_run
 from headworks.unit.calls import Endpoint, call
 from headworks.unit.handover import HandoverReader
+from headworks.unit.storing_node import StoringNode
 
 PATIENCE_S = 300.0
 COMMIT_S = 1.0
@@ -182,8 +183,8 @@ class Topics:
             return self._connected(f"{SCHEME}{self._place}")
 
     def _connected(self, place: Place) -> KafkaClient:
-        cluster = connect(place, self._patience_s)
-        cluster.on_wait = lambda error: log.warning("%s; it is tried again", error.message)
+        cluster, node = connect(place, self._patience_s), StoringNode()
+        cluster.on_wait = lambda error: log.warning("%s; it is tried again", node.named_in(error).message)
         if self._is_foreign:  # the address of who knows what
             cluster.persist(lambda: cluster.topics([]))
         return cluster

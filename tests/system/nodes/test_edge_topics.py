@@ -104,7 +104,11 @@ def test_N5_each_reading_comes_back_as_one_command_whatever_dies_or_moves() -> N
         edge.up(SENSOR)
         wait_for(lambda: values(edge, "inbox"), "commands from the stage on the edge")
         power_off(first)
+        assert "the shared topics are on first: cannot reach" in " ".join(edge.hw("why", "uplink").out.split())
+        assert "topics are on" not in edge.hw("why", "writer").out, "it only uses those of its own node"
         more(edge)
+        said = "shared:readings: cannot reach the topics on the node first"
+        wait_for(lambda: said in edge.hw("logs", "uplink").out, "the stage to name the node")
         refused = edge.hw("topic", "tail", "shared:readings")
         assert refused.code == Exit.UNREACHABLE and "the topics on first" in refused.err
         first.hw("up", str(first.folder), "-d").good()

@@ -62,6 +62,10 @@ def bootstrap(machine: Site) -> str:
     return str(Client(machine.home).call("GET", "/v1/topics")["bootstrap"])
 
 
+def why(machine: Site, unit: str) -> str:
+    return " ".join(machine.hw("why", unit).out.split())
+
+
 def test_an_unchanged_client_writes_on_one_node_and_reads_on_the_other(nodes: list[Site]) -> None:
     first, edge = nodes
     producer, large = Producer({"bootstrap.servers": bootstrap(edge)}), os.urandom(900_000)
@@ -112,9 +116,13 @@ def test_N5_no_record_is_lost_or_doubled_when_the_storing_node_dies(nodes: list[
     more()
     power_off(first)
     away = "the topics are on first: cannot reach the node first"
+    assert away in why(edge, "copy"), "at once"
     refused = edge.hw("topic", "produce", "numbers", "0")
     assert refused.code == Exit.UNREACHABLE and away in refused.err
-    assert away in edge.hw("status").out and away in " ".join(edge.hw("why", "counter").out.split())
+    assert away in edge.hw("status").out and away in why(edge, "counter")
+    said = "copied: cannot reach the topics on the node first (check that first is up and can be reached: `hw node ls`)"
+    wait_for(lambda: said in why(edge, "copy"), "the stage to name the node")
+    wait_for(lambda: "topics on the node first; it is tried" in edge.hw("logs", "writer").out, "the program to name it")
     first.hw("up", str(first.folder), "-d").good()
     more()
     (edge.folder / "enough").touch()
@@ -124,6 +132,7 @@ def test_N5_no_record_is_lost_or_doubled_when_the_storing_node_dies(nodes: list[
     assert values(first, "numbers") == values(edge, "copied") == given(edge.folder / "counted") == written
     assert edge.units()["writer"]["pid"] == writer
     wait_for(lambda: not Client(edge.home).platform()["topics_trouble"], "the end of the trouble")
+    wait_for(lambda: "topics are on" not in why(edge, "copy"), "the end of it for the stage")
 
 
 def as_guest(machine: Site) -> str:

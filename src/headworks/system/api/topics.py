@@ -42,6 +42,7 @@ class Topics(msgspec.Struct, frozen=True):
     away: str = ""  # why an external cluster cannot be used
     other: dict[str, TopicSpec] = {}
     node: str = ""  # that stores them, if it is another one
+    links: dict[str, str] = {}  # by address on this machine: the other node whose topics are behind it
     schema: str = "hw.topics/1"
 
 
@@ -52,7 +53,9 @@ async def topics(context: ApiContext, http: Http) -> Topics:
     place = await asyncio.to_thread(broker.bootstrap)
     trouble, faults = await asyncio.to_thread(lambda: (broker.trouble(), declared.faults_now()))
     state, restarts, node = broker.state, broker.process.restarts, broker.topic_place.node * broker.is_elsewhere
-    return Topics(place, broker.engine, state, restarts, faults, declared.specs, trouble, declared.away, node=node)
+    found = Topics(place, broker.engine, state, restarts, faults, declared.specs, trouble, declared.away, node=node)
+    link, storing = place if node else broker.topic_place.shared_address, broker.topic_place.node
+    return msgspec.structs.replace(found, links={link: storing} if link and storing else {})
 
 
 @endpoint("GET", "/v1/self/topics")

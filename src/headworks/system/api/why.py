@@ -38,7 +38,7 @@ class Why(NodeAnswer, frozen=True):
     description: str = ""
     output_of: str = ""
     output: list[str] = msgspec.field(default_factory=list)
-    topics_trouble: str = ""  # why an external Kafka cluster cannot be used
+    topics_trouble: str = ""  # why an external Kafka cluster, or the node with the topics, cannot be used
     cause: str = ""  # what that output means, when it is a well-known message; also in `because`
     alert: AlertShape | None = None  # once people were told that something is wrong with it
     schema: str = "hw.why/1"
@@ -49,7 +49,7 @@ async def why(context: ApiContext, http: Http) -> Why:
     """Why a unit is as it is.
 
     Of several instances the one that is not as it should be is explained. `brief=1`: without `events`, for which the
-    history may have to be searched; that answer is quicker.
+    history may have to be searched, and without a call of the node that stores the topics; that answer is quicker.
     """
     snapshot = await context.snapshot()
     found = names.resolve(http.path_params["name"], snapshot.state.instances)
@@ -64,6 +64,9 @@ async def why(context: ApiContext, http: Http) -> Why:
     shape, run = shapes[name], why_in_words.telling_run(snapshot, name)
     output = await run_output(http, context.home, run) if run else []
     cause = await hint(output, snapshot.state.unit(instance_of(run))) if run else ""
+    away, shared = context.topics.away or context.broker.away, context.node_topics.shared
+    if not away and shared is not None and not is_set(http, "brief") and (unit := snapshot.state.unit(name)):
+        away = await shared.away_for(unit)
     return Why(
         instance=name,
         wanted=shape.wanted,
@@ -82,7 +85,7 @@ async def why(context: ApiContext, http: Http) -> Why:
         description=shape.description,
         output_of=run if run and output else "",
         output=output,
-        topics_trouble=context.topics.away or context.broker.away,
+        topics_trouble=away,
         cause=cause,
         alert=alert_about(snapshot.state, name),
     )

@@ -28,13 +28,13 @@ from headworks.home import Layout
 from headworks.host import installed_code
 from headworks.host.process_log import log
 from headworks.model.events import Requested
-from headworks.model.specs import TopicSpec
+from headworks.model.specs import TopicSpec, UnitSpec
 from headworks.model.state import Instance, Request, State
 from headworks.nodes import identity as identities
 from headworks.nodes import topic_place
 from headworks.nodes.identity import Identity, Peer
 from headworks.nodes.topic_calls import LinkSettings, calling_context, open_link
-from headworks.nodes.topic_place import Choice, TopicPlace, role_of, uses_shared
+from headworks.nodes.topic_place import Choice, TopicPlace, needs_other_node, role_of, uses_shared
 from headworks.store import CreateRev, Delete, Put, Store
 from headworks.streams.address import OWN_HOST, free_port
 from headworks.streams.handover import NodeClient
@@ -51,6 +51,7 @@ TOPICS, PLACE, OWN = "/topics", "place", "own/"
 ASK_S, SOON_S = 3.0, 0.2  # between two looks whether the storing node answers; while it is expected to begin
 PATIENCE_S = 20.0  # for a node that is up to start its broker
 STORE_S = 5.0
+WHY_S = 2.0  # so long `hw why` waits for the storing node
 GRACE_S = 2.0
 BY = "a change of the topics of this node"
 
@@ -247,6 +248,20 @@ class SharedTopics:
         """Why the storing node cannot be used; empty while that is not known."""
         return self._away
 
+    async def away_for(self, unit: UnitSpec) -> str:
+        """Why a stage or a trigger cannot use the storing node at this moment. `away` gives that node time to come
+        back, and is not about nodes with topics of their own.
+        """
+        place = self._broker.topic_place
+        if self._broker.external or not needs_other_node(unit, place.role):
+            return ""
+        try:
+            async with asyncio.timeout(WHY_S):
+                reason = await self._why_not(place)
+        except TimeoutError:
+            reason = f"it has not answered within {WHY_S:g} s"
+        return reason and _away_text(place, reason)
+
     async def come_up(self) -> bool:
         """Wait until the topics can be used, or a new look has shown that they cannot."""
         began_at = time.monotonic()
@@ -279,7 +294,7 @@ class SharedTopics:
         self._failed_at = self._failed_at or began_at
         if self._may_begin(place) and not self._away and began_at < self._failed_at + PATIENCE_S:
             return SOON_S
-        text = f"the topics are on {place.node or 'another node'}: {reason}"
+        text = _away_text(place, reason)
         if not self._away:
             log(text)
         self._away = text
@@ -380,6 +395,10 @@ class MovingTopics:
             specs = [with_converted_schemas(self._home, one) for one in wanted.values()]
             for name, fault in declare(client, specs, embedded=True).items():
                 log(f"the shared topic {name} is not as declared: {fault}")
+
+
+def _away_text(place: TopicPlace, reason: str) -> str:
+    return f"the {'shared ' * (place.role == 'own')}topics are on {place.node or 'another node'}: {reason}"
 
 
 def running_stages(state: State) -> dict[str, Instance]:
