@@ -32,7 +32,7 @@ from headworks.config.building.host_checks import Checks, check_host
 from headworks.config.building.policies import time_zone
 from headworks.config.building.shared_store import build_store
 from headworks.config.building.stages import check_stages, with_wiring
-from headworks.config.building.topics import build_topics, check_partitions
+from headworks.config.building.topics import build_topics, check_partitions, check_shared_topics
 from headworks.config.building.values import build_values
 from headworks.config.planning import digest
 from headworks.config.reading.applied_from import AppliedFrom, applied_from
@@ -262,6 +262,7 @@ class Loading:
             self.store = build_store(declared, settings.engines.store, self.checks)
             self.values = build_values(declared, settings.engines.values)
             self.broker = build_broker(declared, settings.broker, self.streams, self.checks)
+            check_shared_topics(declared, settings.shared_topics)
         external = not self.streams.startswith("embedded")
         for topic in build_topics(declared, settings.topics, self.topics, self.checks.home, external=external):
             self.topics[topic.name] = topic

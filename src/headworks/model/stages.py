@@ -38,6 +38,7 @@ READS_HERE = "stage"  # the first word of the metadata of an offset that is the 
 _TO = ".to."  # between stage and target
 _SCHEME = re.compile(r"([a-z]+):(.*)", re.ASCII | re.DOTALL)
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}", re.ASCII)
+_LIKE_SHARED = re.compile(rf"\s*{SHARED}\s*[:/][\s:/]*(.*)", re.IGNORECASE | re.DOTALL)
 _OTHER = re.compile(r"[^A-Za-z0-9._-]+", re.ASCII)
 
 
@@ -145,23 +146,20 @@ def units_of_group(group: str) -> tuple[str, ...]:
 
 def parse_address(text: str) -> Address:
     """The parts of an address. ValueError, with a sentence that says what would be right."""
+    if (name := shared_name(text)) is not None:
+        return Address("kafka", SHARED, name, {})
     found = _SCHEME.fullmatch(text)
     if found is None:
-        if not _TOPIC.fullmatch(text) or text in (".", ".."):
+        if not _is_name(text):
             raise ValueError(f"`{text}` cannot be the name of a topic")
         return Address("topic", "", text, {})
     kind, rest = found.groups()
     kind = "postgresql" if kind == "postgres" else kind
     if kind == "kafka":
         return _kafka(rest)
-    if kind == SHARED:
-        if not _TOPIC.fullmatch(rest) or rest in (".", ".."):
-            raise ValueError("this names no topic; write shared:readings")
-        return Address("kafka", SHARED, rest, {})
     if kind not in OPTIONS:
-        raise ValueError(
-            f"there is no `{kind}:` here; possible are a topic, {', '.join(f'{one}:' for one in EXAMPLES)}"
-        )
+        possible = ", ".join(f"{one}:" for one in (SHARED, *EXAMPLES))
+        raise ValueError(f"there is no `{kind}:` here; possible are a topic, {possible}")
     place, _, query = rest.partition("?")
     pairs = [part.partition("=") for part in query.split("&") if part]
     ours = {name: unquote(value) for name, _, value in pairs if name in OPTIONS[kind]}
@@ -176,6 +174,25 @@ def parse_address(text: str) -> Address:
     if kind == "postgresql":
         return Address("postgresql", f"postgresql:{place}{theirs and '?'}{theirs}", name, ours)
     return Address("sqlite" if kind == "sqlite" else "parquet", unquote(place), name, ours)
+
+
+def shared_name(text: str) -> str | None:
+    """The topic in `shared:TOPIC`; None for other addresses. ValueError for what is meant as one, but mistyped."""
+    found = _LIKE_SHARED.fullmatch(text)
+    if found is None:
+        return None
+    name = found[1].rstrip()
+    if not name:
+        raise ValueError(f"no topic follows `{SHARED}:`; write {SHARED}:readings, without a space")
+    if not _is_name(name):
+        raise ValueError(f"`{name}` cannot be the name of a topic; only that follows `{SHARED}:`, no node or option")
+    if text != f"{SHARED}:{name}":
+        raise ValueError(f"write `{SHARED}:{name}`: `{SHARED}` in lower case, one colon, no spaces or slashes")
+    return name
+
+
+def _is_name(text: str) -> bool:
+    return bool(_TOPIC.fullmatch(text)) and text not in (".", "..")
 
 
 def is_topic(text: str) -> bool:

@@ -83,6 +83,10 @@ def test_stages_that_run_while_their_node_gets_topics_of_its_own_deliver_to_the_
 
         edge.hw("topic", "produce", "shared:readings", "3").good()
         assert values(edge, "shared:readings") == values(first, "shared:readings") == ["1", "2", "3"]
+        assert "`shared:NAME` names those on first" in edge.hw("topic", "tail", "readings").err
+        for words in (("rm", "--yes"), ("empty", "--yes"), ("redrive",), ("lag", "--topic")):
+            refused = edge.hw("topic", *words, "shared:readings")
+            assert refused.code == Exit.USAGE and "type the same on first" in refused.err, words
         rows = first.hw("topic", "lag", "--over", "0", "--json").good().json["partitions"]
         assert {one["topic"] for one in rows} == {"buffer"}, "a stage does not read the topic that it writes"
 

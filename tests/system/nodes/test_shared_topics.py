@@ -97,6 +97,8 @@ def test_what_stays_on_the_storing_node_says_so(nodes: list[Site]) -> None:
     assert "do not leave first" in edge.hw("topic", "tail", "events").err, "they may hold secrets"
     assert "type the same on first" in edge.hw("topic", "limits").err
     assert "it stores those of all nodes" in first.hw("node", "topics", "own").err
+    assert "write `shared:levels`" in edge.hw("topic", "tail", "Shared: levels").err
+    assert "--yes removes 1 record of levels" in edge.hw("topic", "empty", "shared:levels").good().err
     assert "--yes" in edge.hw("node", "topics", "here").err
     assert edge.hw("node", "topics").good().out.splitlines() == ["first stores the topics", "edge uses those of first"]
 

@@ -223,3 +223,16 @@ def test_triggers_of_a_unit_that_may_move_read_the_shared_topics(tmp_path: Path,
         unit = UnitSpec("shop", "count", kind, ("count",), "/", triggers=(Data(topic="orders"),), node=choice)
         found = streams.for_unit(unit)
         assert found.is_remote == is_shared == (found.place() == "127.0.0.1:7")
+
+
+def test_why_asks_the_storing_node_only_for_units_that_need_it() -> None:
+    def stage(source: str, target: str, node: NodeChoice | None = None) -> UnitSpec:
+        return UnitSpec("main", "a", "service", ("a",), "/", stage=StageSpec(source, (target,)), node=node)
+
+    def roles(unit: UnitSpec) -> list[str]:
+        every: tuple[topic_place.Role, ...] = "stores", "uses", "own"
+        return [role for role in every if topic_place.needs_other_node(unit, role)]
+
+    assert roles(STAGE) == roles(stage("shared:a", "b")) == roles(stage("a", "b", NodeChoice())) == ["uses", "own"]
+    assert roles(stage("a", "b")) == ["uses"]
+    assert roles(SERVICE) == roles(stage("kafka://k/a", "parquet:b/")) == []

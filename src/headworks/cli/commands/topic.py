@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 START_S = 60.0  # for the broker's first start on a busy machine
 CONNECT_S = 5.0
 PATIENCE_S = 10.0
-SHARED = "shared:"
 
 
 @contextmanager
@@ -75,8 +74,42 @@ def connected(cli: CliContext, *, shared: bool = False) -> Iterator[tuple[KafkaC
 @contextmanager
 def _connected_for(cli: CliContext, name: str) -> Iterator[tuple[KafkaClient, Answer, str]]:
     """As `connected`, for a name that may be `shared:TOPIC`; and the name of the topic there."""
-    with connected(cli, shared=name.startswith(SHARED)) as (cluster, about):
-        yield cluster, about, name.removeprefix(SHARED)
+    shared = _shared_name(name)
+    with connected(cli, shared=shared is not None) as (cluster, about):
+        try:
+            yield cluster, about, shared or name
+        except NotFound as error:
+            is_own = not shared and about["engine"].startswith("embedded")
+            if error.code == "no_such_topic" and is_own and (node := _node_beside_own(cli)):
+                error.hint = f"{error.hint}\nthis node has its own topics; `shared:NAME` names those on {node}".lstrip()
+            raise
+
+
+def _shared_name(name: str) -> str | None:
+    """The topic in `shared:TOPIC`; None for other names."""
+    from headworks.model.stages import shared_name
+
+    try:
+        return shared_name(name)
+    except ValueError as error:
+        raise Refused(f"cannot use {name!r} as the name of a topic", hint=str(error)) from None
+
+
+def _own_name(cli: CliContext, name: str) -> str:
+    """For commands that work on the topics of this node only: `shared:TOPIC` counts where these are the shared ones."""
+    shared = _shared_name(name)
+    if shared and (node := _node_beside_own(cli)):
+        hint = f"type the same on {node}; nothing was changed"
+        raise Refused(f"cannot use {name} with this command here: this node has topics of its own", hint=hint)
+    return shared or name
+
+
+def _node_beside_own(cli: CliContext) -> str:
+    """The node with the shared topics, if names without `shared:` mean others here."""
+    from headworks.nodes import topic_place
+
+    known = topic_place.read(cli.home)
+    return (known.node or "another node") if known.shared_address and not _is_in_moving_unit(cli) else ""
 
 
 def _is_in_moving_unit(cli: CliContext) -> bool:
@@ -234,6 +267,7 @@ def lag(cli: CliContext, groups: tuple[str, ...], name: str | None, over_s: floa
     """
     from headworks.cli.topics import tables
 
+    name = name and _own_name(cli, name)
     with connected(cli) as (cluster, _):
         answer = tables.lag_of_groups(cluster, groups, name, over_s)
     answer["stages"] = []
@@ -271,6 +305,7 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
     """
     from headworks.cli.topics.manage import reset_group, reset_view
 
+    name = _own_name(cli, name)
     with connected(cli) as (cluster, _):
         answer = reset_group(cluster, (group, name), target, cli.client() if yes else None)
     cli.show(answer, reset_view)
@@ -293,6 +328,7 @@ def redrive(cli: CliContext, name: str, limit: int | None, every_s: float) -> No
     """Send dead letters of a topic back to it, each once."""
     from headworks.cli.topics.records import redrive_records
 
+    name = _own_name(cli, name)
     with connected(cli) as (cluster, _):
         redrive_records(cli, cluster, name, limit, every_s)
 
@@ -306,6 +342,7 @@ def rm(cli: CliContext, name: str, yes: bool) -> None:
     """Remove a topic with all its records. One that is declared cannot be removed, only emptied."""
     from headworks.cli.topics.manage import remove
 
+    name = _own_name(cli, name)
     with connected(cli) as (cluster, about):
         cli.message(remove(cluster, about, name, do=yes))
 
@@ -319,6 +356,7 @@ def empty(cli: CliContext, name: str, yes: bool) -> None:
     """Remove all records of a topic. Its readers continue with the next new record."""
     from headworks.cli.topics.manage import empty_topic
 
+    name = _own_name(cli, name)
     with connected(cli) as (cluster, _):
         cli.message(empty_topic(cluster, name, do=yes))
 
@@ -335,6 +373,7 @@ def mend(cli: CliContext, name: str, yes: bool) -> None:
     """
     from headworks.cli.topics.manage import mend_topic
 
+    name = _own_name(cli, name)
     with connected(cli) as (cluster, about):
         _only_there(about, f"mend {name}")
         mend_topic(cli, cluster, name, do=yes)
@@ -353,6 +392,7 @@ def replicas(cli: CliContext, name: str, copies: int | None) -> None:
     """
     from headworks.cli.topics.replicas import planned
 
+    name = _own_name(cli, name)
     with connected(cli) as (cluster, about):
         planned(cli, cluster, about, (name, copies))
 
@@ -383,5 +423,6 @@ def import_(cli: CliContext, folder: Path, name: str | None) -> None:
     """
     from headworks.cli.topics.export_import import read_files
 
+    name = name and _own_name(cli, name)
     with connected(cli) as (cluster, about):
         read_files(cli, cluster, folder, (name, not about["engine"].startswith("kafka")))

@@ -20,6 +20,7 @@ from headworks.config.schema.units import Service
 from headworks.model import triggers
 from headworks.model.predicate import parse
 from headworks.model.specs import UnitSpec, Watch
+from headworks.model.stages import SHARED
 from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.model.triggers import any_case
 
@@ -125,6 +126,12 @@ def check_topics(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str
             elif is_reserved(trigger.topic):
                 hint = "it changes with everything the platform does, also with the runs that this would start"
                 declared.refuse(path, f"`{trigger.topic}` is a topic of the platform itself", hint)
+            elif trigger.topic.lower().startswith(f"{SHARED}:"):
+                hint = (
+                    "write only the name of the topic; on a node with topics of its own, let a stage copy it there:\n"
+                    f'`{{from: "{SHARED}:commands", to: inbox}}`'
+                )
+                declared.refuse(path, f"a trigger takes no `{SHARED}:`", hint)
             elif trigger.topic not in topics:
                 example = f"declare it: `topics: {{{trigger.topic}: {{}}}}`"
                 hint = did_you_mean(trigger.topic, topics, "topics") or example

@@ -61,6 +61,9 @@ def build_stage(declared: Declared) -> StageSpec | None:
         declared.refuse(("to",), f"`{source}` is what the stage reads: it would never end", "write to another one")
     if len(set(targets)) < len(targets):
         declared.refuse(("to",), "an address stands here twice", "each target gets all records once")
+    elif twice := next((one for one in targets if f"{SHARED}:{one}" in targets), None):
+        told = f"`{twice}` and `{SHARED}:{twice}` are one topic, unless the node has topics of its own"
+        declared.warn(("to",), told, "it would get each record twice; give them different names")
     _check_instances(declared, settings, source, targets)
     return StageSpec(
         source=source,

@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 import math
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal
 
@@ -29,9 +29,11 @@ from headworks.home import Layout
 from headworks.model.record_schema import CONSTRAINTS, names_old_draft, schema_fault
 from headworks.model.schema_versions import VERSION, converters_for, ordered
 from headworks.model.specs import TopicSchema, TopicSpec
+from headworks.model.stages import SHARED
 from headworks.streams.log.topic_settings import SCHEMA_BYTES_MAX
 
 NAME = re.compile(r"[A-Za-z0-9._-]{1,200}", re.ASCII)
+_PATTERN = re.compile(r"(?:[A-Za-z0-9._*?-]|\[[^\]]+\])+", re.ASCII)  # of `fnmatch`, for such names
 RESERVED = ("events", "logs", "store.changes")
 _WITH_CONVERTERS: dict[str, Literal["backward", "forward", "full", "none"]] = {  # what is left of `compatibility`
     "backward": "none", "forward": "forward", "full": "forward", "none": "none",
@@ -94,6 +96,16 @@ def _topic(declared: Declared, name: str, settings: Topic, home: str | None) -> 
         origin=str(location),
         settings={},
     )
+
+
+def check_shared_topics(declared: Declared, patterns: Sequence[str]) -> None:
+    """Warn of entries of `shared_topics:` that can match no topic: other users would be kept out without a word."""
+    for at, pattern in enumerate(patterns):
+        if not _PATTERN.fullmatch(pattern):
+            hint = 'write names or patterns as a list, without spaces or variables: [sensor, "alarms.*"]'
+            if pattern.lower().startswith(f"{SHARED}:"):
+                hint = f"leave `{SHARED}:` out: that is for stages, and this list says what other users may use"
+            declared.warn(("shared_topics", at), f"no topic can have the name `{pattern}`", hint)
 
 
 def check_partitions(declared: Declared, sections: Mapping[str, Topic], home: str) -> None:
