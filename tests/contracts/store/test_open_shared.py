@@ -12,7 +12,7 @@ import pytest
 from headworks.config.secrets import with_secrets
 from headworks.errors import Denied, Error, Refused, Unavailable
 from headworks.store import open_shared
-from headworks.store.postgresql.connections import beginning_with, name_of, parsed
+from headworks.store.postgresql.connections import name_of, parsed
 from support.store import asynchronous
 from support.store_postgresql import PostgresqlEngines
 
@@ -26,20 +26,6 @@ async def test_other_addresses_are_refused(address: str) -> None:
     with pytest.raises(Refused, match="cannot share a store at") as refused:
         await open_shared(address, "/headworks/plant")
     assert "hidden" not in str(refused.value)
-
-
-@pytest.mark.parametrize(
-    ("hosts", "server", "tried"),
-    [
-        ("a,b,c", ("b", "5432"), "b,c,a"),
-        ("a:1,a:2", ("a", "2"), "a:2,a:1"),
-        ("a:1,b", ("b", "5432"), "b,a:1"),
-        ("a,b", ("c", "5432"), "a,b"),
-        ("a:1", ("a", "1"), "a:1"),
-    ],
-)
-def test_the_server_that_answered_last_is_tried_first(hosts: str, server: tuple[str, str], tried: str) -> None:
-    assert name_of(beginning_with(server, parsed(f"postgresql://{hosts}/plant"))) == f"postgresql://{tried}/plant"
 
 
 def test_messages_name_the_server_only() -> None:

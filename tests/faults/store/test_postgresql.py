@@ -23,6 +23,8 @@ from headworks.store.postgresql import connections, follower
 from headworks.store.postgresql.engine import TABLES, Postgresql, PostgresqlOptions
 from headworks.store.postgresql.requests import end_request
 from support import store_workload
+from support.pgbouncer import pgbouncer
+from support.ports import free_port
 from support.postgresql import USER, postgresql
 from support.relay import relay
 from support.sizes import size
@@ -148,6 +150,19 @@ async def test_a_store_that_lost_commits_says_so(
         lease.release()
 
 
+@contextmanager
+def absent_standby(engines: PostgresqlEngines) -> Iterator[None]:
+    """Each commit waits for a synchronous standby, which is not there."""
+    engines.execute("ALTER SYSTEM SET synchronous_standby_names = 'absent'")
+    try:
+        engines.execute("SELECT pg_reload_conf()")
+        engines.execute("CHECKPOINT")  # commits wait once the process that does this has read the setting
+        yield
+    finally:
+        engines.execute("ALTER SYSTEM RESET synchronous_standby_names")
+        engines.execute("SELECT pg_reload_conf()")
+
+
 @pytest.mark.parametrize("setting", ["synchronous_commit=off", "synchronous_commit=local", "client_min_messages=error"])
 @asynchronous
 async def test_a_commit_that_a_failover_may_undo_is_unknown(
@@ -157,18 +172,35 @@ async def test_a_commit_that_a_failover_may_undo_is_unknown(
     engines = postgresql_engines
     waiting = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
     async with engines.open(f"{engines.database}?options=-c{quote(setting)}") as store:
-        engines.execute("ALTER SYSTEM SET synchronous_standby_names = 'absent'")
-        try:
-            engines.execute("SELECT pg_reload_conf()")
-            engines.execute("CHECKPOINT")  # commits wait once the process that does this has read the setting
+        with absent_standby(engines):
             writing = asyncio.create_task(store.put("/a", b"1"))
             await until(lambda: writing.done() or engines.execute(waiting), "the commit to wait")
             with pytest.raises(Unknown, match="standby"):
                 await writing
-        finally:
-            engines.execute("ALTER SYSTEM RESET synchronous_standby_names")
-            engines.execute("SELECT pg_reload_conf()")
         assert (await store.get("/a")).value == b"1"
+
+
+@asynchronous
+async def test_requests_for_leases_do_not_pile_up_behind_an_absent_standby(
+    postgresql_engines: PostgresqlEngines,
+) -> None:
+    """A session that waits for the standby does not notice that its client has given up."""
+    engines = postgresql_engines
+    busy = "SELECT pid FROM pg_stat_activity WHERE application_name = 'headworks' AND wait_event IS NOT NULL"
+    busy += " AND wait_event_type <> 'Client'"
+    async with engines.open() as store:
+        lease = await store.lease(60, keep=False)
+        with absent_standby(engines):
+            for _ in range(4):
+                for ask in (partial(store.lease, 60), lease.keep_alive):
+                    with pytest.raises(TimeoutError):
+                        await asyncio.wait_for(ask(), 0.1)
+            with pytest.raises(NotSent, match="locked for too long") as locked:
+                await store.lease(60)
+            assert len(engines.execute(locked.value.hint.partition(": ")[2])) == 2, "a grant and a renewal"
+            await until(lambda: len(engines.execute(busy)) == 2, "the other sessions to end")
+        await lease.keep_alive()
+        lease.release()
 
 
 @asynchronous
@@ -198,6 +230,45 @@ async def test_a_failover_that_loses_nothing_changes_nothing() -> None:
             assert (await store.status()).token.epoch == start.epoch
             leader.lease.release()
             await store.close()
+
+
+@pytest.mark.parametrize(
+    "old_is", ["gone", *(pytest.param(one, marks=pytest.mark.nightly) for one in ("standby", "read-only"))]
+)
+@asynchronous
+async def test_a_failover_behind_pgbouncers(old_is: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A PgBouncer accepts logins without its server, and tells each client what that server was at the first login."""
+    monkeypatch.setattr(connections, "ANSWER_S", 1.0)
+    with (
+        postgresql() as old,
+        postgresql(primary=old) as new,
+        pgbouncer(old.port, 3) as first,
+        pgbouncer(new.port, 3) as second,
+    ):
+        url = f"postgresql://{USER}@127.0.0.1:{second.port},127.0.0.1:{first.port}/postgres?connect_timeout=2"
+        store = Store(await Postgresql.open(lambda: url))
+        await asyncio.gather(store.put("/a", b"1"), store.get("/a"), store.get("/a"))
+        await until(lambda: new.ask("SELECT count(*) FROM pg_tables WHERE tablename = 'lease'") == "1", "the standby")
+        if old_is == "read-only":
+            old.ask("ALTER SYSTEM SET default_transaction_read_only = on")
+            old.ask("SELECT pg_reload_conf()")
+        else:
+            old.kill()
+        new.promote()
+        if old_is == "standby":  # and this process has not noticed that it was away
+            old.copy(new)
+            old.start()
+        await wait_for_async(partial(store.put, "/a", b"2"), "the new primary")
+        assert new.ask("SELECT encode(value, 'escape') FROM headworks.entry") == "2"
+        await store.close()
+
+
+@asynchronous
+async def test_an_address_without_a_primary_is_refused() -> None:
+    with postgresql() as primary, postgresql(primary=primary) as standby:
+        for hosts in (f"127.0.0.1:{standby.port}", f"127.0.0.1:{standby.port},127.0.0.1:{free_port()}"):
+            with pytest.raises(Unavailable, match=rf"127\.0\.0\.1:{standby.port} is a standby"):
+                await Postgresql.open(partial(str, f"postgresql://{USER}@{hosts}/postgres"))
 
 
 @pytest.mark.nightly

@@ -51,7 +51,15 @@ TABLES = Path(__file__).with_name("tables.sql")
 ABOUT = """
 SELECT current_setting('server_encoding'),
        to_regprocedure('headworks.commit_1(jsonb,bytea[],int,text,bigint,bigint)') IS NOT NULL"""
-BEAT = "SELECT headworks.beat_1(%s::bigint, %s::bigint, %s::float8)"
+# A session that waits for an absent standby does not notice that its client has gone, and keeps its locks. So a renewal
+# waits for the row of its lease, and a grant for a lock that all grants share, and both give up soon: else each attempt
+# would leave one more session behind, until the server has none left.
+BEAT = """
+WITH asked AS MATERIALIZED (
+  SELECT %s::bigint AS lease, %s::bigint AS beat, %s::float8 AS ttl_s, set_config('lock_timeout', '2s', true)
+), turn AS MATERIALIZED (
+  SELECT lease, beat, ttl_s, CASE WHEN ttl_s IS NOT NULL THEN pg_advisory_xact_lock(5210446133) END FROM asked
+) SELECT headworks.beat_1(lease, beat, ttl_s) FROM turn"""
 
 
 class PostgresqlOptions(msgspec.Struct, frozen=True, kw_only=True):

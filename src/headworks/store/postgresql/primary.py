@@ -1,0 +1,138 @@
+"""A connection to the primary: to that server of an address which accepts writes.
+
+A server counts only when it has answered a question. libpq's own choice goes by what it is told at the login; but a
+PgBouncer accepts logins without its server, and tells each client what that server was at the first login.
+
+Next: `connections.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import select
+import socket
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+import psycopg
+from psycopg import errors
+from psycopg.conninfo import conninfo_attempts_async, timeout_from_conninfo
+
+from headworks.store.postgresql.requests import Row
+
+READ_ONLY = "SELECT current_setting('transaction_read_only')"
+USUAL: dict[str, Any] = {  # unless the address says otherwise
+    "application_name": "headworks",
+    "connect_timeout": 5,
+    "tcp_user_timeout": 10_000,
+    "keepalives_idle": 10,
+    "keepalives_interval": 3,
+    "keepalives_count": 3,
+}
+
+
+class ServerConnection(psycopg.AsyncConnection[Row]):
+    """`in_doubt`: the server has stopped waiting for a standby, so a failover may undo the last commit."""
+
+    in_doubt = False
+    is_aborted = False
+    idle_since = 0.0
+
+    def notice(self, notice: errors.Diagnostic) -> None:
+        """What the server says beside its answers."""
+        if notice.source_function == "SyncRepWaitForLSN":
+            self.in_doubt = True
+
+    async def ask(self, statement: str, values: Sequence[Any], timeout_s: float) -> list[Row]:
+        """The rows of one statement. The connection is aborted when they are late, and closed when the caller stops
+        waiting. The driver would then wait some seconds for a silent server; so it gets a task of its own.
+        """
+        answer = asyncio.create_task(self._rows(statement, values))
+        answer.add_done_callback(lambda done: done.cancelled() or done.exception())
+        late = asyncio.get_running_loop().call_later(timeout_s, self.abort)
+        try:
+            return await asyncio.shield(answer)
+        except asyncio.CancelledError:
+            self.abort()
+            answer.add_done_callback(lambda _: self.pgconn.finish())
+            raise
+        finally:
+            late.cancel()
+
+    async def _rows(self, statement: str, values: Sequence[Any]) -> list[Row]:
+        cursor = self.cursor(binary=True)
+        await cursor.execute(statement.encode(), values)
+        return await cursor.fetchall()
+
+    def abort(self) -> None:
+        """End what is under way: it fails at once, without a word to the server."""
+        if not self.closed:
+            self.is_aborted = True
+            with socket.socket(fileno=os.dup(self.fileno())) as line, suppress(OSError):
+                line.shutdown(socket.SHUT_RDWR)
+
+    def is_usable(self) -> bool:
+        """Whether the next request may use it."""
+        is_idle = not self.closed and self.info.transaction_status == psycopg.pq.TransactionStatus.IDLE
+        return is_idle and not (self.in_doubt or self.is_aborted)
+
+    def is_stale(self) -> bool:
+        """Whether the server has said something unasked: most likely that it ends the connection."""
+        poll = select.poll()
+        poll.register(self.fileno(), select.POLLIN)
+        return bool(poll.poll(0))
+
+
+class Primary:
+    """Tries first the server that was the primary last. After a failover each new connection would otherwise wait for a
+    machine that may be switched off, longer than the renewal of a lease may take.
+    """
+
+    def __init__(self) -> None:
+        self._last: tuple[object, ...] = ()
+
+    async def connect(self, address: dict[str, Any]) -> ServerConnection:
+        """Raises `psycopg.Error`, which says of each server why it does not do."""
+        options = {**USUAL, **address, "client_encoding": "UTF8"}
+        if "service" in options:  # only libpq knows the servers in that file
+            options.setdefault("target_session_attrs", "read-write")
+        reasons: list[str] = []
+        for attempt in sorted(await conninfo_attempts_async(options), key=lambda one: _server(one) != self._last):
+            try:
+                connection = await _connect(attempt)
+            except psycopg.Error as error:
+                reasons.append(first_line(error))
+            else:
+                self._last = _server(attempt)
+                return connection
+        raise psycopg.OperationalError("; ".join(dict.fromkeys(reasons)))
+
+
+def first_line(error: psycopg.Error) -> str:
+    """What an error says, for a message."""
+    return " ".join(str(error).split("\n")[0].split()).removeprefix("connection failed: ")
+
+
+def _server(attempt: dict[str, Any]) -> tuple[object, ...]:
+    return tuple(attempt.get(name) for name in ("host", "hostaddr", "port"))
+
+
+async def _connect(attempt: dict[str, Any]) -> ServerConnection:
+    name = ":".join(str(part) for part in (attempt.get("host") or "the server", attempt.get("port")) if part)
+    try:  # prepared statements do not survive a pool
+        connection = await ServerConnection.connect(**attempt, autocommit=True, prepare_threshold=None)
+    except errors.ConnectionTimeout as error:
+        raise psycopg.OperationalError(f"{name}: {error}") from error
+    connection.add_notice_handler(connection.notice)
+    try:
+        rows = await connection.ask(READ_ONLY, (), timeout_from_conninfo(attempt))
+    except psycopg.Error as error:
+        await connection.close()
+        reason = "no answer in time" if connection.is_aborted else first_line(error)
+        raise psycopg.OperationalError(f"{name}: {reason}") from error
+    if rows != [("off",)]:
+        await connection.close()
+        raise psycopg.OperationalError(f"{name} is a standby, or read-only")
+    return connection
