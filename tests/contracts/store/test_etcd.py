@@ -24,7 +24,7 @@ from headworks.store.etcd import identity
 from headworks.store.etcd.engine import Etcd
 from headworks.store.etcd.gateway import Gateway
 from headworks.store.etcd.messages import StatusAnswer
-from support.etcd import etcd_cluster
+from support.etcd import Member, etcd_cluster
 from support.kafka_cluster import make_certificates
 from support.store import asynchronous, history, told, upto
 from support.store_etcd import EtcdEngines, opened
@@ -226,23 +226,46 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
+def enable_users(member: Member) -> None:
+    for words in (
+        ("user", "add", f"root:{PASSWORD}"),
+        ("user", "grant-role", "root", "root"),
+        ("role", "add", "plant"),
+        ("role", "grant-permission", "plant", "--prefix=true", "readwrite", "/plant/"),
+        ("user", "add", f"headworks:{PASSWORD}"),
+        ("user", "grant-role", "headworks", "plant"),
+        ("auth", "enable"),
+    ):
+        member.run(*words)
+    member.login = (*member.login, "--user", f"root:{PASSWORD}")
+
+
+@asynchronous
+async def test_a_login_outlives_the_start_of_user_accounts_and_a_restore(tmp_path: Path) -> None:
+    """A token names a place in etcd's log. The restored cluster would wait until its log is that long."""
+    with etcd_cluster(options=QUICK_LOGIN) as cluster:
+        (member,) = cluster.members
+        async with opened(cluster.address("plant").replace("//", f"//headworks:{quote(PASSWORD, safe='')}@")) as store:
+            lease = await store.lease(60, keep=False)
+            await asyncio.gather(*(store.put(f"/{number}", b"1") for number in range(200)))
+            enable_users(member)
+            await lease.keep_alive()
+            await store.put("/a", b"kept")
+            member.run("snapshot", "save", str(tmp_path / "snapshot"))
+            member.kill()
+            member.restore(tmp_path / "snapshot")
+            cluster.start()
+            assert (await store.get("/a")).value == b"kept"
+            lease.release()
+
+
 @asynchronous
 async def test_logging_in_with_a_password(certificates: Path) -> None:
     """The user may do everything below the root of the store, and nothing else."""
     files = ("--cert-file", f"{certificates}/node.crt", "--key-file", f"{certificates}/node.key")
     with etcd_cluster(options=(*files, *QUICK_LOGIN), login=("--cacert", f"{certificates}/ca.pem")) as cluster:
         (member,) = cluster.members
-        for words in (
-            ("user", "add", f"root:{PASSWORD}"),
-            ("user", "grant-role", "root", "root"),
-            ("role", "add", "plant"),
-            ("role", "grant-permission", "plant", "--prefix=true", "readwrite", "/plant/"),
-            ("user", "add", f"headworks:{PASSWORD}"),
-            ("user", "grant-role", "headworks", "plant"),
-            ("auth", "enable"),
-        ):
-            member.run(*words)
-        member.login = (*member.login, "--user", f"root:{PASSWORD}")
+        enable_users(member)
         plain = f"127.0.0.1:{member.port}/plant?ca={certificates}/ca.pem"
         address = f"etcd://headworks:{quote(PASSWORD, safe='')}@{plain}"
         async with opened(address) as store:
@@ -255,6 +278,9 @@ async def test_logging_in_with_a_password(certificates: Path) -> None:
             cluster.start()  # it has forgotten who was logged in
             rev = await store.put("/b", b"2")
             assert told(await upto(changes, rev))[-1] == (rev, [("/b", b"2")])
+            for word in ("disable", "enable"):  # ends all logins, as their age does
+                member.run("auth", word)
+            await lease.keep_alive()  # newer versions refuse that, in another form than other requests
             await lease.revoke()
             assert [entry.key for entry in (await store.list("/")).entries] == ["/b"]
         for wrong, message in (
@@ -269,15 +295,35 @@ async def test_logging_in_with_a_password(certificates: Path) -> None:
             await Etcd.open(lambda: f"etcd://127.0.0.1:{member.port}/plant?tls=true")
 
 
+@pytest.mark.nightly
+@asynchronous
+async def test_members_whose_certificates_are_for_servers_only(certificates: Path, tmp_path: Path) -> None:
+    """The gateway of a member is a client of that member, and shows its certificate."""
+    (tmp_path / "usage").write_text("subjectAltName=IP:127.0.0.1\nextendedKeyUsage=serverAuth\n")
+    sign = f"openssl x509 -req -in node.csr -CA ca.pem -CAkey ca.key -extfile {tmp_path}/usage -out server.crt"
+    subprocess.run(sign.split(), cwd=certificates, check=True, capture_output=True)
+    options, login, address = with_certificates(certificates, "server.crt")
+    with etcd_cluster(options=options, login=login) as cluster, pytest.raises(Error) as refused:
+        await Etcd.open(lambda: cluster.address("plant") + address)
+    assert "clientAuth" in refused.value.hint, refused.value
+
+
+def with_certificates(folder: Path, of_member: str) -> tuple[list[str], list[str], str]:
+    """The options of etcd, those of etcdctl, and the end of the address."""
+    names = {"cert-file": of_member, "key-file": "node.key", "trusted-ca-file": "ca.pem"}
+    files = [word for option, name in names.items() for word in (f"--{option}", f"{folder}/{name}")]
+    ours = {"cacert": "ca.pem", "cert": "client.crt", "key": "client.key"}
+    login = [word for option, name in ours.items() for word in (f"--{option}", f"{folder}/{name}")]
+    address = f"?ca={folder}/ca.pem&certificate={folder}/client.crt&key={folder}/client.key"
+    return [*files, "--client-cert-auth", *QUICK_LOGIN], login, address
+
+
 @asynchronous
 async def test_certificates_of_clients(certificates: Path) -> None:
-    names = {"cert-file": "node.crt", "key-file": "node.key", "trusted-ca-file": "ca.pem"}
-    files = [word for option, name in names.items() for word in (f"--{option}", f"{certificates}/{name}")]
-    ours = {"cacert": "ca.pem", "cert": "client.crt", "key": "client.key"}
-    login = [word for option, name in ours.items() for word in (f"--{option}", f"{certificates}/{name}")]
-    with etcd_cluster(options=(*files, "--client-cert-auth", *QUICK_LOGIN), login=login) as cluster:
+    options, login, ours = with_certificates(certificates, "node.crt")
+    with etcd_cluster(options=options, login=login) as cluster:
         address = f"{cluster.address('plant')}?ca={certificates}/ca.pem"
-        with_ours = f"{address}&certificate={certificates}/client.crt&key={certificates}/client.key"
+        with_ours = cluster.address("plant") + ours
         async with opened(with_ours) as store:
             changes = store.watch("/")
             rev = await store.put("/a", b"1")

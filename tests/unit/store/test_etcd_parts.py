@@ -10,7 +10,7 @@ from headworks.errors import Refused
 from headworks.store.errors import Unknown
 from headworks.store.etcd.address import EtcdAddress, EtcdMember
 from headworks.store.etcd.engine import version_fault
-from headworks.store.etcd.messages import error_of
+from headworks.store.etcd.messages import LoginNeeded, error_of
 
 
 def test_an_address_with_everything() -> None:
@@ -71,6 +71,20 @@ def test_files_that_are_no_certificates(tmp_path: Path) -> None:
 def test_versions_with_known_faults(version: str, advice: str) -> None:
     assert version_fault(version).endswith(f"install {advice} or newer" if advice else "")
     assert bool(version_fault(version)) == bool(advice)
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        b'{"error":"etcdserver: invalid auth token","message":"etcdserver: invalid auth token","code":16}',
+        b'{"code":16,"message":"etcdserver: invalid auth token"}',
+        b'{"error":{"grpc_code":16,"http_code":401,"message":"etcdserver: invalid auth token"}}',
+        b'{"error":{"code":16,"message":"etcdserver: invalid auth token"}}',
+    ],
+    ids=["3.5", "3.6", "stream of 3.5", "stream of 3.6"],
+)
+def test_a_login_that_has_ended_in_each_form(body: bytes) -> None:
+    assert isinstance(error_of(401, body), LoginNeeded)
 
 
 @pytest.mark.parametrize(("status", "is_unknown"), [(413, False), (500, True), (502, True), (504, True), (524, True)])

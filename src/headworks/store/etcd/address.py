@@ -22,6 +22,7 @@ from urllib.parse import parse_qsl, unquote
 from msgspec import Struct
 
 from headworks.errors import Refused
+from headworks.store.tls import client_context
 
 SCHEME = "etcd://"
 PORT = 2379
@@ -86,16 +87,7 @@ class EtcdAddress(Struct, frozen=True):
         """How to encrypt, or None."""
         if not self.tls:
             return None
-        try:
-            context = ssl.create_default_context(cafile=self.ca or None)
-            context.check_hostname = self.check_host
-            if self.certificate:
-                context.load_cert_chain(self.certificate, self.key, password="")  # else it would ask the terminal
-        except (OSError, ssl.SSLError) as error:
-            files = ", ".join(filter(None, (self.ca, self.certificate, self.key)))
-            reason = getattr(error, "reason", None) or error.strerror or "they are no certificates"
-            raise Refused(f"cannot use the certificates for etcd: {reason}", hint=f"look at {files}") from error
-        return context
+        return client_context("etcd", self.ca, self.certificate, self.key, check_host=self.check_host)
 
 
 def _member(text: str) -> EtcdMember:

@@ -23,10 +23,13 @@ from headworks.errors import Denied, Error, Unavailable
 from headworks.store.errors import NotSent, Unknown
 from headworks.store.etcd.address import EtcdAddress, EtcdMember
 from headworks.store.etcd.connection import EtcdConnection
-from headworks.store.etcd.messages import EtcdRequest, Login, LoginAnswer, LoginNeeded, error_of
+from headworks.store.etcd.messages import EtcdRequest, Login, LoginAnswer, LoginNeeded, NoAccounts, error_of
+from headworks.store.tls import reason_of
 
 ATTEMPT_S = 2.0  # for a connection, and for an answer that can also be had from another member
 LOGIN = "/v3/auth/authenticate"
+# The gateway of a member is a client of that member, and shows the member's certificate.
+OWN_CLIENT = "if this lasts: the members' own certificates need the usage clientAuth, and a signer that they trust"
 PAUSE_S = 0.1  # after none of the members could be reached
 # What breaks a connection, or says that no gateway is there. A TimeoutError is an OSError.
 BROKEN = (OSError, EOFError, ValueError, asyncio.LimitOverrunError, msgspec.MsgspecError)
@@ -46,7 +49,7 @@ class Gateway:
         self._member = self._members[0]
         self._idle: list[EtcdConnection] = []
         self._free = asyncio.Semaphore(requests_max)
-        self._token: str | None = None  # empty: there is no user
+        self._token: str | None = None  # empty: there is no user, or etcd has no accounts
 
     async def repeat(self, path: str, request: EtcdRequest, kind: type[A], timeout_s: float) -> A:
         """The answer to a request that may be repeated. Raises `Unavailable` when no member gives one in time."""
@@ -71,10 +74,10 @@ class Gateway:
         try:
             return await self._exchange(path, msgspec.json.encode(request), kind, deadline)
         except LoginNeeded:
-            has_user, self._token = self._token != "", None
-            if not has_user:
+            self._token = None
+            if not self._address().user:
                 raise
-            # The login was too old, and the request did nothing.
+            # The login was too old, or etcd has had no accounts so far, and the request did nothing.
             return await self._exchange(path, msgspec.json.encode(request), kind, deadline)
         finally:
             self._free.release()
@@ -110,7 +113,10 @@ class Gateway:
         connection = await self._connect(deadline)
         async with self._unbroken(connection, deadline):
             await self._begin(connection, path, body)
-            answer = msgspec.json.decode(await connection.body(), type=kind, strict=False)
+            text = await connection.body()
+            if text.startswith(b'{"error"'):  # a stream, such as that of keepalives, may fail after its status
+                raise error_of(200, text)
+            answer = msgspec.json.decode(text, type=kind, strict=False)
         self._idle.append(connection)
         return answer
 
@@ -125,12 +131,18 @@ class Gateway:
         if not address.user:
             return ""
         login = msgspec.json.encode(Login(address.user, address.password))
-        await self._check(connection, await connection.send(LOGIN, login, ""))
+        try:
+            await self._check(connection, await connection.send(LOGIN, login, ""))
+        except NoAccounts:
+            return ""
         return msgspec.json.decode(await connection.body(), type=LoginAnswer, strict=False).token
 
     async def _check(self, connection: EtcdConnection, status: int) -> None:
         if status != 200:
-            raise error_of(status, await connection.body())
+            error = error_of(status, await connection.body())
+            if isinstance(error, Unknown) and self._address().certificate:
+                error.hint = error.hint or OWN_CLIENT
+            raise error
 
     async def _connect(self, deadline: float) -> EtcdConnection:
         """A connection to the present member, or to the next one that can be reached."""
@@ -168,6 +180,7 @@ class Gateway:
                 raise
             connection.close()
             self._next(connection.member)
+            self._token = None  # a cluster that was restored answers nothing to a token that is newer than its log
             if isinstance(error, ssl.SSLError) and "ALERT" in (error.reason or ""):
                 raise self._distrusted(
                     connection.member, error
@@ -185,5 +198,5 @@ class Gateway:
     def _distrusted(self, member: EtcdMember, error: ssl.SSLError) -> Denied:
         """One end does not accept the certificate of the other."""
         self._tls = self._address().tls_context()
-        reason = getattr(error, "verify_message", "") or (error.reason or str(error)).replace("_", " ").lower()
-        return Denied(f"cannot connect to etcd at {member}: {reason}", hint="look at the certificates in its address")
+        told = f"cannot connect to etcd at {member}: {reason_of(error)}"
+        return Denied(told, hint="look at the certificates in its address")

@@ -174,8 +174,15 @@ class Changes(EtcdAnswer):
 
 
 class Fault(Struct):
+    """The fault of a stream is inside `error`; before etcd 3.6 its code is `grpc_code`."""
+
     message: str = ""
     code: int = 2
+    grpc_code: int = 0
+    error: Fault | str | None = None
+
+    def __post_init__(self) -> None:
+        self.code = self.grpc_code or self.code
 
 
 class WatchAnswer(Struct):
@@ -187,12 +194,17 @@ class LoginNeeded(Denied):
     """etcd does not know this login any more, or there was none. Nothing happened."""
 
 
+class NoAccounts(Refused):
+    """etcd needs no login."""
+
+
 def error_of(status: int, body: bytes) -> Error:
-    """What an answer other than 200 means. Everything but `Unknown` and `QuotaExceeded` says that nothing happened."""
+    """What an answer with a fault means. Everything but `Unknown` and `QuotaExceeded` says that nothing happened."""
     try:
         fault = msgspec.json.decode(body, type=Fault)
     except msgspec.MsgspecError:
         return _error_of_text(status, body.decode(errors="replace").strip()[:200])
+    fault = fault.error if isinstance(fault.error, Fault) else fault
     said = fault.message.removeprefix("etcdserver: ")
     match fault.code:
         case 3 if "too large" in said or "too many" in said:
@@ -218,6 +230,8 @@ def error_of(status: int, body: bytes) -> Error:
             return NotSent(f"cannot write to etcd: {said}")
         case 11 if "compacted" in said:
             return Compacted(f"cannot read that revision: {said}")
+        case 9 if "authentication is not enabled" in said:
+            return NoAccounts(f"cannot log in to etcd: {said}")
         case 9 | 11:
             return Refused(f"cannot use etcd: {said}")
     return Unknown(f"cannot tell what became of a request to etcd: {said}")
@@ -229,7 +243,8 @@ def _error_of_text(status: int, text: str) -> Error:
         hint = "use one without it, or log in with a user and a password alone"
         return Denied("cannot use a certificate with a common name: etcd has user accounts", hint=hint)
     if status == 404:
-        return Refused("cannot use etcd: it has no JSON gateway", hint="start it with --enable-grpc-gateway=true")
+        hint = "start it with --enable-grpc-gateway=true, or write `enable-grpc-gateway: true` in its --config-file"
+        return Refused("cannot use etcd: it has no JSON gateway", hint=hint)
     if status >= 500:
         return Unknown(f"cannot tell what became of a request to etcd: {text}")
     return Unavailable(f"cannot use etcd: it answered with status {status}: {text}")
