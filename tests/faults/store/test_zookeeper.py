@@ -7,13 +7,16 @@ from __future__ import annotations
 import asyncio
 import itertools
 import shutil
+import subprocess
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from functools import partial
+from pathlib import Path
 
 import pytest
+from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 
-from headworks.errors import Denied, Unavailable
+from headworks.errors import Denied, Refused, Unavailable
 from headworks.store import Delete, Put, Store, open_shared
 from headworks.store.errors import Compacted, HistoryLost
 from headworks.store.zookeeper import history as past
@@ -129,6 +132,57 @@ async def test_a_login_protects_what_it_writes(server: Ensemble) -> None:
         for url in (server.url(path), server.url(path, f"{USER}:wrong@") + query):
             with pytest.raises(Denied, match=r"^cannot "):
                 await Zookeeper.open(partial(str, url), options)
+
+
+@asynchronous
+async def test_a_login_that_came_too_late_is_told(server: Ensemble, caplog: pytest.LogCaptureFixture) -> None:
+    """ZooKeeper gives a znode its permissions when it is created."""
+    login = f"{USER}:{PASSWORD}@"
+    for path, first in (("/late/yes", ""), ("/late/no", login)):
+        caplog.clear()
+        for url in (server.url(path, first), server.url(path, login)):
+            await (await Zookeeper.open(partial(str, url))).close()
+        assert ("was created without a login" in caplog.text) == (not first)
+
+
+@pytest.mark.parametrize("path", ["/plant", ""])
+@asynchronous
+async def test_a_path_that_an_administrator_has_prepared(engines: ZookeeperEngines, path: str) -> None:
+    """The user owns this path, and may create or delete nothing beside it."""
+    with engines.client() as client:
+        mine = [make_digest_acl(USER, PASSWORD, all=True)]
+        client.ensure_path(engines.root)
+        client.create(engines.root + (path or "/headworks"), acl=mine)
+        client.set_acls(engines.root, [make_acl("world", "anyone", read=True, admin=True)])
+        try:
+            store = await open_shared(engines.server.url(engines.root + path, f"{USER}:{PASSWORD}@"), "/headworks/a")
+            await store.put("/a", b"1")
+            assert await store.delete("/a")
+            await store.put("/a", b"2")
+            assert (await store.get("/a")).value == b"2"
+            await store.close()
+            with pytest.raises(Denied, match="does not allow it"):
+                await open_shared(engines.server.url(f"{engines.root}/other", f"{USER}:{PASSWORD}@"), "/headworks/a")
+        finally:
+            client.set_acls(engines.root, OPEN_ACL_UNSAFE)
+
+
+@asynchronous
+async def test_the_authority_in_the_address_is_the_only_one(
+    server: Ensemble, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The machine trusts the authority that has signed the server's certificate."""
+    ours, other = f"{server.folder}/ca.pem", f"{tmp_path}/other.pem"
+    make = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=other -keyout key -out"
+    subprocess.run([*make.split(), other], cwd=tmp_path, check=True, capture_output=True)
+    monkeypatch.setenv("SSL_CERT_FILE", ours)
+    url = server.tls_url("/authority")
+    store = Store(await Zookeeper.open(lambda: url.replace(f"ca={ours}", "tls=true"), ZookeeperOptions(timeout_s=30.0)))
+    await store.close()
+    with pytest.raises(Unavailable, match=r"certificate of 127\.0\.0\.1 is not accepted: .*(issuer|self.signed)"):
+        await Zookeeper.open(lambda: url.replace(ours, other) + "&check_host=false", ZookeeperOptions(timeout_s=1.5))
+    with pytest.raises(Refused, match="cannot use the certificates for ZooKeeper: No such file"):
+        await Zookeeper.open(lambda: url.replace(ours, f"{tmp_path}/absent.pem"))
 
 
 @asynchronous

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ssl
+
 import pytest
 
 from headworks.errors import Refused
@@ -12,15 +14,20 @@ def test_all_parts() -> None:
     found = ZookeeperAddress.parse("zookeeper://me:p%40ss%2F@k1:1,[::1]:2,k3/a/b/?ca=/x/ca.pem&certificate=/x/me.pem")
     assert (found.hosts, found.root, found.user, found.password) == ("k1:1,[::1]:2,k3", "/a/b", "me", "p@ss/")
     options = found.options()
-    assert (options["ca"], options["certfile"], options["keyfile"]) == ("/x/ca.pem", "/x/me.pem", "/x/me.pem")
-    assert options["use_ssl"]
-    assert options["check_hostname"]
     assert options["auth_data"] == [("digest", "me:p@ss/")]
     assert "p@ss" not in repr(found)
 
 
 def test_the_least() -> None:
-    assert ZookeeperAddress.parse("zookeeper://k1").options() == {"hosts": "k1"}
+    found = ZookeeperAddress.parse("zookeeper://k1")
+    assert found.options() == {"hosts": "k1"}
+    assert found.tls_context() is None
+
+
+@pytest.mark.parametrize(("more", "check_host"), [("", True), ("&check_host=false", False)])
+def test_tls_checks_the_host_unless_told_not_to(more: str, check_host: bool) -> None:
+    context = ZookeeperAddress.parse(f"zookeeper://k1?tls=true{more}").tls_context()
+    assert context and (context.verify_mode, context.check_hostname) == (ssl.CERT_REQUIRED, check_host)
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ Next: `session.py`.
 
 from __future__ import annotations
 
+import ssl
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
@@ -22,9 +23,10 @@ from kazoo.security import make_acl
 from msgspec import Struct
 
 from headworks.errors import Refused
+from headworks.store.tls import client_context
 
 SCHEME = "zookeeper://"
-FILES = {"ca": "ca", "certificate": "certfile", "key": "keyfile"}  # ours, kazoo's
+FILES = ("ca", "certificate", "key")
 SETTINGS = {"tls", "check_host", "auth", *FILES}
 HINT = "write zookeeper://HOST:PORT,HOST:PORT/PATH"
 
@@ -61,14 +63,16 @@ class ZookeeperAddress(Struct, frozen=True):
         root = "/".join(part for part in unquote(root).split("/") if part)
         return cls(hosts, f"/{root}" if root else "", unquote(user), unquote(password), settings)
 
+    def tls_context(self) -> ssl.SSLContext | None:
+        """How to encrypt, or None."""
+        ca, certificate, key = (self.settings.get(name, "") for name in FILES)
+        if self.settings.get("tls") != "true" and self.settings.keys().isdisjoint(FILES):
+            return None
+        return client_context("ZooKeeper", ca, certificate, key, check_host=self.settings.get("check_host") != "false")
+
     def options(self) -> dict[str, Any]:
-        """What kazoo's client takes."""
-        files = {theirs: self.settings[ours] for ours, theirs in FILES.items() if ours in self.settings}
-        if "certfile" in files:
-            files.setdefault("keyfile", files["certfile"])
-        options: dict[str, Any] = {"hosts": self.hosts, **files}
-        if files or self.settings.get("tls") == "true":
-            options |= {"use_ssl": True, "check_hostname": self.settings.get("check_host") != "false"}
+        """What kazoo's client takes. Not TLS: kazoo would trust the authorities of the system beside `ca`."""
+        options: dict[str, Any] = {"hosts": self.hosts}
         if not self.user:
             return options
         options["default_acl"] = [make_acl("auth", "", all=True)]

@@ -12,8 +12,10 @@ The promises are in `store/engine.py`. Next: `sequencer.py`.
 from __future__ import annotations
 
 import asyncio
+import logging
 import secrets
 from collections.abc import AsyncGenerator, Callable
+from contextlib import suppress
 from typing import Self, TypeVar
 
 from kazoo.exceptions import ConnectionLoss, NodeExistsError, NoNodeError
@@ -47,7 +49,12 @@ from headworks.store.zookeeper.session import Create, Rejected, SetData, Zookeep
 
 TIMEOUT_S = 15.0  # long enough for an ensemble that elects another leader
 RETRY_S = 0.02
+UNPROTECTED = (
+    "the store in ZooKeeper was created without a login, so every client may change it; "
+    "to protect it, write another path into its address"
+)
 
+log = logging.getLogger("headworks")
 T = TypeVar("T")
 
 
@@ -84,6 +91,8 @@ class Zookeeper:
         try:
             async with asyncio.timeout(options.timeout_s):
                 await engine._sequencer.open()
+                if ZookeeperAddress.parse(address()).user:
+                    await engine._check_protection()
         except BaseException as error:
             await engine.close()
             if isinstance(error, TimeoutError):
@@ -201,5 +210,11 @@ class Zookeeper:
                     raise refusal(reason) from None
                 raise LeaseNotFound(f"cannot keep the lease {lease}: it ended", hint="ask for a new one") from None
 
+    async def _check_protection(self) -> None:
+        """A znode gets its permissions when it is created, so a later login protects nothing."""
+        with suppress(ConnectionLoss):
+            if await self._session.is_open_to_all(self._log.head_path):
+                log.warning("%s", UNPROTECTED)
+
     def _silence(self, timeout_s: float) -> str:
-        return self._session.refusal or f"no answer from ZooKeeper in {timeout_s:g} s"
+        return self._session.obstacle or f"no answer from ZooKeeper in {timeout_s:g} s"

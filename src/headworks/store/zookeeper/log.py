@@ -132,7 +132,7 @@ class ZookeeperLog:
     async def _create(self) -> None:
         """Of several processes that do this at the same time, one succeeds."""
         for path in parents(self.folder):
-            if path != "/":
+            if path != "/" and not await self._session.exists(path):  # its parent may be closed to this user
                 await self._ignore_existing(Create(path, shared=path != self.root))
         folders = [Create(f"{self.folder}/{name}") for name in ("log", "parts", "leases", "turn")]
         head = Create(self.head_path, msgspec.json.encode(Head(uuid.uuid4().hex)))

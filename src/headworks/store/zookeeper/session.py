@@ -20,7 +20,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import select
+import ssl
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, TypeAlias
 
 from kazoo.client import KazooClient
@@ -44,10 +46,11 @@ from kazoo.exceptions import (
 from kazoo.handlers.threading import SequentialThreadingHandler
 from kazoo.protocol.states import KazooState, KeeperState
 from kazoo.retry import KazooRetry
-from kazoo.security import OPEN_ACL_UNSAFE
+from kazoo.security import OPEN_ACL_UNSAFE, Permissions
 from msgspec import Struct
 
-from headworks.errors import Denied, Error, Unavailable
+from headworks.errors import Denied, Error, Refused, Unavailable
+from headworks.store.tls import reason_of
 from headworks.store.zookeeper.address import ZookeeperAddress
 
 SESSION_S = 6.0  # servers allow at least two of their ticks, which are usually of two seconds
@@ -134,9 +137,12 @@ class _Answer:
 class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
     """How kazoo waits, connects and reports. All that it reports to is quick, so no thread of its own is needed."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, address: ZookeeperAddress) -> None:
         super().__init__()
         self._loop = loop
+        self._address = address
+        self._tls = address.tls_context()
+        self.distrust = ""  # why the last handshake has failed
 
     def start(self) -> None:
         self._running = True
@@ -150,8 +156,18 @@ class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
     def dispatch_callback(self, callback: Any) -> None:
         callback.func(*callback.args)
 
-    def create_connection(self, *args: Any, **options: Any) -> Any:
-        return super().create_connection(*args, **{**options, "timeout": min(options["timeout"], CONNECT_S)})
+    def create_connection(self, address: tuple[str, int], timeout: float, hostname: str = "", **_: object) -> Any:
+        line = super().create_connection(address, timeout=min(timeout, CONNECT_S))
+        self.distrust = ""
+        if self._tls is None:
+            return line
+        with suppress(Refused):  # the files may be new ones; while they are being replaced, the old ones do
+            self._tls = self._address.tls_context() or self._tls
+        try:
+            return self._tls.wrap_socket(line, server_hostname=hostname or address[0])
+        except ssl.SSLCertVerificationError as error:
+            self.distrust = f"the certificate of {hostname or address[0]} is not accepted: {reason_of(error)}"
+            raise
 
     def select(
         self, read: Sequence[Any], write: Sequence[Any], _: object, timeout: float | None = None
@@ -187,6 +203,11 @@ class ZookeeperSession:
         """The number of the session, which owns ephemeral znodes."""
         return self._id[0] if self._id else 0
 
+    @property
+    def obstacle(self) -> str:
+        """Why there is no connection, if that is known."""
+        return self.refusal or str(self._client.handler.distrust)
+
     async def ready(self) -> None:
         """Return when there is a connection."""
         await self._connected.wait()
@@ -198,6 +219,18 @@ class ZookeeperSession:
     def children(self, path: str, changed: Callable[[], None] | None = None) -> asyncio.Future[list[str]]:
         """The names below a znode."""
         return self._future(lambda: self._client.get_children_async(path, watch=self._watch(changed)))
+
+    async def exists(self, path: str) -> bool:
+        """Whether there is such a znode, also one that this user may not read."""
+        try:
+            return await self._future(lambda: self._client.exists_async(path)) is not None
+        except Denied:  # newer versions say this, and only of a znode that is there
+            return True
+
+    async def is_open_to_all(self, path: str) -> bool:
+        """Whether a client without a login may change this znode."""
+        rules, _ = await self._future(lambda: self._client.get_acls_async(path))
+        return any(rule.id.scheme == "world" and rule.perms & Permissions.WRITE for rule in rules)
 
     async def multi(self, changes: Sequence[Change]) -> list[Any]:
         """Make all changes or, with `Rejected`, none. Returns what ZooKeeper says about each."""
@@ -243,9 +276,9 @@ class ZookeeperSession:
         return None if changed is None else lambda event: _call(self._loop, changed)
 
     def _start(self) -> Any:
-        handler = _Handler(self._loop)
-        again = KazooRetry(max_tries=-1, delay=0.05, max_delay=1.0, sleep_func=handler.sleep_func)
         address = self._address()
+        handler = _Handler(self._loop, address)
+        again = KazooRetry(max_tries=-1, delay=0.05, max_delay=1.0, sleep_func=handler.sleep_func)
         self.hosts = address.hosts
         client = KazooClient(
             timeout=SESSION_S,

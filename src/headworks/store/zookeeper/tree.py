@@ -14,7 +14,7 @@ from __future__ import annotations
 import re
 from urllib.parse import quote, unquote
 
-from kazoo.exceptions import NodeExistsError, NoNodeError, NotEmptyError
+from kazoo.exceptions import NoAuthError, NodeExistsError, NoNodeError, NotEmptyError
 
 from headworks.store.zookeeper.draft import Draft
 from headworks.store.zookeeper.session import Change, Create, Remove, SetData
@@ -58,11 +58,13 @@ class ReadableTree:
         match change, reason:
             case Create(), NodeExistsError():
                 self._found[path] = True
+            case Create(), NoAuthError() if path not in self._found:  # said first, also of a znode that is there
+                self._found[path] = True
             case Create(), NoNodeError():
                 self._found[path.rpartition("/")[0]] = False
             case ((SetData() | Remove()), NoNodeError()):
                 self._found[path] = False
-            case Remove(), NotEmptyError():
+            case Remove(), (NotEmptyError() | NoAuthError()):
                 self._shared.add(path)
             case _:
                 return False
