@@ -11,12 +11,14 @@
 # Each step looks first whether it is done, so this can be repeated at any time, also after it was interrupted. Headworks
 # comes from the folder `wheels` beside this file, or else from the clone that this file is in. Without internet the
 # folder `debs` has the packages that the machine lacks. A node has all of this for the next one, in /opt/headworks.
+# What does not fit this machine comes from its own package sources, and from the package index of pip.
 set -eu
 umask 022
 unset HEADWORKS_HOME HEADWORKS_NODE
 
 here=$(dirname -- "$(readlink -f -- "$0")")
 place=/opt/headworks      # the program, and what the next machine needs
+work=$place/new           # only while this runs
 home=/var/lib/headworks   # the data of the platform
 user=headworks
 packages="python3 python3-venv nginx libnginx-mod-stream"
@@ -24,6 +26,7 @@ extras="avro,kafka,postgresql,redis,zookeeper"  # the clients of all engines
 
 say() { printf '%s\n' "$@"; }
 die() { printf 'boot.sh: %s\n' "$*" >&2; exit 1; }
+indented() { say "$@" | sed 's/^ */    /'; }
 hw() { "$place/env/bin/hw" --home "$home" "$@"; }
 
 missing() {  # which packages
@@ -32,28 +35,104 @@ missing() {  # which packages
     done
 }
 
+check_python() {
+    python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' ||
+        die "cannot use $(python3 -V): Headworks needs 3.11, which Debian 12 and Ubuntu 24.04 have"
+}
+
+apt_install() {  # options; what is missing, and what an interrupted installation lacks
+    # shellcheck disable=SC2046  # words
+    LC_ALL=C apt-get -q -y -o DPkg::Lock::Timeout=600 --no-install-recommends --no-remove --fix-broken "$@" \
+        install $(missing)
+}
+
+unmask_nginx() {
+    if [ "$(systemctl is-enabled nginx 2>/dev/null)" = masked ]; then
+        systemctl unmask --quiet nginx
+        systemctl disable --quiet nginx 2>/dev/null || :
+    fi
+}
+
+carry_out() {  # options with which apt has made $work/plan; if that fails, the new packages are removed again
+    # The package of nginx would serve port 80 at once. Who wants that calls `systemctl enable --now nginx`.
+    command -v nginx >/dev/null || systemctl mask --quiet nginx 2>/dev/null || :
+    apt_install "$@" > "$work/log" 2>&1 && return
+    awk '$1 == "Inst" && $3 !~ /^\[/ { print $2 }' "$work/plan" | xargs -r dpkg --remove >/dev/null 2>&1 || :
+    dpkg --configure -a >/dev/null 2>&1 || :
+    tail -n 15 "$work/log"
+    return 1
+}
+
+reason() {  # FILE with what apt has printed
+    awk '/^[^ ]/ { shown = /unmet dependencies:|REMOVED:|^[EW]: / } shown' "$1"
+    return 1
+}
+
+from_debs() {  # apt knows these files and no other source, and takes those that it needs. Prints why not
+    set -- -o Dir::Etc::SourceList=/dev/null -o Dir::Etc::SourceParts=/dev/null -o APT::Sandbox::User=root \
+        -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache=
+    processor=$(dpkg --print-architecture)
+    for file in "$here"/debs/*.deb; do
+        [ -e "$file" ] || continue
+        case $(dpkg-deb --fsys-tarfile "$file" >/dev/null 2>&1 && dpkg-deb --field "$file" Architecture) in
+        all | "$processor") set -- "$@" --with-source "$file" ;;
+        '') say "${file##*/} is damaged" ;;
+        *) say "${file##*/} is not for $processor" ;;
+        esac
+    done
+    apt_install "$@" --simulate > "$work/plan" 2>&1 || reason "$work/plan" || return
+    # An update within a release changes the end of a version. More than that would mix two releases.
+    sed -n 's/^Inst \([^ ]*\) \[\([^]]*\)] (\([^ ]*\).*/\1 \2 \3/p' "$work/plan" | while read -r name old new; do
+        [ "${old%-*}" = "${new%-*}" ] || say "it would replace $name $old with $new"
+    done | grep . && return 1
+    carry_out "$@"
+}
+
+from_sources() {  # those of this machine. Prints why not
+    mkdir -p "$work/debs/partial"
+    set -- -o Dir::Cache::Archives="$work/debs"
+    LC_ALL=C apt-get -qq update 2>&1 | tail -n 3  # one source that fails does not stop the others
+    apt_install "$@" --simulate > "$work/plan" 2>&1 || reason "$work/plan" || return
+    apt_install "$@" --download-only > "$work/log" 2>&1 || reason "$work/log" || return
+    for file in "$work"/debs/*.deb; do  # for the next machine
+        [ -e "$file" ] || continue
+        name=${file##*/}
+        mkdir -p "$place/debs" && rm -f "$place/debs/${name%%_*}"_*.deb && cp "$file" "$place/debs"
+    done
+    carry_out "$@"
+}
+
+keep_debs() {  # for the next machine, unless the sources of this one had the package
+    for file in "$here"/debs/*.deb; do
+        name=${file##*/}
+        set -- "$place/debs/${name%%_*}"_*.deb
+        [ -e "$1" ] || [ ! -e "$file" ] || install -D -m 644 -t "$place/debs" "$file"
+    done
+}
+
 install_packages() {
+    ! command -v python3 >/dev/null || check_python
     if [ -n "$(missing)" ]; then
         say "installing the packages$(missing) ..."
         export DEBIAN_FRONTEND=noninteractive
-        # The package of nginx would serve port 80 at once. Who wants that calls `systemctl enable --now nginx`.
-        command -v nginx >/dev/null || systemctl mask --quiet nginx 2>/dev/null
-        dpkg --configure -a >/dev/null || :  # after an interrupted installation
-        [ ! -d "$here/debs" ] || dpkg --refuse-downgrade --skip-same-version -i "$here"/debs/*.deb >/dev/null 2>&1 || :
+        dpkg --configure -a >/dev/null 2>&1 || :  # after an interrupted installation
     fi
-    if [ -n "$(missing)" ]; then
-        mkdir -p "$place/debs"
-        apt-get -qq update
-        # shellcheck disable=SC2046  # words
-        apt-get -qq -o DPkg::Lock::Timeout=600 -o Dir::Cache::Archives="$place/debs" --no-install-recommends \
-            install $(missing) >/dev/null
+    unfit="there is no such folder"
+    if [ -n "$(missing)" ] && [ -d "$here/debs" ] && ! unfit=$(from_debs); then
+        say "the folder debs does not fit this machine: trying its own package sources ..."
     fi
-    if [ "$(systemctl is-enabled nginx 2>/dev/null)" = masked ]; then
-        systemctl unmask --quiet nginx
-        systemctl disable --quiet nginx
+    if [ -n "$(missing)" ] && ! failure=$(from_sources); then
+        unmask_nginx
+        die "cannot install the packages$(missing)
+  from $here/debs:
+$(indented "$unfit")
+  from the package sources of this machine:
+$(indented "$failure")
+  hint: let apt reach its sources, or fill debs on a machine with the same release and processor, as
+    docs/installation.md says. No package was added or removed, and Headworks was not changed."
     fi
-    python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' ||
-        die "cannot use $(python3 -V): Headworks needs 3.11, which Debian 12 and Ubuntu 24.04 have"
+    unmask_nginx
+    check_python
     say "packages: $packages"
 }
 
@@ -79,6 +158,68 @@ fetch_wheels() {  # a client that is not to be had for this processor leaves out
     done
 }
 
+take_wheels() {  # FOLDER: adds the newest one that fits of each package that $wheels lacks. Prints those left out
+    "$place/env/bin/python" -I - "$1" "$wheels" <<'END'
+import email, pathlib, platform, shutil, sys, zipfile
+from pip._vendor.packaging import specifiers, tags, utils
+
+source, target = map(pathlib.Path, sys.argv[1:])
+known, fitting, unfit = set(tags.sys_tags()), [], []
+for file in sorted(source.glob("*.whl")):
+    name = utils.canonicalize_name(file.name.partition("-")[0])
+    try:
+        _, version, _, made_for = utils.parse_wheel_filename(file.name)
+        with zipfile.ZipFile(file) as wheel:
+            about = next(one for one in wheel.namelist() if one.partition(".dist-info/")[2] == "METADATA")
+            pythons = specifiers.SpecifierSet(email.message_from_bytes(wheel.read(about)).get("Requires-Python", ""))
+            if wheel.testzip():
+                raise zipfile.BadZipFile
+    except Exception:
+        unfit.append((name, f"{file.name} is damaged"))
+        continue
+    if known & made_for and pythons.contains(platform.python_version(), prereleases=True):
+        fitting.append((version, name, file))
+    else:
+        unfit.append((name, f"{file.name} is not for Python {platform.python_version()} on {platform.machine()}"))
+taken = {utils.canonicalize_name(file.name.partition("-")[0]) for file in target.glob("*.whl")}
+for _, name, file in sorted(fitting, reverse=True):
+    if name not in taken:
+        taken.add(name)
+        shutil.copyfile(file, target / file.name)
+print(*(line for name, line in unfit if name not in taken), sep="\n")
+END
+}
+
+resolve() {  # EXTRAS, options: has pip find all that Headworks needs, in the versions of $wheels where it has them
+    program="$(say "$wheels"/headworks-*.whl)$1" && shift
+    for file in "$wheels"/*.whl; do say "${file##*/}"; done | awk -F- '{ print $1 "==" $2 }' > "$work/versions"
+    $pip wheel --wheel-dir "$work/wheels" --find-links "$wheels" --constraint "$work/versions" --prefer-binary \
+        --retries 1 "$@" "$program" > "$work/log" 2>&1
+}
+
+fetch() { resolve "$1" && take_wheels "$work/wheels" >/dev/null; }  # EXTRAS
+
+choose_wheels() {  # those of the folder that fit, and the others from the package index
+    unfit=$(take_wheels "$here/wheels")
+    set -- "$wheels"/headworks-*.whl
+    [ -e "$1" ] || die "cannot install Headworks: $here/wheels has no wheel of it that this machine can use
+$(indented "$unfit")
+  hint: copy the folder again, or use a clone without it. Headworks was not changed."
+    [ -z "$unfit" ] && resolve '' --no-index && return
+    say "the folder wheels does not have all that this machine needs: trying the package index ..."
+    fetch '' || die "cannot install Headworks from $here/wheels:
+$(indented "${unfit:-a package is missing}")
+  and the package index does not have the rest, or cannot be reached:
+$(indented "$(tail -n 4 "$work/log")")
+  hint: let pip reach its index, or fill wheels on a machine with the same release and processor, as
+    docs/installation.md says. Headworks was not changed."
+    clients=$extras
+    case $unfit in *pyarrow-*) clients=$clients,parquet ;; esac
+    fetch "[$clients]" || for extra in $(say "$clients" | tr , ' '); do fetch "[$extra]" || :; done
+    unfit=$(take_wheels "$here/wheels")
+    [ -z "$unfit" ] || say "wheels that are left out:" "$(indented "$unfit")"
+}
+
 tell_clients() {
     lacking=''
     for client in avro:fastavro kafka:confluent_kafka postgresql:psycopg redis:redis zookeeper:kazoo.client; do
@@ -92,28 +233,28 @@ tell_clients() {
     fi
 }
 
+checksum() {  # of what is to be installed, and for which Python
+    { uname -m && python3 -V | cut -d. -f-2 && source_files | LC_ALL=C sort | tr '\n' '\0' | xargs -0r cat; } | cksum
+}
+
 install_headworks() {
-    wanted=$(source_files | LC_ALL=C sort | tr '\n' '\0' | xargs -0 cat | cksum)
-    if [ "$(cat "$place/installed" 2>/dev/null)" != "$wanted" ]; then
+    if [ "$(cat "$place/installed" 2>/dev/null)" != "$(checksum)" ]; then
         say "installing Headworks into $place ..."
         mkdir -p "$place"
         "$place/env/bin/pip" --version >/dev/null 2>&1 || python3 -m venv --clear "$place/env"
         pip="$place/env/bin/pip --quiet --disable-pip-version-check"
-        wheels=$here/wheels
-        if [ ! -d "$wheels" ]; then
-            wheels=$place/new
-            rm -rf "$wheels"
-            fetch_wheels
-        fi
+        wheels=$work/chosen
+        mkdir "$wheels"
+        if [ -d "$here/wheels" ]; then choose_wheels; else fetch_wheels; fi
         $pip install --no-index --no-deps --force-reinstall "$wheels"/*.whl
         if [ "$here" != "$place" ]; then  # for the next machine
             rm -rf "$place/wheels"
-            cp -r "$wheels" "$place/wheels"
             cp "$here/boot.sh" "$place"
-            [ ! -d "$here/debs" ] || cp -r "$here/debs" "$place"
+            keep_debs
         fi
-        rm -rf "$place/new"
-        printf '%s\n' "$wanted" > "$place/installed"
+        mkdir -p "$place/wheels"
+        mv "$wheels"/*.whl "$place/wheels"
+        checksum > "$place/installed"
         ! systemctl is-active --quiet headworks || hw debug system restart >/dev/null  # units run on
     fi
     [ -e /usr/local/bin/hw ] || ln -sf "$place/env/bin/hw" /usr/local/bin/hw
@@ -171,6 +312,9 @@ main() {
     for needed in /usr/bin/apt-get /run/systemd/system; do
         [ -e "$needed" ] || die "cannot set up this machine: it needs apt and systemd, and has no $needed"
     done
+    rm -rf "$work"
+    mkdir -p "$work"
+    trap 'rm -rf "$work"; rmdir "$place" 2>/dev/null || :' EXIT
 
     install_packages
     make_user

@@ -24,6 +24,7 @@ from support.debian_programs import fetched, unpacked
 from support.node_topics import WRITER, lines
 from support.postgresql import program
 from support.sizes import FIRST_SEED, size
+from support.systemd import systemd
 from support.tidy import ROOT
 from support.waiting import wait_for
 from support.wheels import package_index, wheels
@@ -41,6 +42,14 @@ PLATFORM = "/etc/headworks/platform.yaml"
 AS_NODE = "runuser -u headworks --"
 PSQL = "psql -XAt -h /tmp -U postgres"
 STOP = "stop: {signal: INT}"  # of PostgreSQL, which then does not wait for its clients
+REPOSITORY = """
+cd /opt/sources && rm -rf /etc/apt/sources.list.d/* /var/lib/apt/lists/*
+for file in *.deb; do
+    dpkg-deb --field $file
+    printf 'Filename: %s\\nSize: %s\\nSHA256: %.64s\\n\\n' $file $(stat -c %s $file) "$(sha256sum $file)"
+done > Packages
+echo 'deb [trusted=yes] copy:/opt/sources ./' > /etc/apt/sources.list
+"""
 CLIENTS = """
 import json, psycopg, threading
 from concurrent.futures import ThreadPoolExecutor
@@ -293,6 +302,150 @@ def test_N1_the_first_machine_installs_from_a_clone_and_equips_the_next(tmp_path
         shutil.copytree(first.root / "opt/headworks", second.root / "opt/kit", ignore=unneeded)
         second.run(f"cd /opt/kit && {again.splitlines()[-1].strip().removeprefix('sudo ')}")
         wait_for(lambda: nodes(first) == {"node1": "up", "node2": "up"}, "both nodes")
+
+
+def package(folder: Path, name: str, version: str = "9.0-1", postinst: str = "", **fields: str) -> None:
+    """Put a Debian package without files into this folder."""
+    about = {"Package": name, "Version": version, "Architecture": "all", "Maintainer": "a", "Description": "a"} | fields
+    control = folder / "source/DEBIAN"
+    control.mkdir(parents=True)
+    control.chmod(0o755)
+    (control / "control").write_text("".join(f"{key}: {value}\n" for key, value in about.items()))
+    if postinst:
+        (control / "postinst").write_text(f"#!/bin/sh\n{postinst}\n")
+        (control / "postinst").chmod(0o755)
+    file = folder / f"{name}_{version}_{about['Architecture']}.deb"
+    subprocess.run(["dpkg-deb", "-Znone", "--build", control.parent, file], capture_output=True, check=True)
+    shutil.rmtree(control.parent)
+
+
+@contextmanager
+def bare(folder: Path) -> Iterator[Machine]:
+    """A machine that has no package sources, and boot.sh with empty folders."""
+    with systemd(folder) as inside:
+        pid = next(word.partition("=")[2] for word in inside if word.startswith("--target="))
+        machine = Machine("bare", "127.0.0.1", inside, Path(f"/proc/{pid}/root"))
+        machine.run("rm -rf /etc/apt/sources.list /etc/apt/sources.list.d/* /var/lib/apt/lists/* /etc/pip.conf")
+        machine.run("mkdir -p /opt/kit/debs /opt/kit/wheels")
+        shutil.copy(ROOT / "boot.sh", machine.root / "opt/kit")
+        yield machine
+
+
+def versions(machine: Machine) -> set[str]:
+    """The packages that are installed, also in part."""
+    listed = machine.run("dpkg-query -Wf '${Package} ${Version} ${db:Status-Status}\\n'").splitlines()
+    return {line for line in listed if not line.endswith(("not-installed", "config-files"))}
+
+
+def is_refused(machine: Machine, reason: str) -> None:
+    before = versions(machine)
+    told = machine.run("/opt/kit/boot.sh", code=1)
+    assert versions(machine) == before
+    assert "cannot install the packages nginx libnginx-mod-stream\n" in told and "hint: " in told
+    assert reason in told, told
+    assert machine.run("find /etc/systemd/system /opt -name nginx.service -o -name headworks") == ""
+
+
+def test_packages_that_do_not_fit_change_nothing(tmp_path: Path) -> None:
+    with bare(tmp_path) as machine:
+        debs = machine.root / "opt/kit/debs"
+        package(debs, "libnginx-mod-stream", Depends="nginx")
+        package(debs, "nginx", Depends="libc6 (>= 99)")
+        is_refused(machine, "nginx : Depends: libc6 (>= 99)")
+
+
+@pytest.mark.nightly
+def test_packages_of_other_machines_and_broken_ones_change_nothing(tmp_path: Path) -> None:
+    with bare(tmp_path) as machine:
+        debs = machine.root / "opt/kit/debs"
+        package(machine.root / "opt", "library", "1.0-1")
+        machine.run("dpkg -i /opt/library_*.deb")
+        package(debs, "library", "2.0-1")
+        package(debs, "libnginx-mod-stream", Depends="nginx")
+        cases = {
+            "nginx_9.0-1_m68k.deb is not for ": {"Architecture": "m68k"},
+            "nginx : Depends: nginx-common": {"Depends": "nginx-common"},
+            "it would replace library 1.0-1 with 2.0-1": {"Depends": "library (>= 2)"},
+            "will be REMOVED:\n    library\n": {"Conflicts": "library"},
+            "the port is taken": {"postinst": "echo the port is taken; exit 1"},
+        }
+        for reason, fields in cases.items():
+            package(debs, "nginx", **fields)
+            is_refused(machine, reason)
+            machine.run("rm /opt/kit/debs/nginx_*")
+        (debs / "nginx_9.0-1_all.deb").write_bytes(b"!<arch>\n")
+        is_refused(machine, "nginx_9.0-1_all.deb is damaged")
+
+
+@pytest.mark.nightly
+def test_only_needed_packages_are_installed_also_after_a_kill(tmp_path: Path) -> None:
+    with bare(tmp_path) as machine:
+        debs = machine.root / "opt/kit/debs"
+        for name in ("needed", "enough"):
+            package(machine.root / "opt", name, "1.0-1")
+            package(debs, name, "1.0-2")
+        machine.run("dpkg -i /opt/*.deb")
+        before = versions(machine)
+        package(debs, "other")
+        package(debs, "nginx", postinst="[ -e /begun ] || { touch /begun; sleep 600; }", Depends="needed (>= 1.0-2)")
+        package(debs, "libnginx-mod-stream", Depends="nginx, enough")
+        interrupt(machine, "", "begun")
+        machine.run("for pid in $(pgrep -x dpkg); do kill -9 $pid; done")  # apt gives it a session of its own
+        machine.run("dpkg --remove --force-depends nginx; dpkg --unpack /opt/kit/debs/libnginx-mod-stream_*")
+        assert "has no wheel of it" in machine.run("/opt/kit/boot.sh", code=1)
+        new = {"needed 1.0-2 installed", "nginx 9.0-1 installed", "libnginx-mod-stream 9.0-1 installed"}
+        assert versions(machine) ^ before == new | {"needed 1.0-1 installed"}
+
+
+@pytest.mark.nightly
+def test_the_packages_that_the_manual_fetches_are_enough_without_internet(tmp_path: Path) -> None:
+    fetched(*NGINX)  # skips where there are no package sources
+    command = re.findall(r"^mkdir debs.*?download$", INSTALLATION, re.DOTALL | re.MULTILINE)[0]
+    subprocess.run(["sh", "-ec", command], cwd=tmp_path, capture_output=True, check=True)
+    (tmp_path / "disk").mkdir()
+    with bare(tmp_path / "disk") as machine:
+        shutil.copytree(tmp_path / "debs", machine.root / "opt/kit/debs", dirs_exist_ok=True)
+        machine.run("apt-get -y remove python3-pip-whl python3-setuptools-whl python3-lib2to3")
+        machine.run("dpkg-query -Wf '${Package} ' 'libpython3.[0-9][0-9]' 'libpython3.*t64' | xargs apt-get -y remove")
+        before = versions(machine)
+        told = machine.run("/opt/kit/boot.sh", code=1)
+        assert "\npackages: python3" in told and "has no wheel of it" in told, told
+        changed = {line.split()[0] for line in before - versions(machine)}
+        assert all("python3" in name for name in changed), changed
+        machine.run("apt-get check")
+
+
+@pytest.mark.nightly
+def test_a_machine_of_another_kind_fetches_what_does_not_fit(tmp_path: Path, kit: Path) -> None:
+    """Folders stand in for its package sources and for the package index."""
+    with debian_machines(tmp_path) as (machine, _):
+        own, sources, index = (machine.root / "opt" / name for name in ("kit", "sources", "index"))
+        shutil.copytree(kit, own)
+        (own / "debs").rename(sources)
+        package(own / "debs", "nginx", Depends="libc6 (>= 99)")
+        machine.run(REPOSITORY)
+        index.mkdir()
+        foreign = {"msgspec": "cp399-cp399-linux_x86_64", "fastavro": "cp311-abi3-linux_m68k", "kazoo": "py2-none-any"}
+        for name, tag in foreign.items():
+            wheel = next(own.glob(f"wheels/{name}-*"))
+            if name != "kazoo":
+                shutil.copy(wheel, index)
+            wheel.rename(wheel.with_name("-".join([*wheel.name.split("-")[:2], f"{tag}.whl"])))
+        told = machine.run("PIP_NO_INDEX=1 PIP_FIND_LINKS=/opt/index /opt/kit/boot.sh")
+        assert "clients that are missing: zookeeper\n" in told and "-py2-none-any.whl is not for Python" in told
+        assert nodes(machine) == {"node1": "up"}
+        kept = machine.root / "opt/headworks"
+        assert set(os.listdir(kept / "debs")) == set(os.listdir(kit / "debs")), "the next machine gets what fits"
+        assert set(os.listdir(kept / "wheels")) == {n for n in os.listdir(kit / "wheels") if not n.startswith("kazoo")}
+
+        assert "installing" not in machine.run("cd /opt/headworks && rm installed && ./boot.sh >/dev/null && ./boot.sh")
+        state = "find /opt/headworks -type f ! -name '*.pyc' -printf '%p %T@\\n' | sort"
+        before = machine.run(state)
+        next(own.glob("wheels/click-*")).write_bytes(b"PK")
+        told = machine.run("PIP_INDEX_URL=http://127.0.0.1:9/ /opt/kit/boot.sh", code=1)
+        assert "-cp399-cp399-linux_x86_64.whl is not for Python" in told and "-any.whl is damaged" in told, told
+        assert "Headworks was not changed" in told
+        assert machine.run(state) == before and nodes(machine) == {"node1": "up"}
 
 
 @pytest.mark.nightly
