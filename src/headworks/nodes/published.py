@@ -8,6 +8,9 @@ both nodes:
 
     program ─ nginx ══ TLS ══ nginx ─ service
 
+It ends when one side stops sending. `proxy_half_close` would carry that state, but nginx would then keep the
+connections of clients that are gone for as long as a service hangs, up to an hour, and they would fill the limits.
+
 The platform runs this nginx, and has it read a new configuration when another node serves something, not when a service
 restarts. Who calls this: `system/nodes/published_ports.py`.
 """

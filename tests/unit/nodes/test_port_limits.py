@@ -22,8 +22,8 @@ from headworks.nodes import certificates
 from headworks.nodes import nginx as front
 from headworks.nodes.calls import client_context, context_of, open_tls
 from headworks.nodes.identity import Identity, Peer, host_and_port
-from headworks.nodes.published import BEGIN_S, BURST_S, NODE_CONNECTIONS_MAX, Neighbour
-from support.nginx import Greeter, node, running, three_ports, tls_of
+from headworks.nodes.published import BEGIN_S, BURST_S, NODE_CONNECTIONS_MAX, Neighbour, Ports, configuration
+from support.nginx import Greeter, module, nginx, node, running, three_ports, tls_of
 from support.nodes import Authority, signed_again
 from support.ports import free_port
 from support.sizes import size
@@ -227,6 +227,52 @@ def test_S5_browsers_leave_room_for_nodes_and_ssh(tmp_path: Path, monkeypatch: p
         with pytest.raises((ssl.SSLError, ConnectionError)):
             port.browser(20)
         assert port.serves_nodes_and_ssh()
+
+
+@contextmanager
+def from_another_node(folder: Path) -> Iterator[tuple[socket.socket, int]]:
+    """The listener of a service of `first`, and the port at which programs of `edge` reach it."""
+    with socket.create_server(("127.0.0.1", free_port())) as service, ExitStack() as closing:
+        service.settimeout(TIMEOUT_S)
+        published, there = Publish(service.getsockname()[1]), free_port()
+        port = closing.enter_context(opened(folder, database=published))
+        others = {"first": Neighbour(port.first.address, port.first.serial, {"database": published})}
+        own = Path(port.edge.home, Layout.NGINX_FOLDER)
+        (own / "temporary").mkdir(parents=True)
+        text = configuration(Ports(port.edge, {}, frozenset(), others, {}, module()))
+        text = text.replace(f"listen 127.0.0.1:{published.port}", f"listen 127.0.0.1:{there}")  # one loopback for both
+        closing.enter_context(nginx(own, text, host_and_port(front.place_of(port.edge, front.NODES))[1]))
+        yield service, there
+
+
+def test_a_half_close_ends_a_connection_between_nodes_after_all_was_passed_on(tmp_path: Path) -> None:
+    """As docs/how-to/publish.md says. The service never closes: it would keep the places of clients that are gone."""
+    request = b"x" * 50_000
+    with (
+        from_another_node(tmp_path) as (service, there),
+        socket.create_connection(("127.0.0.1", there), TIMEOUT_S) as client,
+        service.accept()[0] as served,
+    ):
+        served.settimeout(TIMEOUT_S)
+        served.sendall(b"answer")
+        assert client.recv(100) == b"answer"
+        client.sendall(request)
+        client.shutdown(socket.SHUT_WR)
+        assert b"".join(iter(lambda: served.recv(65536), b"")) == request
+        assert client.recv(100) == b""
+
+
+def test_S5_a_refused_client_that_does_not_close_keeps_no_place(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(front, "CLIENT_CONNECTIONS_MAX", 5)
+    with opened(tmp_path) as port, ExitStack() as refused:
+        for _ in range(5):
+            client = refused.enter_context(port.connect(1))
+            with pytest.raises(ssl.SSLError):  # the copy is closed, not the client
+                BROWSER.wrap_socket(client.dup(), server_hostname="unknown.example.com")
+            assert client.recv(100) == b""
+        assert status(refused.enter_context(port.browser(1))) == 204
 
 
 @pytest.mark.nightly
