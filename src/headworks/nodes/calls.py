@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from headworks import http_client
 from headworks.errors import Denied, Unavailable
 from headworks.home import Layout
+from headworks.nodes import host_addresses
 from headworks.nodes.identity import Identity, Peer, host_and_port, server_name
 
 if TYPE_CHECKING:
@@ -58,7 +59,7 @@ def open_tls(context: ssl.SSLContext, platform: str, node: Peer, timeout_s: floa
 
 
 def _connected(address: str, timeout_s: float) -> socket.socket:
-    connection = socket.create_connection(host_and_port(address), timeout_s)
+    connection = host_addresses.connected(*host_and_port(address), timeout_s)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return connection
 

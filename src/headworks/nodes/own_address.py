@@ -1,4 +1,4 @@
-"""The address under which other machines most likely reach this one. Nothing is sent to find it."""
+"""The address under which other machines most likely reach this one."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from pathlib import Path
 
 from headworks.errors import Refused
 from headworks.files import lines_of
+from headworks.nodes.host_addresses import chosen
 from headworks.nodes.identity import PORT, host_and_port
 
 SIOCGIFADDR = 0x8915
@@ -21,8 +22,11 @@ GLOBAL = "00"  # the scope of an IPv6 address that other networks know
 
 
 def on_the_way_to(address: str) -> str:
-    """The host that another machine sees when this one connects to it: the kernel knows its routes."""
-    host, port = host_and_port(address)
+    """The host that another machine sees when this one connects to it: the kernel knows its routes. Of a name with
+    several addresses, one that answers counts.
+    """
+    name, port = host_and_port(address)
+    host, _ = chosen(name, port or PORT)
     family, kind, protocol, _, place = socket.getaddrinfo(host, port or PORT, type=socket.SOCK_DGRAM)[0]
     with socket.socket(family, kind, protocol) as probe:
         probe.connect(place)  # of a datagram socket: it only chooses the way

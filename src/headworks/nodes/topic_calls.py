@@ -18,6 +18,7 @@ import msgspec
 
 from headworks.errors import Unavailable
 from headworks.nodes.calls import context_of, unreachable
+from headworks.nodes.host_addresses import NEXT_S
 from headworks.nodes.identity import Identity, Peer, host_and_port, server_name
 from headworks.streams.handover import NodeClient
 from headworks.streams.relay import CHUNK_BYTES, Streams
@@ -66,7 +67,11 @@ async def open_link(context: ssl.SSLContext, platform: str, peer: Peer, client: 
     try:
         async with asyncio.timeout(OPEN_S):
             streams = await asyncio.open_connection(
-                *host_and_port(peer.address), ssl=context, server_hostname=name, limit=CHUNK_BYTES
+                *host_and_port(peer.address),
+                ssl=context,
+                server_hostname=name,
+                limit=CHUNK_BYTES,
+                happy_eyeballs_delay=NEXT_S,
             )
             refusal = await _greet(streams, client)
         if refusal:

@@ -19,6 +19,7 @@ from headworks.nodes.identity import Identity
 from headworks.system.nodes import peers as module
 from headworks.system.nodes.members import Alive, Member, Seen
 from headworks.system.nodes.peers import ANSWER_S, Answer, Peers, Question
+from support.host_names import NAME, two_addresses
 from support.nodes import Authority
 from support.waiting import wait_for_async
 
@@ -119,6 +120,21 @@ def test_a_node_that_is_down_is_not_waited_for(tmp_path: Path) -> None:
             assert isinstance(off := answers["off"], Unavailable) and off.message == "cannot ask off: it is down"
             server.close()  # it is replaced: the open connection breaks, and the next question gets a new one
             await peers.ask("edge", ASK, 10)
+        server.close()
+
+    asyncio.run(test())
+
+
+@pytest.mark.parametrize("first", ["refuses", "is silent"])
+def test_a_node_is_asked_at_the_address_that_answers(tmp_path: Path, first: str) -> None:
+    async def test() -> None:
+        plant = Plant(tmp_path)
+        server = await plant.start("edge")
+        port = server.sockets[0].getsockname()[1]
+        plant.seen["edge"] = Seen(Member(f"{NAME}:{port}", "0A", 1.0), ALIVE, 0.0)
+        with two_addresses(port, is_silent=first == "is silent"):
+            async with asking(plant) as peers:
+                assert await peers.ask("edge", ASK, 20) == Answer(200, b"edge")
         server.close()
 
     asyncio.run(test())

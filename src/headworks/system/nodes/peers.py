@@ -13,7 +13,6 @@ Who calls this: `system/api/all_nodes.py`.
 from __future__ import annotations
 
 import asyncio
-import socket
 import time
 from collections.abc import AsyncIterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -23,6 +22,7 @@ from urllib.parse import quote
 
 from headworks.errors import NODE_AWAY, Error, NotFound, Unavailable
 from headworks.http_client import receive_head, request_head
+from headworks.nodes import host_addresses
 from headworks.nodes.calls import ASKED_BY, context_of, unreachable
 from headworks.nodes.identity import Identity, Peer, host_and_port, server_name
 from headworks.system.loop.tasks import start_task
@@ -42,10 +42,12 @@ FORGIVEN_S = 30.0
 TICK_S = 0.125
 IDLE_S = 20.0  # the other side hangs up after 30 s
 IDLE_MAX = 4  # connections to one node
-ADDRESS_S = 60.0  # so long the address of a host name is remembered
+ADDRESS_S = 60.0  # so long the addresses of a host name are remembered
 LOOKUPS_MAX = 8
 ANSWER_BYTES_MAX = 256 << 20
 PART_BYTES = 1 << 18
+
+_Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class Question(NamedTuple):
@@ -89,7 +91,7 @@ class Peers:
         self._silent: dict[str, float] = {}  # nodes that gave no answer in time, and when
         self._probes: set[asyncio.Task[None]] = set()
         self._context: tuple[Identity, ssl.SSLContext] | None = None
-        self._addresses: dict[str, tuple[float, str]] = {}  # of host names
+        self._addresses: dict[str, tuple[float, list[str]]] = {}  # of host names
         self._lookups = ThreadPoolExecutor(LOOKUPS_MAX, "addresses")  # a dead name server blocks only these
 
     @property
@@ -216,7 +218,7 @@ class Peers:
             self._context = identity, await asyncio.to_thread(context_of, identity)
         host, port = host_and_port(peer.address)
         async with _awake_timeout(connect_s):
-            reader, writer = await asyncio.open_connection(await self._address(host), port, limit=PART_BYTES)
+            reader, writer = await _first_of(host, port, await self._addresses_of(host, port))
         try:
             await writer.start_tls(self._context[1], server_hostname=server_name(peer.name, identity.platform))
         except BaseException:
@@ -224,15 +226,14 @@ class Peers:
             raise
         return _Connection(reader, writer, time.monotonic())
 
-    async def _address(self, host: str) -> str:
-        """The address of a host name, remembered for a while."""
-        since, address = self._addresses.get(host, (float("-inf"), ""))
+    async def _addresses_of(self, host: str, port: int) -> list[str]:
+        """The addresses of a host name, remembered for a while."""
+        since, found = self._addresses.get(host, (float("-inf"), []))
         if time.monotonic() > since + ADDRESS_S:
             loop = asyncio.get_running_loop()
-            found = await loop.run_in_executor(self._lookups, _looked_up, host)
+            found = await loop.run_in_executor(self._lookups, host_addresses.looked_up, host, port)
             self._addresses[host] = time.monotonic(), found
-            return found
-        return address
+        return host_addresses.in_order(host, port, found)
 
     def _keep(self, peer: Peer, connection: _Connection) -> None:
         """Use this connection again."""
@@ -292,5 +293,24 @@ async def _sent(connection: _Connection, question: Question) -> tuple[int, int]:
         raise
 
 
-def _looked_up(host: str) -> str:
-    return str(socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0][4][0])
+async def _first_of(host: str, port: int, numbers: list[str]) -> _Streams:
+    """A connection to the first address that takes one, as `host_addresses.connected` makes it in a thread."""
+    waiting, attempts = list(numbers), dict[asyncio.Task[_Streams], str]()
+    problem: BaseException = OSError("it has no address")
+    try:
+        while waiting or attempts:
+            if waiting:
+                number = waiting.pop(0)
+                attempts[asyncio.create_task(asyncio.open_connection(number, port, limit=PART_BYTES))] = number
+            next_s = host_addresses.NEXT_S if waiting else None
+            for attempt in (await asyncio.wait(attempts, timeout=next_s, return_when=asyncio.FIRST_COMPLETED))[0]:
+                number = attempts.pop(attempt)
+                if (error := attempt.exception()) is None:
+                    host_addresses.remember(host, port, number)
+                    return attempt.result()
+                problem = error
+        raise problem
+    finally:
+        for attempt in attempts:
+            if not attempt.cancel() and not attempt.cancelled() and attempt.exception() is None:
+                attempt.result()[1].transport.abort()

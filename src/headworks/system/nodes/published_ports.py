@@ -16,6 +16,7 @@ import signal
 import socket
 import ssl
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
@@ -29,7 +30,7 @@ from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.model.specs import Publish
 from headworks.model.state import Instance, State, Status
-from headworks.nodes import nginx
+from headworks.nodes import host_addresses, nginx
 from headworks.nodes.identity import Identity, host_and_port, joined
 from headworks.nodes.published import Neighbour, Ports, Served, configuration
 from headworks.system.loop.tasks import repeat
@@ -45,6 +46,7 @@ ENDED = frozenset({Status.FAILED, Status.DONE, Status.SKIPPED})  # no start foll
 AGAIN_S = 5.0
 REFRESH_S = 300.0  # certificates are renewed, and machines get other addresses
 TAKEN_S = 0.5  # so often a port is tried that something else has
+LOOKUPS_MAX = 16  # nodes whose addresses are tried at the same time
 GRACE_S = 3.0
 RANK = -1.0  # after all units, which may use it until their end
 
@@ -65,6 +67,7 @@ class PublishedPorts:
         self._ports: Ports | None = None  # what nginx has to serve; None: nothing
         self._module: str | None = None  # of nginx; None: there is none, or it was not needed yet
         self._is_told = False
+        self._has_addresses = False  # whether the right one is known of each node that serves something
         self._taken: frozenset[int] = frozenset()
         self._process = OwnProcess(node.boot, "@nginx", self._wanted)
 
@@ -94,6 +97,7 @@ class PublishedPorts:
         ready = self._ready(self._node.controller.state)
         before, self._ports = self._ports, await self._all_ports(ready)
         if self._ports != before:
+            self._has_addresses = False
             self._process.wake.set()
         again_s = TAKEN_S if self._ports is not None and self._ports.taken else None
         if self._mirror.place is None:  # what the store has is not known yet
@@ -174,7 +178,7 @@ class PublishedPorts:
             code=("nodes/run_nginx.py",),
             grace_s=GRACE_S,
             rank=RANK,
-            refresh_s=REFRESH_S,
+            refresh_s=REFRESH_S if self._has_addresses else AGAIN_S,
             prepare=self._prepare,
         )
 
@@ -184,7 +188,11 @@ class PublishedPorts:
         if ports is None:
             return
         (self._folder / "temporary").mkdir(mode=0o700, parents=True, exist_ok=True)
-        others = {name: _with_number(node) for name, node in ports.others.items()}
+        serving = {name: node for name, node in ports.others.items() if node.served}
+        with ThreadPoolExecutor(LOOKUPS_MAX, "addresses") as threads:
+            numbered = dict(zip(serving, threads.map(_with_number, serving.values()), strict=True))
+        self._has_addresses = all(is_right for _, is_right in numbered.values())
+        others = {**ports.others, **{name: node for name, (node, _) in numbered.items()}}
         secrets = sorted(Path(self._node.home, Layout.SECRETS).glob("*.pem"))
         found = {file.stem: str(file) for file in secrets if _is_certificate(file)}
         text = configuration(ports._replace(others=others, certificates=found, module=self._module or ""))
@@ -219,14 +227,14 @@ def _is_certificate(file: Path) -> bool:
         return False
 
 
-def _with_number(node: Neighbour) -> Neighbour:
-    """Its address as a number. Without a name server it serves nothing."""
+def _with_number(node: Neighbour) -> tuple[Neighbour, bool]:
+    """Its address as a number, and whether that is the right one. Without a name server it serves nothing."""
     host, port = host_and_port(node.address)
     try:
-        number = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0][4][0]
-        return node._replace(address=joined(str(number), port))
+        number, is_right = host_addresses.chosen(host, port)
+        return node._replace(address=joined(number, port)), is_right
     except OSError:
-        return node._replace(served={})
+        return node._replace(served={}), False
 
 
 def taken_ports(file: Path, wanted: Iterable[int]) -> frozenset[int]:

@@ -1,0 +1,31 @@
+"""A host name with two addresses of the loopback, of which only the second one leads to a server."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+import pytest
+
+NAME = "edge.test"
+DEAD, ALIVE = "127.0.0.2", "127.0.0.1"
+
+
+@contextmanager
+def two_addresses(port: int, *, is_silent: bool) -> Iterator[None]:
+    """This process finds NAME so. The first address refuses connections to the port, or drops them as a firewall."""
+    real = socket.getaddrinfo
+
+    def look_up(host: str, *more: Any, **named: Any) -> list[Any]:
+        return [found for one in ((DEAD, ALIVE) if host == NAME else (host,)) for found in real(one, *more, **named)]
+
+    with ExitStack() as stack:
+        dead = stack.enter_context(socket.socket())
+        dead.bind((DEAD, port))
+        if is_silent:  # the kernel drops what finds no room in the queue
+            dead.listen(0)
+            stack.enter_context(socket.create_connection((DEAD, port)))
+        stack.enter_context(pytest.MonkeyPatch.context()).setattr(socket, "getaddrinfo", look_up)
+        yield
