@@ -12,15 +12,18 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import shutil
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from support.debian_programs import unpacked
+from support.cli import HW
+from support.debian_programs import fetched, unpacked
 from support.processes import started
 from support.systemd import systemd
 
@@ -108,10 +111,37 @@ def debian_machines(folder: Path, *, behind_router: bool = False) -> Iterator[tu
         yield found[0], found[1]
 
 
+@contextmanager
+def debian_machine(folder: Path) -> Iterator[Machine]:
+    """One machine without a cable, on which `hw` is that of the tests."""
+    with systemd(folder) as inside:
+        pid = next(word.partition("=")[2] for word in inside if word.startswith("--target="))
+        yield with_hw(Machine("node1", "127.0.0.1", inside, Path(f"/proc/{pid}/root")))
+
+
+def with_hw(machine: Machine) -> Machine:
+    """`hw` there is that of the tests. All its users can call it, also if Python is in /root."""
+    folders = {str(folder) for path in (HW, sys.base_prefix) for folder in Path(path).resolve().parents}
+    machine.run(f"ln -sf {HW} /usr/local/bin/hw && chmod o+x {shlex.join(folders)}")
+    return machine
+
+
+def install(machine: Machine, *packages: str) -> None:
+    """Put the files of Debian packages on it. Nothing is started."""
+    shutil.copytree(fetched(*packages), machine.root / "opt/debs", dirs_exist_ok=True)
+    unpack = "dpkg-deb --fsys-tarfile $deb | tar -xC / --keep-directory-symlink; rm $deb"
+    machine.run(f"set -e; for deb in /opt/debs/*.deb; do {unpack}; done")
+
+
 def only_443(machine: Machine) -> None:
     """Give it a firewall that lets in port 443 only."""
     shutil.copytree(unpacked(*NFTABLES), machine.root / "opt/nft", symlinks=True)
     machine.run(f"set -e; {_use_nft(Path('/opt/nft'))}; {ONLY_443}")
+
+
+def nft(machine: Machine, rule: str) -> None:
+    """Change the firewall of `only_443`."""
+    machine.run(f"{_use_nft(Path('/opt/nft'))}; nft '{rule}'")
 
 
 def _use_nft(folder: Path) -> str:

@@ -1,7 +1,7 @@
 """A machine of a test's own, on which a real systemd runs: process 1 of its own namespaces.
 
-It sees our files, but its own /run, units and control groups, and no processes but ours; it cannot change settings
-of the kernel. All of it is gone with its first process.
+It sees our files, but its own /run, /etc, units and control groups, and no processes but ours; it cannot change
+settings of the kernel. All of it is gone with its first process.
 
     with systemd() as inside:
         subprocess.run([*inside, "systemctl", "start", "web"])
@@ -39,6 +39,11 @@ exec unshare --mount --pid --fork --cgroup --ipc --uts --kill-child --mount-proc
     fi
     mount -t tmpfs tmpfs /run
     mkdir -p /run/systemd/system /run/lock
+    if [ -z "$1" ]; then
+        mkdir -p /run/etc/changes /run/etc/work
+        cp /etc/hosts /run/etc/changes
+        mount -t overlay -o lowerdir=/etc,upperdir=/run/etc/changes,workdir=/run/etc/work overlay /etc
+    fi
     umount --recursive --lazy /sys/fs/cgroup
     mount -t cgroup2 cgroup2 /sys/fs/cgroup
     mount --bind /proc/sys /proc/sys

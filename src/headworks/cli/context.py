@@ -40,6 +40,7 @@ class CliContext:
         self.has_answered = False
         self._homes: dict[str | None, Path] = {}  # by what was given
         self.stays_root = False  # for commands that change the machine, not only the home
+        self.may_start = False  # for commands that start the platform: only root can start a service of the machine
         self.move = False  # whether this folder may take over the platform of another one
 
     @property
@@ -53,6 +54,10 @@ class CliContext:
             self._homes[self.home_given] = home = find_home(self.home_given)
             user = user_of(home) if os.geteuid() == 0 and not self.stays_root else None
             if user is not None and not closed_code(user):
+                if self.may_start:
+                    from headworks.host.platform_service import keep_right_to_start
+
+                    keep_right_to_start(home)
                 become(user)
         return self._homes[self.home_given]
 

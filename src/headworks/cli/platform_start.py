@@ -23,6 +23,7 @@ from headworks.errors import Error, Refused, Unavailable
 from headworks.home import Layout
 
 if TYPE_CHECKING:
+    from headworks.cli.context import CliContext
     from headworks.config import Loaded
     from headworks.host.boot_process import BootStart
 
@@ -63,8 +64,8 @@ def start_boot(home: Path) -> int:
 
 
 def begin_boot(home: Path) -> BootStart:
-    """Start boot unless it runs, and do not wait for it."""
-    from headworks.host import boot_process
+    """Start boot unless it runs: through its service if it has one, else without waiting for it."""
+    from headworks.host import boot_process, platform_service
 
     try:
         home.mkdir(mode=_mode(), parents=True, exist_ok=True)
@@ -73,10 +74,22 @@ def begin_boot(home: Path) -> BootStart:
         boot_process.install_boot(home, system_argv(home), env, keep_code=bool(_launcher_argv(home)))
         if not runs:
             _see_that_there_is_room(home)
-        return boot_process.BootStart(home)
+        return boot_process.BootStart(home, lambda: platform_service.start_service(home))
     except OSError as error:
         reason = (error.strerror or "it failed").lower()
         raise Refused(f"cannot use {home} as a home: {reason}", hint="choose another with --home") from error
+    finally:
+        platform_service.give_up_right(home)
+
+
+def warn_if_outside_service(cli: CliContext) -> None:
+    """Say when the platform has a service and runs without it."""
+    from headworks.host.boot_process import hello
+    from headworks.host.platform_service import outside, service_of
+
+    if (service := service_of(cli.home)) and (reply := hello(cli.home)) and not reply["guarded"]:
+        text, commands = outside(cli.home, service)
+        cli.message(f"{text}\nto hand it over, which restarts all units: {commands}", "yellow")
 
 
 def _mode() -> int:

@@ -18,7 +18,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -197,9 +197,12 @@ def start_boot(home: str | Path) -> dict[str, Any]:
 
 
 class BootStart:
-    """A boot that is being started, so that the caller can do something else until it answers."""
+    """A boot that is being started, so that the caller can do something else until it answers.
 
-    def __init__(self, home: str | Path) -> None:
+    `by_service` has a service manager start it, and returns whether that did. If not, it is started here.
+    """
+
+    def __init__(self, home: str | Path, by_service: Callable[[], bool] = lambda: False) -> None:
         boot_argv(home)  # raises when it is not installed
         self._home, self._pid = home, 0
         log = Path(home) / Layout.BOOT_LOG
@@ -211,7 +214,8 @@ class BootStart:
             if self._reply is None:
                 stop_stray_boots(home, LOST_S)
             if self._reply is None or self._reply["closing"]:  # a new boot waits until the old one has ended in order
-                self._pid = _launch(home)
+                self._reply = _first_hello(home) if by_service() else None
+                self._pid = 0 if self._reply else _launch(home)
         except BaseException:
             os.close(self._turn)
             raise
@@ -232,6 +236,16 @@ def hello(home: str | Path) -> dict[str, Any] | None:
         return ask(home, "hello", wire=1, timeout_s=HELLO_S)
     except errors.Unavailable:
         return hello(home) if _was_stopped(home) else None
+
+
+def _first_hello(home: str | Path) -> dict[str, Any] | None:
+    """Of a boot that systemd calls started. It also says so of one that was just killed, and then starts the next."""
+    until = time.monotonic() + HELLO_S
+    while time.monotonic() < until:
+        if (reply := hello(home)) and not reply["closing"]:
+            return reply
+        time.sleep(0.02)
+    return None
 
 
 def _was_stopped(home: str | Path) -> bool:

@@ -17,8 +17,9 @@ from pathlib import Path
 
 import pytest
 
-from headworks.cli.commands.install_service import SYSTEM_UNITS, unit_name
+from headworks.cli.commands.install_service import unit_name
 from headworks.errors import NotFound
+from headworks.host.systemd import SYSTEM_UNITS
 from support.cli import HW, Site, site
 from support.ports import own_folder
 from support.processes import alive
@@ -174,11 +175,12 @@ def installed_and_removed(here: Site) -> None:
 
 
 def test_kill_boot_under_systemd_and_find_the_same_pids() -> None:
-    """Where none runs, a systemd of the test's own is started, and this test once more within it."""
-    if not Path("/run/systemd/private").exists():
+    """A systemd of the test's own is started, and this test once more within it."""
+    if "IN_OWN_SYSTEMD" not in os.environ:
         with systemd() as inside:
             again = f"{__file__}::test_kill_boot_under_systemd_and_find_the_same_pids"
-            assert subprocess.run([*inside, sys.executable, "-m", "pytest", again], check=False).returncode == 0
+            words = [*inside, "env", "IN_OWN_SYSTEMD=1", sys.executable, "-m", "pytest", again]
+            assert subprocess.run(words, check=False).returncode == 0
         return
     with site() as here:
         here.up()

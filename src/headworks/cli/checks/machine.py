@@ -37,7 +37,7 @@ def open_files(place: CheckedPlatform) -> Iterator[Problem]:
     if hard < FILES_MIN:
         yield Problem(
             f"at most {hard} files may be open at once; boot needs a few for each run",
-            f"raise it: ulimit -Hn {FILES_MIN * 16}, then hw down; hw up",
+            f"raise it: ulimit -Hn {FILES_MIN * 16}, then hw down; hw up. In a systemd unit: LimitNOFILE",
         )
 
 

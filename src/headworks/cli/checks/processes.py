@@ -14,6 +14,7 @@ from headworks.cli.drift import older_sessions, older_system
 from headworks.client.boot import connect_to_boot, installed_boot
 from headworks.errors import Error
 from headworks.home import Layout
+from headworks.host.platform_service import outside, service_of
 
 AWAY_FIX = (
     "start the cluster, or correct its address, user, password or certificates in `engines: {streams: …}`; "
@@ -48,6 +49,13 @@ def boot_version(place: CheckedPlatform) -> Iterator[Problem]:
         yield Problem(
             f"the running boot has version {found}, another is installed", "it works on; to renew it: hw down; hw up"
         )
+
+
+def under_service(place: CheckedPlatform) -> Iterator[Problem]:
+    """A platform that has a service runs under it"""
+    if place.hello and not place.hello["guarded"] and (service := service_of(place.home)):
+        text, commands = outside(place.home, service)
+        yield Problem(text, f"{commands} (restarts all units)")
 
 
 def system(place: CheckedPlatform) -> Iterator[Problem]:
@@ -186,6 +194,6 @@ def left_behind(home: Path) -> dict[int, str]:
 
 
 CHECKS = (
-    boot, boot_left, boot_version, system, older_code, system_answers, broker, broker_limits, topics, dead_letters,
-    nodes, strangers,
+    boot, boot_left, boot_version, under_service, system, older_code, system_answers, broker, broker_limits,
+    topics, dead_letters, nodes, strangers,
 )  # fmt: skip

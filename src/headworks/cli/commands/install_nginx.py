@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import os
 import pwd
-import re
-import shutil
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -17,12 +15,13 @@ from pathlib import Path
 import click
 
 from headworks import files
-from headworks.cli.commands.install_service import SYSTEM_UNITS, systemctl
 from headworks.cli.context import CliContext
 from headworks.cli.exit_codes import Exit
 from headworks.cli.options import of_platform
 from headworks.errors import Conflict, Denied, Error, Refused
+from headworks.host import needrestart, sshd
 from headworks.host.port_owners import holder_of
+from headworks.host.systemd import SYSTEM_UNITS, systemctl
 from headworks.nodes import nginx as front
 from headworks.nodes.calls import call
 from headworks.nodes.identity import PORT as API_PORT
@@ -30,7 +29,6 @@ from headworks.nodes.identity import Identity, Peer, host_and_port, joined, load
 
 SERVICE = "nginx-headworks"
 CONFIGURATION = Path("/etc/headworks/nginx.conf")
-SSHD_SETTINGS = Path("/etc/ssh")
 ACCOUNTS = ("www-data", "nginx", "nobody")  # the first that there is
 OPEN_FILES = 2 * front.CONNECTIONS_MAX + 100
 TRY_S = 10.0
@@ -65,16 +63,21 @@ def install_nginx(cli: CliContext, ssh: bool | None) -> None:
             raise Conflict(text, hint=front.instructions(own), code="port_taken", exit_code=Exit.UNMET)
     program, module = front.program()
     closed = _was_closed() if ssh is None else not ssh
-    settings = front.Front(_listen(), "" if closed else _sshd(), module=module)
+    places = [] if closed else sshd.addresses()
+    answering = next(filter(sshd.answers, places), None)
+    settings = front.Front(_listen(), joined(*(answering or places[0])) if places else "", module=module)
     if closed:
         settings = settings._replace(command=f"{settings.command} {NO_SSH}")
     _serve(own, program, settings)
     own = _use_port(cli, home)
     _serve(own, program, settings)
+    needrestart.write_exceptions()
     if not _leads_here(own, TRY_S):
         raise Refused(f"cannot reach this node on port {front.PORT}", hint=f"journalctl -u {SERVICE}; hw node ls")
-    also = " and sshd" if settings.ssh else ""
-    cli.message(f"nginx passes port {front.PORT} on to the node {own.name}{also}")
+    has_ssh = answering is not None and _leads_to_sshd()
+    cli.message(f"nginx passes port {front.PORT} on to the node {own.name}{' and sshd' if has_ssh else ''}")
+    if not has_ssh and (places or ssh):
+        cli.message(_without_ssh(places, answering), "yellow")
 
 
 def _is_active() -> bool:
@@ -108,15 +111,29 @@ def _was_closed() -> bool:
     return False
 
 
-def _sshd() -> str:
-    """The address of sshd, as its settings say; empty when it is not installed."""
-    if not shutil.which("sshd", path="/usr/sbin:/usr/local/sbin"):
-        return ""
-    for file in (*sorted(SSHD_SETTINGS.glob("sshd_config.d/*.conf")), SSHD_SETTINGS / "sshd_config"):
-        with suppress(OSError):
-            if found := re.search(r"^\s*Port\s+(\d+)", file.read_text(), re.MULTILINE | re.IGNORECASE):
-                return f"127.0.0.1:{found[1]}"
-    return "127.0.0.1:22"
+def _leads_to_sshd() -> bool:
+    """Whether it answers through port 443. nginx takes a moment to read a new configuration."""
+    until = time.monotonic() + TRY_S
+    while not sshd.answers(("127.0.0.1", front.PORT)):
+        if time.monotonic() >= until:
+            return False
+        time.sleep(0.1)
+    return True
+
+
+def _without_ssh(places: list[sshd.Address], answering: sshd.Address | None) -> str:
+    """The warning for a user who may be about to close the port of ssh."""
+    if answering is not None:
+        why, remedy = f"nginx does not reach sshd at {joined(*answering)}", f"see `journalctl -u {SERVICE}`"
+    elif places:
+        why = f"sshd does not answer at {', '.join(joined(*one) for one in places)}"
+        remedy = "start or restart it (`sshd -t` checks its settings)"
+    else:
+        why, remedy = "sshd is not installed", "`apt-get install openssh-server`"
+    return (
+        f"ssh does not work through port {front.PORT}: {why}\n"
+        f"keep the port of ssh open; {remedy}, then repeat `sudo hw install-nginx`"
+    )
 
 
 def _serve(own: Identity, program: str, settings: front.Front) -> None:
@@ -175,7 +192,7 @@ def _use_port(cli: CliContext, home: Path) -> Identity:
     assert own is not None
     body = {}
     if host_and_port(own.address)[1] != front.PORT:
-        body["address"] = str(front.PORT)
+        body = {"address": str(front.PORT), "listen": own.listen}  # else it would listen on the port of the address
     host, port = host_and_port(own.listen)
     if host not in ("127.0.0.1", "::1", "localhost"):
         body["listen"] = joined("127.0.0.1", port + 1 if port == API_PORT else API_PORT)  # the old one is still open

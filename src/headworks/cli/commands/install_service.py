@@ -18,8 +18,8 @@ names that it does not have.
 from __future__ import annotations
 
 import os
+import pwd
 import re
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -31,13 +31,15 @@ from headworks.cli.platform_start import system_argv
 from headworks.client.find_home import command, not_running, shown_name
 from headworks.errors import NotFound, Refused
 from headworks.home import Layout
+from headworks.host import needrestart, systemd
 from headworks.host.accounts import acting_as, closed_code, login_name, user_of
 from headworks.host.platform_versions import launcher_argv
+from headworks.host.systemd import by_hand, missing_variable, systemctl, units_folder
 
-SYSTEM_UNITS = Path("/etc/systemd/system")
 # They start before the platform and end after it.
 DATABASES = ("postgresql", "pgbouncer", "mariadb", "mysql", "redis-server")
 STOP_S = 90  # boot lengthens it for as long as units take
+SYSTEM_UID_MAX = 999  # logind leaves the shared memory of these users alone
 
 
 @click.command("install-service")
@@ -82,6 +84,21 @@ def install_service(cli: CliContext, only_print: bool, remove: bool) -> None:
         raise Refused(f"cannot write {path}: {(error.strerror or 'it failed').lower()}") from error
     cli.message(f"wrote {path}")
     _enable(cli, path.name)
+    if os.geteuid() == 0:
+        needrestart.write_exceptions()
+        cli.message(f"wrote {needrestart.EXCEPTIONS}: after an update of libraries, restart the service yourself")
+    if user is not None and (warning := linger_warning(user)):
+        cli.message(warning, "yellow")
+
+
+def linger_warning(user: pwd.struct_passwd) -> str:
+    """For a service of the machine that runs as this user; empty when a log-out does it no harm (RemoveIPC)."""
+    if user.pw_uid <= SYSTEM_UID_MAX or systemd.lingers(user.pw_name):
+        return ""
+    return (
+        f"when {user.pw_name} logs out, systemd deletes the shared memory and semaphores of running units; "
+        f"to prevent that: sudo loginctl enable-linger {user.pw_name}"
+    )
 
 
 def _expected_argv(home: Path) -> list[str]:
@@ -90,13 +107,6 @@ def _expected_argv(home: Path) -> list[str]:
 
     interpreter = getattr(sys, "_base_executable", None) or sys.executable
     return [interpreter, "-I", "-S", "-X", "utf8", str(home / Layout.BOOT_CODE), str(home)]
-
-
-def units_folder() -> Path:
-    """Where systemd looks for units: of the machine for root, else of the user."""
-    if os.geteuid() == 0:
-        return SYSTEM_UNITS
-    return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "systemd/user"
 
 
 def unit_name(platform: str) -> str:
@@ -140,32 +150,11 @@ def quoted(word: str) -> str:
     return f'"{word}"' if re.search(r"""[\s'"\\;]""", word) else word
 
 
-def _scope() -> list[str]:
-    """The option that makes systemctl speak to the manager of `units_folder`."""
-    return [] if os.geteuid() == 0 else ["--user"]
-
-
-def _missing_variable() -> dict[str, str]:
-    """What systemctl needs to find the systemd of this user, if the environment lacks it: `su` and `sudo -u` pass
-    on the variable of another user, or none.
-    """
-    uid, given = os.geteuid(), os.environ.get("XDG_RUNTIME_DIR", "")
-    if uid == 0 or (os.path.isdir(given) and os.stat(given).st_uid == uid):
-        return {}
-    return {"XDG_RUNTIME_DIR": f"/run/user/{uid}"}
-
-
-def _by_hand(*words: str) -> str:
-    """A call of systemctl as a person types it."""
-    variables = [f"{name}={value}" for name, value in _missing_variable().items()]
-    return " ".join([*variables, "systemctl", *_scope(), *words])
-
-
 def _remove(cli: CliContext, path: Path) -> None:
     """Undo what this command did. systemd forgets the links of a unit only while its file is there."""
     if not path.exists():
         raise NotFound(f"cannot remove {path}: there is no such file", hint="`hw ls` lists platforms, for --home NAME")
-    has_systemd = Path("/run/systemd/system").is_dir()
+    has_systemd = systemd.is_running()
     if has_systemd:
         systemctl("disable", path.name)
     try:
@@ -175,28 +164,21 @@ def _remove(cli: CliContext, path: Path) -> None:
     if has_systemd:
         systemctl("daemon-reload")
     cli.message(f"removed {path}: the platform no longer starts with the machine")
-
-
-def systemctl(*words: str) -> None:
-    """Call it for the manager of `units_folder`. Raises Refused with its reason."""
-    environment = {**os.environ, **_missing_variable()}
-    called = ["systemctl", *_scope(), *words]
-    done = subprocess.run(called, env=environment, capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise Refused(f"cannot call {' '.join(called)}: {done.stderr.strip()}")
+    if os.geteuid() == 0:
+        needrestart.write_exceptions()
 
 
 def _enable(cli: CliContext, unit: str) -> None:
-    by_hand = _by_hand("enable", "--now", unit)
-    if not Path("/run/systemd/system").is_dir():
-        cli.message(f"systemd does not run here; where it does: {by_hand}")
+    enable = by_hand("enable", "--now", unit)
+    if not systemd.is_running():
+        cli.message(f"systemd does not run here; where it does: {enable}")
         return
     try:
         systemctl("daemon-reload")
         systemctl("enable", unit)
     except Refused as error:
-        hint = f"by hand: {by_hand}"
-        if (variable := _missing_variable()) and not os.path.isdir(variable["XDG_RUNTIME_DIR"]):
+        hint = f"by hand: {enable}"
+        if (variable := missing_variable()) and not os.path.isdir(variable["XDG_RUNTIME_DIR"]):
             start = f"sudo loginctl enable-linger {login_name()}"
             hint = f"no systemd runs for this user: `{start}` starts it, then repeat `hw install-service`"
         raise Refused(error.message, hint=hint) from None
@@ -207,8 +189,8 @@ def _enable(cli: CliContext, unit: str) -> None:
 
 def next_steps(home: Path, unit: str) -> Iterator[str]:
     """What a person may want to do now."""
-    start = _by_hand("start", unit)
+    start = by_hand("start", unit)
     yield f"to hand a running platform over to it: {command(home)} down; {start}"
-    if _scope():
+    if systemd.scope():
         by_root = f"sudo loginctl enable-linger {login_name()}"
         yield f"to keep it running when you log out: loginctl enable-linger; if that is refused: {by_root}"

@@ -18,7 +18,7 @@ import click
 from headworks.cli.context import CliContext, print_lines
 from headworks.cli.exit_codes import Exit
 from headworks.cli.options import answer_options, timeout
-from headworks.cli.platform_start import EarlyBoot, nothing_left, start
+from headworks.cli.platform_start import EarlyBoot, nothing_left, start, warn_if_outside_service
 from headworks.cli.progress import retry_while_away
 from headworks.cli.text import Display, clock, columns, many
 from headworks.client import ANY_BYTES, Answer, Client, find_home
@@ -174,6 +174,7 @@ def join(cli: CliContext, /, word: str, **given: Any) -> None:
     from headworks.nodes import invitation, joining
     from headworks.nodes.identity import checked_name, host_and_port, usual_name
 
+    cli.may_start = True
     word = sys.stdin.readline(WORD_CHARS_MAX).strip() if word == "-" else word
     invited = joining.located(invitation.read(word))
     host_and_port(given["address"]), host_and_port(given["listen"])  # a mistake is told before anything starts
@@ -194,6 +195,7 @@ def join(cli: CliContext, /, word: str, **given: Any) -> None:
     if cli.is_person:
         hw = find_home.command(cli.home)
         cli.message(f"{name} is a node of {invited.platform}; `{hw} ps` shows what runs here, `{hw} down` stops it")
+    warn_if_outside_service(cli)
     if answer["warning"]:
         cli.message(f"the others do not see it yet: {answer['warning']}; it is tried again", "yellow")
 

@@ -35,7 +35,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.drift import note_files, older_system, other_version, warn_of_edits, warn_of_outdated
 from headworks.cli.exit_codes import Exit
 from headworks.cli.options import answer_options, move_option, timeout
-from headworks.cli.platform_start import EarlyBoot, nothing_left, start, start_with
+from headworks.cli.platform_start import EarlyBoot, nothing_left, start, start_with, warn_if_outside_service
 from headworks.cli.progress import Progress, check_writable, print_last_output, print_pending, rest_s, retry_while_away
 from headworks.cli.text import many
 from headworks.client import Answer, Client, find_home, name_of
@@ -79,8 +79,11 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
 
     Services that ran before start again. Those that you stopped by hand stay stopped; `hw start --all` starts them.
 
+    After `hw install-service`, the platform is started through its service.
+
     With `-d` or `--wait`, `--json` answers as `hw status --json` does.
     """
+    cli.may_start = True
     began, is_tied = time.time(), bool(how["exit_with"] or how["exit_with_any"])
     if is_tied and (detach or wait):
         raise click.UsageError("`--exit-with` stays until the end: it cannot be combined with `-d` or `--wait`")
@@ -135,6 +138,7 @@ def _go_on(cli: CliContext, client: Client, timeout_s: float | None, *, wait: bo
     """What follows once the configuration is applied: wait, stay, or say that it is up."""
     platform = client.platform()
     _tell_stopped(cli, platform)
+    warn_if_outside_service(cli)
     if older := older_system(client.home, platform.get("system_pid")) or other_version(client.home):
         cli.message(older, "yellow")
     if wait:
