@@ -15,6 +15,7 @@ import socket
 import time
 from collections.abc import Iterable
 from contextlib import ExitStack, suppress
+from typing import Any
 
 NEXT_S = 0.25  # until the next address is tried beside one that is silent
 PROBE_S = 2.0
@@ -25,8 +26,9 @@ _answered: dict[tuple[str, int], str] = {}
 
 def looked_up(host: str, port: int) -> list[str]:
     """The addresses of a host as numbers, in the order in which to try them. Raises OSError."""
-    found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    return in_order(host, port, dict.fromkeys(socket.getnameinfo(one[4], socket.NI_NUMERICHOST)[0] for one in found))  # type: ignore[arg-type]
+    places: list[Any] = [one[4] for one in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
+    numbers = (socket.getnameinfo(place, socket.NI_NUMERICHOST | socket.NI_NUMERICSERV)[0] for place in places)
+    return in_order(host, port, dict.fromkeys(numbers))
 
 
 def in_order(host: str, port: int, numbers: Iterable[str]) -> list[str]:
