@@ -3,7 +3,7 @@
 A restart of ours stops all units, or cuts the connections through port 443. So they are listed as exceptions, also
 while needrestart is not installed: it may come later. It then still names them.
 
-Who calls this: `cli/commands/install_service.py` and `install_nginx.py`, as root.
+Who calls this: `cli/commands/install_service.py` and `cli/commands/install_nginx.py`, as root.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """systemd: where its units are, and calls of systemctl. Root means that of the machine, other users their own.
 
-Who calls this: `platform_service.py`, `cli/commands/install_service.py` and `install_nginx.py`.
+Who calls this: `platform_service.py`, `cli/commands/install_service.py` and `cli/commands/install_nginx.py`.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 They are tried in turn, and one that stays silent holds up the next for a moment only (RFC 8305). The one that has
 answered comes first from then on.
 
-Who calls this: `calls.py`, `own_address.py`, `system/nodes/peers.py` and `published_ports.py`.
+Who calls this: `calls.py`, `own_address.py`, `system/nodes/peers.py` and `system/nodes/published_ports.py`.
 """
 
 from __future__ import annotations

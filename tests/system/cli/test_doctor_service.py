@@ -15,7 +15,7 @@ from support.systemd import user_systemd
 from support.waiting import wait_for
 
 PLANT = '{version: 1, platform: plant, services: {web: {command: [sleep, "86400"], ready: spawned}}}'
-HOME = "/home/ann/.headworks/plant"
+HOME = "/srv/ann/.headworks/plant"
 HW = f"hw --home {HOME}"
 ANN = "runuser -u ann --"
 UID = 4711
@@ -31,7 +31,7 @@ NEW_LIBC = "libc=$(echo /usr/lib/*-linux-gnu/libc.so.6); cp $libc $libc.new; mv 
 def machine(tmp_path: Path) -> Iterator[Machine]:
     """It has the user ann, and a configuration in /srv."""
     with debian_machine(tmp_path) as one:
-        one.run(f"useradd --create-home --non-unique --uid {UID} ann; echo '{PLANT}' > /srv/platform.yaml")
+        one.run(f"useradd -m -d /srv/ann --non-unique --uid {UID} ann; echo '{PLANT}' > /srv/platform.yaml")
         yield one
 
 
@@ -79,7 +79,7 @@ def test_up_returns_to_the_service_and_works_without_it(machine: Machine) -> Non
 
 @pytest.mark.nightly
 def test_the_service_of_a_user_is_started_only_if_it_outlives_the_log_out(machine: Machine) -> None:
-    user_systemd(machine.inside, UID, Path("/home/ann"))
+    user_systemd(machine.inside, UID, Path("/srv/ann"))
     systemctl = f"{ANN} env XDG_RUNTIME_DIR=/run/user/{UID} systemctl --user"
     machine.run(f"{ANN} mkdir -p {HOME}; {ANN} {HW} install-service")
     assert "sudo loginctl enable-linger ann; hw" in machine.run(f"{ANN} {HW} up /srv -d")
