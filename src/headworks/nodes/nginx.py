@@ -34,6 +34,7 @@ BROWSERS_MAX = 12_000  # their connections: the rest is left for nodes and ssh
 CLIENT_CONNECTIONS_MAX = 1000  # from one address, which may be that of a whole site
 MODULE = "ngx_stream_module.so"
 MODULE_FOLDERS = ("/usr/lib/nginx/modules", "/usr/lib64/nginx/modules", "/etc/nginx/modules")
+VERSION_MIN = 1, 20  # for `-e` and `ssl_reject_handshake`; Ubuntu 22.04 has 1.18
 PACKAGES = "apt-get install nginx libnginx-mod-stream"
 
 
@@ -131,7 +132,10 @@ def program() -> tuple[str, str]:
     if found is None:
         raise NotFound("cannot find nginx", hint=PACKAGES)
     module = next((file for folder in MODULE_FOLDERS if (file := Path(folder, MODULE)).exists()), "")
-    built = "" if module else subprocess.run([found, "-V"], capture_output=True, text=True, check=False).stderr
+    built = subprocess.run([found, "-V"], capture_output=True, text=True, check=False).stderr
+    if (version := re.search(r"nginx/(\d+)\.(\d+)", built)) and tuple(map(int, version.groups())) < VERSION_MIN:
+        hint = "install 1.20 or newer, which Debian 12, Ubuntu 24.04 and nginx.org have"
+        raise NotFound(f"cannot use nginx {'.'.join(version.groups())}: it is too old", hint=hint)
     if not module and not re.search(r"--with-stream(?!\S)", built):
         raise NotFound("cannot use this nginx: it lacks the module `stream`", hint=PACKAGES)
     return found, str(module)

@@ -80,9 +80,9 @@ async def test_a_write_to_a_member_that_hangs_is_unknown_and_the_next_one_goes_e
         with pytest.raises(Unknown):
             await store.txn((), [Put("/a", b"2")], timeout_s=0.3)
         assert (await store.get("/a")).value in (b"1", b"2")
-        assert (await store.txn((), [Put("/a", b"3")], timeout_s=20.0)).ok
-        three.members[0].signal(signal.SIGCONT)
-        assert (await store.get("/a")).value == b"3"
+        assert (await store.txn((), [Put("/b", b"3")], timeout_s=20.0)).ok
+        three.members[0].signal(signal.SIGCONT)  # it may do the first write now
+        assert (await store.get("/b")).value == b"3"
 
 
 @asynchronous

@@ -20,6 +20,7 @@ from typing import Self
 
 import msgspec
 
+from headworks.errors import Unavailable
 from headworks.store.errors import Compacted, LeaseNotFound, NotSent, QuotaExceeded, TooLarge, Unknown
 from headworks.store.etcd.address import EtcdAddress
 from headworks.store.etcd.changes import changes
@@ -62,6 +63,9 @@ REQUESTS_MAX, LEASE_REQUESTS_MAX = 32, 4
 READ_S = 10.0
 # The versions that no longer answer reads with an old state after a member was suspended, nor renew revoked leases.
 SOUND = {"3.4": 42, "3.5": 28, "3.6": 9}
+# The gateway of a member is a client of that member, and shows the member's certificate.
+OWN_CLIENT = "if this lasts: the members' own certificates need the usage clientAuth, and a signer that they trust"
+
 log = logging.getLogger("headworks")
 
 
@@ -90,7 +94,11 @@ class Etcd:
             return EtcdAddress.parse(address())
 
         gateway, keys = Gateway(read, REQUESTS_MAX), Keys(read().root, scope)
-        place = await identify(gateway, keys.identity, None, write=True)
+        try:
+            place = await identify(gateway, keys.identity, None, write=True)
+        except Unavailable as error:
+            error.hint = error.hint or (OWN_CLIENT if read().certificate else "")
+            raise
         if fault := version_fault((await status_of(gateway)).version):
             log.warning("%s", fault)
         return cls(gateway, Gateway(read, LEASE_REQUESTS_MAX), keys, place, read().compact)

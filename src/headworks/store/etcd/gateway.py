@@ -28,8 +28,6 @@ from headworks.store.tls import reason_of
 
 ATTEMPT_S = 2.0  # for a connection, and for an answer that can also be had from another member
 LOGIN = "/v3/auth/authenticate"
-# The gateway of a member is a client of that member, and shows the member's certificate.
-OWN_CLIENT = "if this lasts: the members' own certificates need the usage clientAuth, and a signer that they trust"
 PAUSE_S = 0.1  # after none of the members could be reached
 # What breaks a connection, or says that no gateway is there. A TimeoutError is an OSError.
 BROKEN = (OSError, EOFError, ValueError, asyncio.LimitOverrunError, msgspec.MsgspecError)
@@ -139,10 +137,7 @@ class Gateway:
 
     async def _check(self, connection: EtcdConnection, status: int) -> None:
         if status != 200:
-            error = error_of(status, await connection.body())
-            if isinstance(error, Unknown) and self._address().certificate:
-                error.hint = error.hint or OWN_CLIENT
-            raise error
+            raise error_of(status, await connection.body())
 
     async def _connect(self, deadline: float) -> EtcdConnection:
         """A connection to the present member, or to the next one that can be reached."""
