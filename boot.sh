@@ -264,8 +264,9 @@ install_headworks() {
 
 start_service() {
     hw install-service 2>/dev/null || hw install-service  # the second time to show the reason
-    systemctl start headworks
-    say "service: headworks"
+    systemctl start headworks ||
+        die "cannot start the service: if the platform runs outside of it, call \`sudo hw down\` and repeat this"
+    say "service: headworks; after updates of libraries, restart it at a time that suits you"
 }
 
 start_platform() {
@@ -288,6 +289,19 @@ join() {  # options
         case $answer in
         *'"is_member"'*) say "node: it has joined before" ;;
         *) ask_to_join "$@" ;;  # to show the reason
+        esac
+    fi
+}
+
+invite() {  # options
+    if word=$(hw node invite -o name "$@" 2>"$work/refusal"); then
+        cat "$work/refusal" >&2
+        next="sudo ./boot.sh --join $word"
+    else
+        code=$?
+        case $(hw node invite --json "$@" 2>/dev/null || :) in
+        *'"not_first"'*) say "node: it has joined before" ;;
+        *) cat "$work/refusal" >&2 && exit "$code" ;;
         esac
     fi
 }
@@ -325,8 +339,7 @@ main() {
         join "$@"
     else
         start_platform
-        word=$(hw node invite -o name "$@")
-        next="sudo ./boot.sh --join $word"
+        invite "$@"
     fi
     code=0
     hw install-nginx ${ssh:+"$ssh"} || code=$?  # 3: another web server has the port, and was told what to do

@@ -81,6 +81,6 @@ class Moved(Unavailable):
 
 
 class Unknown(Unavailable):
-    """The outcome of this write is not known: it may be there or not. A server that stood still may even do it later."""
+    """The outcome of this write is not known: it may be there or not. A server that stood still may do it later."""
 
     code = "unknown_outcome"

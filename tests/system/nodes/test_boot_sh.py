@@ -225,6 +225,7 @@ def test_N1_N2_N3_N4_S3_two_machines_become_one_platform_through_one_port(tmp_pa
 
         again = first.run("/opt/kit/boot.sh") + second.run(f"cd /opt/kit && {line}")
         assert "installing" not in again and "--join" in again
+        assert "it has joined before" in second.run("/opt/headworks/boot.sh"), "as after an upgrade of the machine"
         assert nodes(first) == {"node1": "up", "node2": "up"}
 
         assert "sudo hw" in first.run("setpriv --reuid=nobody --clear-groups hw ps", code=Exit.DENIED)

@@ -5,14 +5,15 @@ from __future__ import annotations
 import socket
 import ssl
 import time
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 
 import pytest
 
+from headworks.errors import NotFound
 from headworks.nodes.calls import context_of, open_tls
 from headworks.nodes.identity import Peer, server_name
-from headworks.nodes.nginx import DETOUR, NODES, PREREAD_S, Front, configuration, instructions, place_of
+from headworks.nodes.nginx import DETOUR, NODES, PREREAD_S, Front, configuration, instructions, place_of, program
 from support.nginx import Greeter, module, nginx, running, three_ports, tls_of
 from support.nodes import Authority
 from support.ports import free_port
@@ -22,6 +23,17 @@ from support.waiting import TIMEOUT_S
 @pytest.fixture(scope="module")
 def plant() -> Authority:
     return Authority("A plant with a long name, as some have it")
+
+
+@pytest.mark.parametrize(("version", "is_enough"), [("1.18.0 (Ubuntu)", False), ("1.20.0", True), ("2.0.1", True)])
+def test_an_old_nginx_is_refused(
+    version: str, is_enough: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "nginx").write_text(f"#!/bin/sh\necho 'nginx version: nginx/{version} --with-stream' >&2\n")
+    (tmp_path / "nginx").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with nullcontext() if is_enough else pytest.raises(NotFound, match=r"nginx 1\.18: it is too old"):
+        assert program()[0] == str(tmp_path / "nginx")
 
 
 def test_each_connection_gets_where_it_belongs(plant: Authority, tmp_path: Path) -> None:

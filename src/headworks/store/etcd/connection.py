@@ -16,6 +16,7 @@ from headworks.http_client import ANSWER_BYTES_MAX, is_chunked, receive_chunks, 
 from headworks.store.errors import TooLarge
 from headworks.store.etcd.address import EtcdMember
 
+NEXT_ADDRESS_S = 0.25  # until the next address of a name is tried beside one that is silent
 BUFFER_BYTES = 1 << 20
 
 
@@ -29,7 +30,10 @@ class EtcdConnection:
 
     @classmethod
     async def open(cls, member: EtcdMember, tls: ssl.SSLContext | None) -> EtcdConnection:
-        return cls(member, *await asyncio.open_connection(member.host, member.port, ssl=tls, limit=BUFFER_BYTES))
+        streams = await asyncio.open_connection(
+            member.host, member.port, ssl=tls, limit=BUFFER_BYTES, happy_eyeballs_delay=NEXT_ADDRESS_S
+        )
+        return cls(member, *streams)
 
     @property
     def is_usable(self) -> bool:
