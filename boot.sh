@@ -271,7 +271,7 @@ start_service() {
 
 start_platform() {
     if [ -z "$folder" ]; then
-        [ ! -e "$home/runtime/platform" ] || return 0
+        [ ! -e "$home/runtime/platform" ] && [ ! -e "$home/runtime/node/certificate.pem" ] || return 0
         folder=/etc/headworks
         mkdir -p "$folder"
         [ -e "$folder/platform.yaml" ] || printf 'version: 1\nplatform: headworks\n' > "$folder/platform.yaml"
