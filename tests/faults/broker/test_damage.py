@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -62,8 +63,8 @@ def test_one_damaged_byte_costs_its_batch_which_can_be_given_up(short_path: Path
                     group_offsets.committed_offsets(cluster, "two")
             else:  # the name itself was hit, so the broker cannot tell whose position this was
                 assert group_offsets.committed_offsets(cluster, "two") == {PLACE: 1}, "the one before it"
-            for name in NAMES:
-                cluster.transactions(name)
+            for name in NAMES:  # as Kafka does, the broker says "try again" while it ends a recovered transaction
+                wait_for(partial(cluster.transactions, name), f"the producer {name}")
             wait_for(lambda: len(damages(short_path)) == 2, "both to be named")
             for segment, _ in places:
                 (segment.parent / REQUEST_NAME).touch()
