@@ -58,16 +58,16 @@ class Stage:
 
 STAGES = (
     Stage("tidy", 6, 60, fast=True, processes=2),
-    Stage("unit", 8, 3200, fast=True, processes=2),
+    Stage("unit", 8, 3200, fast=True, processes=3),
     Stage("stories", 4, 350, fast=True),
     Stage("properties", 8, 82, processes=2),
     Stage("simulation", 14, 35, processes=2),
-    Stage("contracts", 8, 355, processes=2),
+    Stage("contracts", 8, 355, processes=3),
     Stage("wire", 4, 83, fast=True),
-    Stage("faults", 20, 250, processes=2, whole_files=True),
+    Stage("faults", 20, 250, processes=4, whole_files=True),
     Stage("system", 30, 530, processes=3, whole_files=True),
-    Stage("clients", 20, 247, processes=3, whole_files=True),  # all: each suite of another project is one test
-    Stage("docs", 6, 31, processes=2),
+    Stage("clients", 20, 247, processes=4, whole_files=True),  # all: each suite of another project is one test
+    Stage("docs", 6, 31, processes=3),
 )
 
 
