@@ -79,7 +79,7 @@ def _ways(packets: Sequence[bytes], full: Sequence[int], sure: bool, first: bool
     """The ends of writes for each way in which programs write, the most usual first."""
     yield set()
     begins = [len(packet) == PACKET_BYTES_MAX and _begins_line(packet) for packet in packets]
-    flushed = {place for place in full if begins[place] or begins[place + 1]}
+    flushed = {place for place in full if begins[place] or begins[place + 1] or packets[place].endswith(b"\n")}
     yield flushed
     for pages in BUFFER_PAGES:
         yield set(_every(packets, pages))

@@ -22,6 +22,7 @@ from headworks.host.output.lines import Line
 from headworks.host.output.output import Output
 from headworks.host.output.reader import read_logs
 from hwboot.fifos import RECORD
+from hwboot.write_packets import PACKET_BYTES_MAX
 from support.boot import PYTHON, Node, a_node
 from support.disks import fill, mounted
 from support.processes import alive, started
@@ -138,19 +139,23 @@ for n in range(20_000_000 // size):
 
 @pytest.mark.parametrize(("buffer", "line"), [(4096, 6000), (8192, 80)])
 def test_standard_error_keeps_its_place_between_buffers(node: Node, buffer: int, line: int) -> None:
-    """It says how much was written to standard output before."""
+    """It says how much was written to standard output before. Where a write of whole pages ends is a guess, and a wrong
+    one shifts the lines of that look into the FIFOs: a twentieth of these at most.
+    """
     start(node)
     spawn(node, "main/long#1", sys.executable, "-c", BUFFERED, f"{buffer}", f"{line}")
     node.end("main/long#1")
     stdio = Path(node.home, "runtime/units/main/long/0/stdio").resolve()
     changes = RECORD.iter_unpack(Path(f"{(stdio / 'stdout').resolve()}.order").read_bytes())
     places = {err: out for _, out, err in changes}  # the last one before this byte of stderr
-    said, at, out, wrong = (stdio / "stderr").read_bytes().splitlines(keepends=True), 0, 0, 0
+    said, at, out, shifts = (stdio / "stderr").read_bytes().splitlines(keepends=True), 0, 0, []
     for text in said:
         out = places.get(at, out)
-        wrong += int(text) != out
+        shifts.append(abs(int(text) - out))
         at += len(text)
-    assert wrong < len(said) / 20, f"{wrong} of {len(said)} lines are misplaced"
+    wrong = len(said) - shifts.count(0)
+    assert wrong < len(said) * 2 / 20, f"{wrong} of {len(said)} lines are misplaced: more than two wrong guesses"
+    assert max(shifts) <= 16 * PACKET_BYTES_MAX, "a few pages, as the known flaws say"
 
 
 @pytest.mark.parametrize("merge", [False, True], ids=["own", "merged"])

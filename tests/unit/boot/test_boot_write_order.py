@@ -164,6 +164,14 @@ def test_standard_error_keeps_its_place_between_buffers(
     assert wrong <= 2, "of 40: by chance the number of writes may fit another way, too"
 
 
+def test_a_buffer_that_one_line_fills_exactly_is_a_write() -> None:
+    long, short = b"x" * (LARGE - 1) + b"\n", b"x" * (PACKET_BYTES_MAX // 2) + b"\n"
+    out = [write for write in go_writes([long, LINE, long, short, long, long]) if write]
+    assert out[1] == LINE
+    found = in_order([OUT, ERR] * len(out), (packets(*out), [b"e\n"] * len(out)))
+    assert found == [turn for write in out for turn in ((OUT, len(write)), (ERR, 2))]
+
+
 class Pieces(NamedTuple):
     """What a program writes: lines."""
 
