@@ -307,7 +307,7 @@ def main() -> None:
     options = parser.parse_args()
     found = Found(f"headworks {headworks.__version__}")
     print(f"{machine.describe()}, rounds: {options.rounds}\n", flush=True)
-    with chromium() as browser:
+    with chromium("chromium") as browser:  # the whole one, as users have it
         for name in options.only:
             print(name, file=sys.stderr, flush=True)
             MEASURES[name](browser, found, options)
