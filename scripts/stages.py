@@ -1,14 +1,15 @@
 """Runs the test stages, each with its own time budget, and adds up what came of them.
 
-A stage is a folder of tests/. Its output goes to build/tests/<stage>.log and is copied from there to the screen: a
-program that a test left behind can hold the file open, but never this script, as it could with a pipe. The counts come
-from pytest's own report (build/tests/<stage>.xml), not from reading the screen.
+A stage is a folder of tests/. Its output goes to build/tests/<stage>.log and to the screen (see pytest_process.py).
+
+The tests of `system` mostly compute, and those of the stages marked `beside_system` mostly wait. So the two run at the
+same time, except at night, with two tests each. The output of `system` is shown after that of the others.
 
 `./test` alone runs the quick stages, and of the others the test files that can be affected by what changed since they
 passed (see affected.py). All run in a new clone, with --all, --nightly or CI=true, and in stages asked for by name.
 
 Three marks choose when a test runs. `alone`: it measures processor time, or changes what the whole machine shares, so
-it runs after the others of its stage, when no other test does. `long`: its file begins first, so that no process is
+it runs after the others, when no other test does. `long`: its file begins first, so that no process is
 still busy with it when the others are done. `nightly`: it runs with --nightly only.
 
 The result is 0 only if nothing failed, every whole stage ran at least one test, no stage outran its budget and, with
@@ -21,21 +22,19 @@ import argparse
 import fnmatch
 import os
 import signal
-import subprocess
 import sys
 import time
-import xml.etree.ElementTree as ET
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import BinaryIO
 
 from affected import Passed
+from pytest_process import OUT, PytestProcess, Result
 
 ROOT = Path(__file__).resolve().parent.parent
-OUT = ROOT / "build" / "tests"
-END_GRACE_S = 30
-NO_TESTS = 5  # exit code of pytest when it found none to run
+SYSTEM = "system"
+PROCESSES_BESIDE = 2  # of each of two stages that run at the same time
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +53,7 @@ class Stage:
     fast: bool = False
     processes: int = 1
     whole_files: bool = False
+    beside_system: bool = False
 
 
 STAGES = (
@@ -62,12 +62,12 @@ STAGES = (
     Stage("stories", 4, 350, fast=True),
     Stage("properties", 8, 82, processes=2),
     Stage("simulation", 14, 35, processes=2),
-    Stage("contracts", 8, 355, processes=3),
     Stage("wire", 4, 83, fast=True),
-    Stage("faults", 20, 250, processes=4, whole_files=True),
-    Stage("system", 30, 530, processes=3, whole_files=True),
-    Stage("clients", 20, 247, processes=4, whole_files=True),  # all: each suite of another project is one test
-    Stage("docs", 6, 31, processes=3),
+    Stage("contracts", 10, 355, processes=3, beside_system=True),
+    Stage("faults", 25, 250, processes=4, whole_files=True, beside_system=True),
+    Stage("clients", 25, 247, processes=4, whole_files=True, beside_system=True),  # all: a foreign suite is one test
+    Stage("docs", 10, 31, processes=3, beside_system=True),
+    Stage(SYSTEM, 45, 530, processes=3, whole_files=True),
 )
 
 
@@ -113,44 +113,22 @@ NIGHTLY_PATIENCE = 60
 SEEDS_A_DAY = 100_000
 
 
-@dataclass(slots=True)
-class Result:
-    """What came of a stage. `problems`: reasons to fail beside failed tests. `unproven`: files with tests that did not
-    pass.
-    """
-
-    passed: int = 0
-    failed: int = 0
-    skipped: list[str] = field(default_factory=list)
-    problems: list[str] = field(default_factory=list)
-    unproven: set[str] = field(default_factory=set)
-
-    def add(self, part: Result) -> None:
-        """Add what came of a part."""
-        self.passed += part.passed
-        self.failed += part.failed
-        self.skipped += part.skipped
-        self.problems += part.problems
-        self.unproven |= part.unproven
-
-    def __str__(self) -> str:
-        return f"{self.passed} passed, {self.failed} failed, {len(self.skipped)} skipped"
-
-
 def main(arguments: Sequence[str]) -> int:
     """Run the wanted stages; the exit code says whether all is well."""
     options = parse(arguments)
     signal.signal(signal.SIGINT, signal.default_int_handler)  # ignored in the background of a shell, and tests send it
-    total, proven, memory = Result(), list[str](), Passed(ROOT, OUT / "passed.json")
+    total, proven, memory = Result(), list[str](), Passed(ROOT, ROOT / OUT / "passed.json")
     stages = choose(wanted(options.stages, options.fast), options, memory)
     sizes = night(options.small) if options.nightly else {}
+    runs = [
+        StageRun(replace(stage, budget_min=stage.budget_min * options.patience), options.pytest, sizes, files)
+        for stage, files in stages.items()
+    ]
     try:
-        for stage, files in stages.items():
-            result = run(replace(stage, budget_min=stage.budget_min * options.patience), options.pytest, sizes, files)
-            if not result.problems:
-                proven += [name for name in files or slow_files(stage) if name not in result.unproven]
-            result.problems = [f"{stage.name}: {problem}" for problem in result.problems]
-            total.add(result)
+        for one in run_all(runs):
+            if not one.result.problems:
+                proven += [name for name in one.files or slow_files(one.stage) if name not in one.result.unproven]
+            total.add(replace(one.result, problems=[f"{one.stage.name}: {text}" for text in one.result.problems]))
     except KeyboardInterrupt:
         total.problems.append("interrupted")
     if not options.pytest:
@@ -226,24 +204,81 @@ def night(small: bool) -> dict[str, str]:
     return found
 
 
-def run(stage: Stage, extra: Sequence[str], sizes: Mapping[str, str], files: Sequence[str] = ()) -> Result:
-    """One stage: its tests, or those of some files, then those that must be alone. `sizes`: what a nightly run adds to
+class StageRun:
+    """The tests of one stage, or those of some files: `begin`, `follow`, `finish`. `sizes`: what a nightly run adds to
     their environment.
     """
-    print(f"== {stage.name} (budget {stage.budget_min} min)", flush=True)
-    OUT.mkdir(parents=True, exist_ok=True)
-    started, result = time.monotonic(), Result()
-    for name, options in parts(stage, extra, bool(sizes)).items():
-        arguments = [*(files or [f"tests/{stage.name}"]), *options, *extra]
-        result.add(run_part(name, arguments, sizes, started + stage.budget_min * 60))
-    if not files and not (result.passed or result.failed or result.skipped or result.problems):
-        result.problems.append("no test ran")
-    ran = result.passed + result.failed
-    if ran < stage.tests_min and not extra and os.environ.get("CI") == "true":
-        told = f"{ran} tests ran, and scripts/stages.py demands {stage.tests_min}"
-        result.problems.append(f"{told}; skipped: {', '.join(result.skipped) or 'none'}")
-    print(f"== {stage.name}: {result} in {time.monotonic() - started:.0f} s\n", flush=True)
-    return result
+
+    def __init__(self, stage: Stage, extra: Sequence[str], sizes: Mapping[str, str], files: Sequence[str] = ()) -> None:
+        self.stage, self.sizes, self.files, self._extra = stage, sizes, files, extra
+        self.result = Result()
+        self._parts: list[tuple[str, list[str]]] = []
+        self._process: PytestProcess | None = None
+        self._spent_s = 0.0
+
+    def begin(self, processes_max: int | None = None) -> None:
+        """Start the tests that need not be alone."""
+        stage = replace(self.stage, processes=min(self.stage.processes, processes_max or self.stage.processes))
+        self._parts = list(parts(stage, self._extra, bool(self.sizes)).items())
+        self._start_part()
+
+    def follow(self) -> None:
+        """Show the output of the tests that were started, until they end."""
+        assert self._process is not None
+        print(f"== {self._process.log.stem} (budget {self.stage.budget_min} min)", flush=True)
+        self.result.add(self._process.wait(self.stage.budget_min * 60 - self._spent_s))
+        self._spent_s += time.monotonic() - self._process.started
+        self._process = None
+
+    def finish(self) -> None:
+        """Run the tests that must be alone, and see that enough tests ran."""
+        while self._parts:
+            self._start_part()
+            self.follow()
+        stage, result = self.stage, self.result
+        if not self.files and not (result.passed or result.failed or result.skipped or result.problems):
+            result.problems.append("no test ran")
+        ran = result.passed + result.failed
+        if ran < stage.tests_min and not self._extra and os.environ.get("CI") == "true":
+            told = f"{ran} tests ran, and scripts/stages.py demands {stage.tests_min}"
+            result.problems.append(f"{told}; skipped: {', '.join(result.skipped) or 'none'}")
+        print(f"== {stage.name}: {result} in {self._spent_s:.0f} s\n", flush=True)
+
+    def close(self) -> None:
+        """End what still runs, after Ctrl-C."""
+        if self._process is not None:
+            self._process.kill()
+
+    def _start_part(self) -> None:
+        name, options = self._parts.pop(0)
+        tests = self.files or [f"tests/{self.stage.name}"]
+        self._process = PytestProcess(ROOT, name, [*tests, *options, *self._extra], self.sizes)
+
+
+def run_all(runs: Sequence[StageRun]) -> Iterator[StageRun]:
+    """Run the stages; each one when it is over."""
+    system = next((one for one in runs if one.stage.name == SYSTEM and not one.sizes), None)
+    beside = [one for one in runs if one.stage.beside_system] if system else []
+    together = [*beside, system] if system and beside else []
+    with ExitStack() as stack:
+        for one in runs:
+            stack.enter_context(closing(one))
+        for one in runs:
+            if one not in together:
+                one.begin()
+                one.follow()
+                one.finish()
+                yield one
+        if system and together:
+            print(f"{SYSTEM} runs beside the next stages; its output follows theirs\n", flush=True)
+            system.begin(PROCESSES_BESIDE)
+            for one in beside:
+                one.begin(PROCESSES_BESIDE)
+                one.follow()
+            system.follow()
+        for one in together:
+            one.finish()
+            yield one
 
 
 def parts(stage: Stage, extra: Sequence[str], nightly: bool) -> dict[str, list[str]]:
@@ -258,110 +293,11 @@ def parts(stage: Stage, extra: Sequence[str], nightly: bool) -> dict[str, list[s
     return {stage.name: together} | ({f"{stage.name}-alone": ["-m", f"alone{today}"]} if stage.whole_files else {})
 
 
-def run_part(name: str, arguments: Sequence[str], sizes: Mapping[str, str], deadline: float) -> Result:
-    """One pytest process; its output appears while it runs."""
-    log, report = OUT / f"{name}.log", OUT / f"{name}.xml"
-    report.unlink(missing_ok=True)
-    mark = f"{name}-{os.getpid()}-{time.time_ns()}"
-    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--durations=5", "--durations-min=5"]
-    with log.open("wb") as output, log.open("rb") as copy:
-        process = subprocess.Popen(
-            [*command, f"--junitxml={report}", *arguments],
-            cwd=ROOT,
-            env={**environment(mark), **sizes},
-            stdin=subprocess.DEVNULL,
-            stdout=output,
-            stderr=output,
-            start_new_session=True,
-        )
-        try:
-            in_time = follow(process, copy, deadline)
-        except KeyboardInterrupt:
-            os.killpg(process.pid, signal.SIGKILL)
-            end_left_behind(mark)
-            raise
-    result = read(report)
-    if not in_time:
-        result.problems.append("ended after its budget of time")
-    elif process.returncode not in (0, 1, NO_TESTS):
-        result.problems.append(f"pytest ended with {process.returncode}")
-    elif process.returncode == 1 and not result.failed:
-        result.problems.append("pytest failed outside of a test")
-    if left := end_left_behind(mark):
-        print(f"left behind by tests and ended now: {', '.join(left)}")
-    print(f"log: {log.relative_to(ROOT)}", flush=True)
-    return result
-
-
-def environment(mark: str) -> dict[str, str]:
-    """The caller's environment without settings of Headworks, and with a mark by which what is left behind is found.
-
-    Compiled modules are kept, also when the caller does not want that: else each command would compile all it loads.
-    """
-    kept = {
-        name: value
-        for name, value in os.environ.items()
-        if not name.startswith(("HEADWORKS_", "NOTIFY_SOCKET", "LISTEN_", "PYTHONDONTWRITEBYTECODE"))
-    }
-    return {**kept, "TEST_STAGE_MARK": mark, "PYTHONUNBUFFERED": "1"}
-
-
-def follow(process: subprocess.Popen[bytes], copy: BinaryIO, deadline: float) -> bool:
-    """Copy the output to the screen until the process ends; False when it had to be ended at the deadline."""
-    in_time = True
-    while True:
-        ended = process.poll() is not None
-        sys.stdout.buffer.write(copy.read())
-        sys.stdout.flush()
-        if ended:
-            return in_time
-        if time.monotonic() > deadline:
-            # An interrupt first: pytest then still says where it was and writes its report.
-            os.killpg(process.pid, signal.SIGINT if in_time else signal.SIGKILL)
-            in_time, deadline = False, deadline + END_GRACE_S
-        time.sleep(0.1)
-
-
-def read(report: Path) -> Result:
-    """The counts of pytest's report; none when there is no readable report."""
-    result = Result()
-    try:
-        cases = list(ET.parse(report).iter("testcase"))
-    except (OSError, ET.ParseError):
-        result.problems.append("pytest left no report")
-        return result
-    for case in cases:
-        outcomes = {child.tag for child in case}
-        if outcomes & {"failure", "error", "skipped"}:
-            result.unproven.add((case.get("classname") or "").replace(".", "/") + ".py")
-        if outcomes & {"failure", "error"}:
-            result.failed += 1
-        elif "skipped" in outcomes:
-            result.skipped.append(f"{case.get('classname')}.{case.get('name')}")
-        else:
-            result.passed += 1
-    return result
-
-
 def unexpected(skipped: Sequence[str]) -> list[str]:
     """Skipped tests that no pattern of tests/skips.txt names."""
     lines = (ROOT / "tests" / "skips.txt").read_text().splitlines()
     patterns = [line.split()[0] for line in lines if line.strip() and not line.startswith("#")]
     return [name for name in skipped if not any(fnmatch.fnmatch(name, pattern) for pattern in patterns)]
-
-
-def end_left_behind(mark: str) -> list[str]:
-    """End what still runs with the stage's mark in its environment, and name it. Tests should leave nothing."""
-    left = []
-    for folder in Path("/proc").glob("[0-9]*"):
-        try:
-            if f"TEST_STAGE_MARK={mark}".encode() in (folder / "environ").read_bytes():
-                command = (folder / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace").strip()
-                os.kill(int(folder.name), signal.SIGKILL)
-                left.append(f"{folder.name} ({command[:80]})")
-        except (OSError, ValueError):
-            continue  # it ended meanwhile, or belongs to another user
-    return left
 
 
 if __name__ == "__main__":

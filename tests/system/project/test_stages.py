@@ -29,7 +29,8 @@ def stages(tmp_path: Path) -> ModuleType:
         "[pytest]\naddopts = --import-mode=importlib -p no:hypothesispytest -p no:anyio\n"
     )
     (tmp_path / "tests" / "skips.txt").write_text("# pattern, reason\ntests.wire.*test_known no such hardware\n")
-    shutil.copy(ROOT / "scripts" / "affected.py", tmp_path / "scripts")
+    for name in ("affected.py", "pytest_process.py"):
+        shutil.copy(ROOT / "scripts" / name, tmp_path / "scripts")
     script = shutil.copy(ROOT / "scripts" / "stages.py", tmp_path / "scripts")
     spec = importlib.util.spec_from_file_location("stages_copy", script)
     assert spec and spec.loader
@@ -44,6 +45,11 @@ def write(stages: ModuleType, text: str, file: str = "wire/test_it.py") -> None:
     path = stages.ROOT / "tests" / file
     path.parent.mkdir(exist_ok=True)
     path.write_text("import pytest, time\n" + text)
+
+
+def problems(stages: ModuleType, stage: object, *extra: str) -> list[str]:
+    (ran,) = stages.run_all([stages.StageRun(stage, extra, {})])
+    return ran.result.problems
 
 
 def last_line(capfd: pytest.CaptureFixture[str]) -> str:
@@ -98,8 +104,7 @@ def test_skips_count_only_in_ci_and_when_not_on_the_list(stages: ModuleType, mon
 
 def test_ends_a_stage_that_outruns_its_budget(stages: ModuleType) -> None:
     write(stages, "def test_a():\n    time.sleep(600)\n")
-    result = stages.run(stages.Stage("wire", 0), [], {})
-    assert "ended after its budget" in " ".join(result.problems)
+    assert "ended after its budget" in " ".join(problems(stages, stages.Stage("wire", 0)))
 
 
 def test_ends_what_tests_left_behind(stages: ModuleType, capfd: pytest.CaptureFixture[str]) -> None:
@@ -117,7 +122,7 @@ def test_meets_the_other():
     Path("{own}").touch()
     while not Path("{other}").exists():
         time.sleep(0.01)
-    time.sleep(0.1)
+    time.sleep({stay_s})
     Path("{own}").unlink()
 """
 ALONE = """
@@ -127,13 +132,24 @@ def test_is_alone():
 """
 
 
+@pytest.mark.parametrize("other", ["faults", "system"])
 def test_files_run_at_the_same_time_and_marked_tests_alone(
+    stages: ModuleType, capfd: pytest.CaptureFixture[str], other: str
+) -> None:
+    write(stages, MEETS.format(own="one", other="two", stay_s=2), f"{other}/test_one.py")
+    write(stages, MEETS.format(own="two", other="one", stay_s=0.5) + ALONE, "faults/test_two.py")
+    assert stages.main(["faults", other, "--", "--timeout=60"]) == 0
+    assert last_line(capfd) == "3 passed, 0 failed, 0 skipped"
+
+
+def test_a_failure_in_the_stage_that_runs_beside_the_others_counts(
     stages: ModuleType, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    write(stages, MEETS.format(own="one", other="two"), "faults/test_one.py")
-    write(stages, MEETS.format(own="two", other="one") + ALONE, "faults/test_two.py")
-    assert stages.main(["faults", "--", "--timeout=60"]) == 0
-    assert last_line(capfd) == "3 passed, 0 failed, 0 skipped"
+    write(stages, "def test_a(): pass\n", "docs/test_a.py")
+    write(stages, "def test_b(): assert 0, 'the reason'\n", "system/test_b.py")
+    assert stages.main(["docs", "system"]) == 1
+    said = capfd.readouterr().out
+    assert "AssertionError: the reason" in said and said.endswith("1 passed, 1 failed, 0 skipped\n")
 
 
 def test_what_is_marked_nightly_runs_at_night_with_seeds_of_that_day(
@@ -164,10 +180,10 @@ def test_fails_in_ci_when_fewer_tests_run_than_must(stages: ModuleType, monkeypa
     write(stages, "def test_a(): pass\ndef test_known(): pytest.skip('x')\n")
     few, enough = stages.Stage("wire", 1, tests_min=2), stages.Stage("wire", 1, tests_min=1)
     monkeypatch.setenv("CI", "true")
-    assert stages.run(few, [], {}).problems == [
+    assert problems(stages, few) == [
         "1 tests ran, and scripts/stages.py demands 2; skipped: tests.wire.test_it.test_known"
     ]
-    assert stages.run(enough, [], {}).problems == [] == stages.run(few, ["-k", "test"], {}).problems
+    assert problems(stages, enough) == [] == problems(stages, few, "-k", "test")
 
 
 def test_a_file_with_a_long_test_begins_first(stages: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -216,14 +232,16 @@ def test_runs_only_what_a_change_affects_since_it_passed(
 
 def test_ctrl_c_ends_the_tests_and_keeps_what_passed(stages: ModuleType) -> None:
     write(stages, "def test_a(): pass\n", "properties/test_a.py")
-    text = "import os\nfrom pathlib import Path\ndef test_b():\n    Path('pid').write_text(str(os.getpid()))\n"
-    write(stages, text + "    time.sleep(600)\n", "contracts/test_b.py")
+    for name in ("contracts", "system"):
+        text = f"import os, pathlib\ndef test_b():\n    pathlib.Path('{name}').write_text(str(os.getpid()))\n"
+        write(stages, text + "    time.sleep(600)\n", f"{name}/test_b.py")
     own = {name: value for name, value in os.environ.items() if name != "CI"}  # which wants a number of tests
     command = [sys.executable, "scripts/stages.py"]
     with started(command, cwd=stages.ROOT, env=own, stdout=subprocess.PIPE, text=True) as run:
-        pid = int(wait_for(lambda: (stages.ROOT / "pid").exists() and (stages.ROOT / "pid").read_text()))
+        files = [stages.ROOT / "contracts", stages.ROOT / "system"]
+        wait_for(lambda: all(file.exists() and file.read_text() for file in files))
         run.send_signal(signal.SIGINT)
         said, _ = run.communicate(timeout=60)
     assert run.returncode == 1 and "PROBLEM interrupted\n1 passed, 0 failed" in said
-    wait_for(lambda: not alive(pid))
-    assert "tests/properties/test_a.py" in (stages.OUT / "passed.json").read_text()
+    wait_for(lambda: not any(alive(int(file.read_text())) for file in files))
+    assert "tests/properties/test_a.py" in (stages.ROOT / stages.OUT / "passed.json").read_text()

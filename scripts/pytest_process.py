@@ -1,0 +1,155 @@
+"""One pytest process of a stage: starts it, shows its output, reads its report, and ends what its tests left behind.
+
+The output goes to a file and is copied from there to the screen: a program that a test left behind can hold the file
+open, but never this script, as it could with a pipe. The counts come from pytest's own report, not from reading the
+screen. Who calls this: stages.py.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import time
+import xml.etree.ElementTree as ET
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+OUT = Path("build/tests")  # in the project
+END_GRACE_S = 30
+NO_TESTS = 5  # exit code of pytest when it found none to run
+
+
+@dataclass(slots=True)
+class Result:
+    """What came of a stage. `problems`: reasons to fail beside failed tests. `unproven`: files with tests that did not
+    pass.
+    """
+
+    passed: int = 0
+    failed: int = 0
+    skipped: list[str] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
+    unproven: set[str] = field(default_factory=set)
+
+    def add(self, part: Result) -> None:
+        """Add what came of a part."""
+        self.passed += part.passed
+        self.failed += part.failed
+        self.skipped += part.skipped
+        self.problems += part.problems
+        self.unproven |= part.unproven
+
+    def __str__(self) -> str:
+        return f"{self.passed} passed, {self.failed} failed, {len(self.skipped)} skipped"
+
+
+class PytestProcess:
+    """It starts at once, and writes `name`.log and `name`.xml. `sizes` are added to its environment."""
+
+    def __init__(self, root: Path, name: str, arguments: Sequence[str], sizes: Mapping[str, str]) -> None:
+        self.started = time.monotonic()
+        self.log = OUT / f"{name}.log"
+        self._root, self._report = root, root / OUT / f"{name}.xml"
+        self._mark = f"{name}-{os.getpid()}-{time.time_ns()}"
+        self._report.parent.mkdir(parents=True, exist_ok=True)
+        self._report.unlink(missing_ok=True)
+        command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--durations=5", "--durations-min=5"]
+        with (root / self.log).open("wb") as output:
+            self._process = subprocess.Popen(
+                [*command, f"--junitxml={self._report}", *arguments],
+                cwd=root,
+                env={**environment(self._mark), **sizes},
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                start_new_session=True,
+            )
+
+    def wait(self, budget_s: float) -> Result:
+        """Show its output until it ends, at the latest so long after its start."""
+        in_time = self._follow(self.started + budget_s)
+        result, code = read(self._report), self._process.returncode
+        if not in_time:
+            result.problems.append("ended after its budget of time")
+        elif code not in (0, 1, NO_TESTS):
+            result.problems.append(f"pytest ended with {code}")
+        elif code == 1 and not result.failed:
+            result.problems.append("pytest failed outside of a test")
+        if left := end_left_behind(self._mark):
+            print(f"left behind by tests and ended now: {', '.join(left)}")
+        print(f"log: {self.log}", flush=True)
+        return result
+
+    def kill(self) -> None:
+        """End it now, with all that its tests have started."""
+        if self._process.poll() is None:
+            os.killpg(self._process.pid, signal.SIGKILL)
+            self._process.wait()
+        end_left_behind(self._mark)
+
+    def _follow(self, deadline: float) -> bool:
+        """Copy the output to the screen until the process ends; False when it had to be ended at the deadline."""
+        in_time = True
+        with (self._root / self.log).open("rb") as copy:
+            while True:
+                ended = self._process.poll() is not None
+                sys.stdout.buffer.write(copy.read())
+                sys.stdout.flush()
+                if ended:
+                    return in_time
+                if time.monotonic() > deadline:
+                    # An interrupt first: pytest then still says where it was and writes its report.
+                    os.killpg(self._process.pid, signal.SIGINT if in_time else signal.SIGKILL)
+                    in_time, deadline = False, time.monotonic() + END_GRACE_S
+                time.sleep(0.1)
+
+
+def environment(mark: str) -> dict[str, str]:
+    """The caller's environment without settings of Headworks, and with a mark by which what is left behind is found.
+
+    Compiled modules are kept, also when the caller does not want that: else each command would compile all it loads.
+    """
+    kept = {
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith(("HEADWORKS_", "NOTIFY_SOCKET", "LISTEN_", "PYTHONDONTWRITEBYTECODE"))
+    }
+    return {**kept, "TEST_STAGE_MARK": mark, "PYTHONUNBUFFERED": "1"}
+
+
+def read(report: Path) -> Result:
+    """The counts of pytest's report; none when there is no readable report."""
+    result = Result()
+    try:
+        cases = list(ET.parse(report).iter("testcase"))
+    except (OSError, ET.ParseError):
+        result.problems.append("pytest left no report")
+        return result
+    for case in cases:
+        outcomes = {child.tag for child in case}
+        if outcomes & {"failure", "error", "skipped"}:
+            result.unproven.add((case.get("classname") or "").replace(".", "/") + ".py")
+        if outcomes & {"failure", "error"}:
+            result.failed += 1
+        elif "skipped" in outcomes:
+            result.skipped.append(f"{case.get('classname')}.{case.get('name')}")
+        else:
+            result.passed += 1
+    return result
+
+
+def end_left_behind(mark: str) -> list[str]:
+    """End what still runs with the stage's mark in its environment, and name it. Tests should leave nothing."""
+    left = []
+    for folder in Path("/proc").glob("[0-9]*"):
+        try:
+            if f"TEST_STAGE_MARK={mark}".encode() in (folder / "environ").read_bytes():
+                command = (folder / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace").strip()
+                os.kill(int(folder.name), signal.SIGKILL)
+                left.append(f"{folder.name} ({command[:80]})")
+        except (OSError, ValueError):
+            continue  # it ended meanwhile, or belongs to another user
+    return left
