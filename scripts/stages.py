@@ -3,7 +3,7 @@
 A stage is a folder of tests/. Its output goes to build/tests/<stage>.log and to the screen (see pytest_process.py).
 
 The tests of `system` mostly compute, and those of the stages marked `beside_system` mostly wait. So the two run at the
-same time, except at night, with two tests each. The output of `system` is shown after that of the others.
+same time, with two tests each. The output of `system` is shown after that of the others.
 
 `./test` alone runs the quick stages, and of the others the test files that can be affected by what changed since they
 passed (see affected.py). All run in a new clone, with --all, --nightly or CI=true, and in stages asked for by name.
@@ -210,7 +210,7 @@ class StageRun:
     """
 
     def __init__(self, stage: Stage, extra: Sequence[str], sizes: Mapping[str, str], files: Sequence[str] = ()) -> None:
-        self.stage, self.sizes, self.files, self._extra = stage, sizes, files, extra
+        self.stage, self.files, self._extra, self._sizes = stage, files, extra, sizes
         self.result = Result()
         self._parts: list[tuple[str, list[str]]] = []
         self._process: PytestProcess | None = None
@@ -219,7 +219,7 @@ class StageRun:
     def begin(self, processes_max: int | None = None) -> None:
         """Start the tests that need not be alone."""
         stage = replace(self.stage, processes=min(self.stage.processes, processes_max or self.stage.processes))
-        self._parts = list(parts(stage, self._extra, bool(self.sizes)).items())
+        self._parts = list(parts(stage, self._extra, bool(self._sizes)).items())
         self._start_part()
 
     def follow(self) -> None:
@@ -252,12 +252,12 @@ class StageRun:
     def _start_part(self) -> None:
         name, options = self._parts.pop(0)
         tests = self.files or [f"tests/{self.stage.name}"]
-        self._process = PytestProcess(ROOT, name, [*tests, *options, *self._extra], self.sizes)
+        self._process = PytestProcess(ROOT, name, [*tests, *options, *self._extra], self._sizes)
 
 
 def run_all(runs: Sequence[StageRun]) -> Iterator[StageRun]:
     """Run the stages; each one when it is over."""
-    system = next((one for one in runs if one.stage.name == SYSTEM and not one.sizes), None)
+    system = next((one for one in runs if one.stage.name == SYSTEM), None)
     beside = [one for one in runs if one.stage.beside_system] if system else []
     together = [*beside, system] if system and beside else []
     with ExitStack() as stack:
