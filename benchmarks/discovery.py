@@ -106,7 +106,9 @@ def two_nodes() -> Iterator[tuple[Site, Site, int]]:
             identity, folder = load(str(node.home)), node.root / "front"
             assert identity is not None
             folder.mkdir()
-            text = front.configuration(identity, front.Front([f"127.0.0.1:{port}"], "", str(folder), module()))
+            text = front.configuration(
+                identity, front.MachineSettings([f"127.0.0.1:{port}"], "", str(folder), module())
+            )
             closing.enter_context(nginx(folder, text, port))
         (first.folder / "shop").mkdir()
         (first.folder / "shop/web.py").write_text(WEB)

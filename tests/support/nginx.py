@@ -107,7 +107,7 @@ def node(identity: Identity, here: Served, others: Mapping[str, Neighbour], ssh:
     own, before = home / Layout.NGINX_FOLDER, home / "front"
     for folder in (own / "temporary", before):
         folder.mkdir(parents=True, exist_ok=True)
-    listen = front.Front([f"127.0.0.1:{port}"], ssh, str(before), module())
+    listen = front.MachineSettings([f"127.0.0.1:{port}"], ssh, str(before), module())
     with ExitStack() as closing:
         text = configuration(Ports(identity, here, frozenset(here), others, {}, module()))
         closing.enter_context(nginx(own, text, host_and_port(front.place_of(identity, front.NODES))[1]))

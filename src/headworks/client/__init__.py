@@ -214,7 +214,7 @@ class Client:
         """
         from msgspec import to_builtins
 
-        from headworks.host.output.pages import Place, part_query, read_part
+        from headworks.host.output.pages import LogRange, part_query, read_part
 
         if "@" in instance:
             query = {"find": find or None, "stream": stream or None, "level": level or None, **place}
@@ -223,7 +223,7 @@ class Client:
         if not is_instance(instance):
             raise NotFound(f"cannot find logs of {instance!r}", hint="`hw ps` lists the units")
         found: Answer = to_builtins(
-            read_part(self.home, instance, part_query(find, stream, level, redact), Place(**place))
+            read_part(self.home, instance, part_query(find, stream, level, redact), LogRange(**place))
         )
         return found
 

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from headworks.addresses import bracketed
 from headworks.client import Client
 from headworks.console.application import Application
 from headworks.console.guard import Guard, OwnHosts
@@ -35,7 +36,7 @@ async def main(home: Path, settings: Settings) -> None:
     loop.add_signal_handler(signal.SIGTERM, end.set)
     listener = listen(home, settings.listen)
     host, port = listener.getsockname()[:2]
-    hosts = OwnHosts(settings, f"[{host}]" if ":" in host else host, port)
+    hosts = OwnHosts(settings, bracketed(host), port)
     application = Application(Client(home, away_s=AWAY_S), settings)
     server = Server(Guard(application.asgi(), settings, hosts))
     await server.listen(listener)

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from headworks import files
+from headworks.addresses import bracketed
 from headworks.errors import Refused, Unavailable
 from headworks.home import Layout
 from headworks.http_server import HttpServer
@@ -36,7 +37,7 @@ def listen(home: Path, address: str) -> socket.socket:
     else:
         listener = _bind_any(home)
     found = listener.getsockname()
-    host = f"[{found[0]}]" if ":" in found[0] else found[0]
+    host = bracketed(found[0])
     files.replace(home / Layout.CONSOLE_ADDRESS, f"{host}:{found[1]}\n".encode())
     return listener
 

@@ -15,6 +15,7 @@ from zoneinfo import ZoneInfo, available_timezones
 
 import msgspec
 
+from headworks.addresses import bracketed
 from headworks.schedules import zones
 
 BEFORE_S, AFTER_S = 3 * 366 * 86400, 366 * 86400
@@ -57,7 +58,7 @@ def host_of(url: str) -> str:
         name, port = (parts.hostname or "").encode("idna").decode(), parts.port
     except ValueError:
         return ""
-    name = f"[{name}]" if ":" in name else name
+    name = bracketed(name)
     return name if port in (None, USUAL_PORTS.get(parts.scheme)) else f"{name}:{port}"
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import msgspec
 
+from headworks.core.deployed_apps import releases_of
 from headworks.core.draft import Draft, put_release
 from headworks.model.events import ConfigApplied
 from headworks.model.keys import release_key
@@ -23,7 +24,7 @@ UNITS_MAX = 5000  # of larger ones only the record is kept, without their settin
 
 def applied_before(state: State) -> list[Release]:
     """The records of all known configurations; the last one is applied now."""
-    return sorted((one for one in state.releases.values() if one.app == OF_FILES), key=lambda one: one.number)
+    return releases_of(state, OF_FILES)
 
 
 def rolled_back(state: State) -> dict[str, Release]:

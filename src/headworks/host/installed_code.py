@@ -21,6 +21,7 @@ import headworks
 from headworks import files
 
 BROKER = (
+    "addresses.py",
     "durations.py",
     "errors.py",
     "files.py",

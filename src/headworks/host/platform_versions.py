@@ -29,7 +29,7 @@ import msgspec
 from headworks import files
 from headworks.errors import Conflict, Unavailable
 from headworks.home import Layout
-from headworks.host import launcher
+from headworks.host import launcher, processes
 from headworks.host.boot_process import interpreter, start_system_with
 
 HEALTHY_FOR_S = 60.0
@@ -102,12 +102,7 @@ def launcher_argv(home: str | Path) -> list[str]:
 
 def running_version(home: str | Path, pid: int | None) -> Version | None:
     """The version of this system process; None when the launcher has not started it."""
-    try:
-        variables = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
-    except OSError:
-        return None
-    mark = f"{launcher.VARIABLE}=".encode()
-    number = next((int(one.removeprefix(mark)) for one in variables if one.startswith(mark)), 0)
+    number = 0 if pid is None else int(processes.environment(pid).get(launcher.VARIABLE.encode(), 0))
     found = versions_of(home) if number else None
     return found.get(number) if found is not None else None
 

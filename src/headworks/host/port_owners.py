@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
-from headworks.host.processes import all_pids, family
+from headworks.host.processes import all_pids, environment, family
 from headworks.procfs import TcpSocket, tcp_sockets
 from hwboot.spawn import LOCK_FD
 
@@ -100,9 +100,9 @@ class Processes:
         return None if hidden else False
 
     def _is_marked(self, pid: int) -> bool:
-        variables = _read(pid, "environ").split(b"\0")
-        home = next((one[15:] for one in variables if one.startswith(b"HEADWORKS_HOME=")), b"")
-        if b"HEADWORKS_RUN=" + os.fsencode(self._checked.run) in variables:
+        variables = environment(pid)
+        home = variables.get(b"HEADWORKS_HOME", b"")
+        if variables.get(b"HEADWORKS_RUN") == os.fsencode(self._checked.run):
             return os.path.realpath(home) == os.fsencode(os.path.realpath(self._checked.home))
         with suppress(OSError):  # daemons may overwrite their environment, but rarely close this
             return os.readlink(f"/proc/{pid}/fd/{LOCK_FD}") == self._checked.lock
@@ -152,7 +152,9 @@ def _named(pid: int) -> str:
 
 
 def _word(pid: int) -> str:
-    return os.fsdecode(_read(pid, "comm")).strip()
+    with suppress(OSError), open(f"/proc/{pid}/comm", "rb") as file:
+        return os.fsdecode(file.read()).strip()
+    return ""
 
 
 def _user(uid: int) -> str:
@@ -160,9 +162,3 @@ def _user(uid: int) -> str:
         return f"the user {pwd.getpwuid(uid).pw_name}"
     except KeyError:
         return f"the user {uid}"
-
-
-def _read(pid: int, name: str) -> bytes:
-    with suppress(OSError), open(f"/proc/{pid}/{name}", "rb") as file:
-        return file.read()
-    return b""

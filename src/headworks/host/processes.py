@@ -49,6 +49,16 @@ def arguments(pid: int) -> bytes:
     return _read(f"/proc/{pid}/cmdline", ARGUMENTS_BYTES_MAX)
 
 
+def environment(pid: int) -> dict[bytes, bytes]:
+    """The variables that it was started with. Empty when it has ended, or is another user's."""
+    found: dict[bytes, bytes] = {}
+    with suppress(OSError), open(f"/proc/{pid}/environ", "rb") as file:
+        for entry in filter(None, file.read().split(b"\0")):
+            name, _, value = entry.partition(b"=")
+            found.setdefault(name, value)  # the first counts, as for getenv
+    return found
+
+
 def _read(path: str, bytes_max: int) -> bytes:
     """Callers go through all processes of the machine, and `open` makes twice as many system calls."""
     try:

@@ -2,7 +2,7 @@
 
     /awaited/NODE                      NodeInstances   for `depends_on`: how these units are on a node now
     /reached/APP/INSTANCE/CONDITION    Reached         for `after`: the last run that came to a condition, on any node
-    /told/APP/INSTANCE/CONDITION/0|1   Told            the last one of each node, so that none is told twice
+    /told/APP/INSTANCE/CONDITION/0|1   LastReached     the last one of each node, so that none is told twice
 
 The first is a state, and a node replaces it as a whole. The second is an event: it stays when its node or its unit has
 gone, and each trigger remembers which one it has answered.
@@ -69,7 +69,7 @@ class Reached(Struct, frozen=True, omit_defaults=True):
         return f"{self.run.partition('@')[0]} {self.at!r}"
 
 
-class Told(Struct, frozen=True):
+class LastReached(Struct, frozen=True):
     """By node, the number and the instant of its last run that the store has had. `serial`: as in `Reached`."""
 
     runs: dict[str, tuple[int, float]] = {}

@@ -18,6 +18,8 @@ from urllib.parse import quote, unquote
 
 import msgspec
 
+from headworks.addresses import without_login
+
 Start = Literal["oldest", "newest"]
 AddressKind = Literal["topic", "kafka", "postgresql", "sqlite", "parquet"]
 KAFKA_PORT = 9092
@@ -98,7 +100,7 @@ class Address(NamedTuple):
         """A short name without secrets, as a part of names of consumer groups."""
         if self.kind == "topic":
             return self.name
-        place = self.place.partition("?")[0].rpartition("@")[2].removeprefix(f"{self.kind}://")
+        place = without_login(self.place).removeprefix(f"{self.kind}://")
         return _OTHER.sub("-", ".".join(filter(None, (self.kind, place.strip("/"), self.name))))
 
     @property
@@ -106,7 +108,7 @@ class Address(NamedTuple):
         """The address for people, without user, password and settings."""
         if self.kind == "topic":
             return self.name
-        place = self.place.partition("?")[0].rpartition("@")[2].removeprefix(f"{self.kind}://")
+        place = without_login(self.place).removeprefix(f"{self.kind}://")
         if self.kind == "kafka":
             return f"{SHARED}:{self.name}" if self.is_shared else f"kafka://{place}/{self.name}"
         return f"{self.kind}:{'//' * (self.kind == 'postgresql')}{place}{self.name and '?table='}{self.name}"

@@ -154,8 +154,3 @@ def _is_ip6(text: str) -> bool:
         return bool(socket.inet_pton(socket.AF_INET6, text))
     except (OSError, ValueError):
         return False
-
-
-def joined(host: str, port: int) -> str:
-    """An address of these parts."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -23,8 +23,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from headworks.addresses import joined
 from headworks.errors import NotFound
-from headworks.nodes.identity import Identity, host_and_port, joined, server_name
+from headworks.nodes.identity import Identity, host_and_port, server_name
 
 PORT = 443
 PREREAD_S = 2  # a client that says nothing for so long is disconnected; those of TLS and ssh begin at once
@@ -38,7 +39,7 @@ VERSION_MIN = 1, 20  # for `-e` and `ssl_reject_handshake`; Ubuntu 22.04 has 1.1
 PACKAGES = "apt-get install nginx libnginx-mod-stream"
 
 
-class Front(NamedTuple):
+class MachineSettings(NamedTuple):
     """What nginx needs to know of its machine."""
 
     listen: Sequence[str] = (str(PORT), f"[::]:{PORT}")
@@ -48,7 +49,7 @@ class Front(NamedTuple):
     command: str = "hw install-nginx"  # what has written the configuration
 
 
-def configuration(identity: Identity, front: Front) -> str:
+def configuration(identity: Identity, front: MachineSettings) -> str:
     """The whole configuration of nginx. Pure.
 
     Each connection is passed on behind a line with the client's address (`proxy_protocol`), which published services

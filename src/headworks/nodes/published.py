@@ -59,7 +59,7 @@ class Ports(NamedTuple):
     ready: frozenset[str]
     others: Mapping[str, Neighbour]
     certificates: Mapping[str, str]  # files for names that browsers use
-    module: str = ""  # as in `nginx.Front`
+    module: str = ""  # as in `nginx.MachineSettings`
     taken: frozenset[int] = frozenset()  # by other programs of this machine: with one of them nginx would not start
 
 

@@ -12,6 +12,7 @@ import msgspec
 import psycopg
 from psycopg import errors
 
+from headworks.addresses import without_login
 from headworks.errors import Conflict, Denied, Error, Refused, Unavailable
 from headworks.model.escaping import encode_json
 from headworks.stage.columns import Naming
@@ -42,7 +43,7 @@ class PostgresqlDatabase:
 
     def __init__(self, url: str) -> None:
         self._url = url
-        self._name = url.partition("?")[0].rpartition("@")[2].removeprefix("postgresql://")
+        self._name = without_login(url).removeprefix("postgresql://")
         self._made: psycopg.Connection[tuple[Any, ...]] | None = None
 
     def name(self, name: str) -> str:

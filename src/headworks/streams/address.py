@@ -24,6 +24,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import asdict
 
+from headworks.addresses import joined
 from headworks.errors import Corrupt, Unavailable
 from headworks.files import replace
 from headworks.home import Layout
@@ -46,7 +47,7 @@ class Address(Struct, frozen=True):
     own_port: int
 
     def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return joined(self.host, self.port)
 
 
 def path_of(home: Path) -> Path:

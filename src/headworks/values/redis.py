@@ -28,6 +28,7 @@ import msgspec
 from redis.asyncio import Redis
 from redis.exceptions import AuthenticationError, RedisError
 
+from headworks.addresses import without_login
 from headworks.durations import backoff_s
 from headworks.values.embedded import Embedded
 from headworks.values.types import Reading, Value
@@ -72,7 +73,7 @@ class RedisMirror:
 
     def __init__(self, engine: Embedded, url: str) -> None:
         self._engine = engine
-        self._name = url.rpartition("@")[2].removeprefix("redis://").removeprefix("rediss://")
+        self._name = without_login(url).removeprefix("redis://").removeprefix("rediss://")
         usual: dict[str, Any] = {"socket_timeout": ANSWER_S, "socket_connect_timeout": ANSWER_S}
         patient: dict[str, Any] = {**usual, "socket_timeout": ANSWER_S + LOOK_MS / 1000}
         self._redis: Any = Redis.from_url(url, **usual)

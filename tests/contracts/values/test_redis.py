@@ -201,3 +201,12 @@ def test_a_wrong_password_is_told(redis: Server, tmp_path: Path) -> None:
             assert await value_of(values, "level") == 1
 
     asyncio.run(body())
+
+
+def test_a_password_among_the_options_is_not_shown(redis: Server, tmp_path: Path) -> None:
+    async def body() -> None:
+        async with shared(tmp_path, f"redis://{redis.url.rpartition('@')[2]}?password=shut") as (_, mirror):
+            reason = await wait_for_async(lambda: asyncio.sleep(0, mirror.trouble), "a reason")
+            assert "it asks for a password" in reason and "shut" not in reason
+
+    asyncio.run(body())

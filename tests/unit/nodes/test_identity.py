@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from headworks.addresses import joined
 from headworks.errors import Corrupt, Refused
 from headworks.nodes import identity
-from headworks.nodes.identity import Identity, KeyFiles, Peer, host_and_port, joined, server_name
+from headworks.nodes.identity import Identity, KeyFiles, Peer, host_and_port, server_name
 
 EDGE = Identity("edge-1", "Plant_7", "10.0.0.7:7443", ":7443", "first", "10.0.0.1:7443", "2A")
 

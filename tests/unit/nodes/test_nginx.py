@@ -13,7 +13,16 @@ import pytest
 from headworks.errors import NotFound
 from headworks.nodes.calls import context_of, open_tls
 from headworks.nodes.identity import Peer, server_name
-from headworks.nodes.nginx import DETOUR, NODES, PREREAD_S, Front, configuration, instructions, place_of, program
+from headworks.nodes.nginx import (
+    DETOUR,
+    NODES,
+    PREREAD_S,
+    MachineSettings,
+    configuration,
+    instructions,
+    place_of,
+    program,
+)
 from support.nginx import Greeter, module, nginx, running, three_ports, tls_of
 from support.nodes import Authority
 from support.ports import free_port
@@ -40,7 +49,7 @@ def test_each_connection_gets_where_it_belongs(plant: Authority, tmp_path: Path)
     port, api, sshd = free_port(), free_port(), free_port()
     first = plant.node(tmp_path / "first", "first", f"127.0.0.1:{api}")
     edge = plant.node(tmp_path / "edge", "edge-1")
-    text = configuration(first, Front([f"127.0.0.1:{port}"], f"127.0.0.1:{sshd}", str(tmp_path), module()))
+    text = configuration(first, MachineSettings([f"127.0.0.1:{port}"], f"127.0.0.1:{sshd}", str(tmp_path), module()))
     ssh_server, api_server = Greeter(sshd, b"SSH-2.0-x\r\n"), Greeter(api, b"hello ", tls_of(first))
     with running(ssh_server), running(api_server), nginx(tmp_path, text, port):
         with open_tls(context_of(edge), plant.platform, Peer("first", f"127.0.0.1:{port}"), 10) as secure:
@@ -60,7 +69,7 @@ def test_without_sshd_only_nodes_are_let_in(plant: Authority, tmp_path: Path) ->
     port = free_port()
     name = "a-name-of-the-longest-kind-that-a-node-can-have-in-this-platform"
     first = plant.node(tmp_path / "first", name, f"127.0.0.1:{three_ports()}")
-    text = configuration(first, Front([f"127.0.0.1:{port}"], "", str(tmp_path), module()))
+    text = configuration(first, MachineSettings([f"127.0.0.1:{port}"], "", str(tmp_path), module()))
     with nginx(tmp_path, text, port), socket.create_connection(("127.0.0.1", port), 10) as client:
         client.sendall(b"SSH-2.0-y\r\n")
         assert client.recv(100) == b""

@@ -9,7 +9,7 @@ import pytest
 
 from headworks.host.output.files import folder_of
 from headworks.host.output.lines import Line, pack_lines
-from headworks.host.output.pages import LogPage, Place, page_after, page_before, part_query, read_part
+from headworks.host.output.pages import LogPage, LogRange, page_after, page_before, part_query, read_part
 from headworks.host.output.reader import LogQuery, ReadBudget
 from headworks.streams.log.journal import Journal
 
@@ -66,7 +66,7 @@ def test_only_errors(home: Path) -> None:
 
 
 def test_the_place_of_a_time(home: Path) -> None:
-    part = read_part(home, "main/a", part_query(None, None, None), Place(since=4000.5, limit=2))
+    part = read_part(home, "main/a", part_query(None, None, None), LogRange(since=4000.5, limit=2))
     assert [line.text for line in part.lines] == ["line 4001", "line 4002"]
 
 
@@ -80,7 +80,11 @@ def test_a_part_of_a_large_log_costs_as_much_as_one_of_a_small_log(tmp_path: Pat
     def read_bytes() -> int:
         return int(Path("/proc/self/io").read_text().split()[1])
 
-    for place, first in ((Place(limit=1), 119_999), (Place(after=0, limit=1), 0), (Place(since=150, limit=1), 60_000)):
+    for place, first in (
+        (LogRange(limit=1), 119_999),
+        (LogRange(after=0, limit=1), 0),
+        (LogRange(since=150, limit=1), 60_000),
+    ):
         before = read_bytes()
         part = read_part(tmp_path, "main/a", part_query(None, None, None), place)
         assert (part.lines[0].offset, part.last) == (first, 120_000)

@@ -69,7 +69,7 @@ def restore(file: Path, home: Path) -> dict[str, Any]:
         os.sync()
         _check_empty(home, new)
         if is_disk:
-            for path in sorted(new.iterdir(), key=lambda path: path.name == "runtime"):  # the state comes last
+            for path in sorted(new.iterdir(), key=lambda path: path.name == Layout.RUNTIME):  # the state comes last
                 path.rename(home / path.name)
             new.rmdir()
         else:

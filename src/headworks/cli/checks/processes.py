@@ -15,6 +15,7 @@ from headworks.client.boot import connect_to_boot, installed_boot
 from headworks.errors import Error
 from headworks.home import Layout
 from headworks.host.platform_service import outside, service_of
+from headworks.host.processes import all_pids, environment
 
 AWAY_FIX = (
     "start the cluster, or correct its address, user, password or certificates in `engines: {streams: …}`; "
@@ -180,16 +181,13 @@ def strangers(place: CheckedPlatform) -> Iterator[Problem]:
 
 def left_behind(home: Path) -> dict[int, str]:
     """pid → run, for every living process that was started for this home."""
-    marks = b"HEADWORKS_HOME=" + os.fsencode(home.absolute())
+    mark = os.fsencode(home.absolute())
     found = {}
-    for folder in Path("/proc").glob("[0-9]*"):
-        try:
-            variables = (folder / "environ").read_bytes().split(b"\0")
-        except OSError:
-            continue
-        run = next((variable[14:] for variable in variables if variable.startswith(b"HEADWORKS_RUN=")), None)
-        if run is not None and marks in variables and int(folder.name) not in (os.getpid(), os.getppid()):
-            found[int(folder.name)] = os.fsdecode(run)
+    for pid in all_pids():
+        variables = environment(pid)
+        run = variables.get(b"HEADWORKS_RUN")
+        if run is not None and variables.get(b"HEADWORKS_HOME") == mark and pid not in (os.getpid(), os.getppid()):
+            found[pid] = os.fsdecode(run)
     return found
 
 

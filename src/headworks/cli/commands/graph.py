@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import click
 
+from headworks.addresses import without_login
 from headworks.cli.context import CliContext, print_lines
 from headworks.cli.options import answer_options
 from headworks.cli.text import Display
@@ -69,7 +70,7 @@ def _shown(address: str) -> str:
     try:
         return parse_address(address).shown
     except ValueError:
-        return address.partition("?")[0].rpartition("@")[2]
+        return without_login(address)
 
 
 def _flow(answer: Answer, name: str, gap: str) -> str:

@@ -15,6 +15,7 @@ from pathlib import Path
 import click
 
 from headworks import files
+from headworks.addresses import joined
 from headworks.cli.context import CliContext
 from headworks.cli.exit_codes import Exit
 from headworks.cli.options import of_platform
@@ -25,7 +26,7 @@ from headworks.host.systemd import SYSTEM_UNITS, systemctl
 from headworks.nodes import nginx as front
 from headworks.nodes.calls import call
 from headworks.nodes.identity import PORT as API_PORT
-from headworks.nodes.identity import Identity, Peer, host_and_port, joined, load
+from headworks.nodes.identity import Identity, Peer, host_and_port, load
 
 SERVICE = "nginx-headworks"
 CONFIGURATION = Path("/etc/headworks/nginx.conf")
@@ -65,7 +66,7 @@ def install_nginx(cli: CliContext, ssh: bool | None) -> None:
     closed = _was_closed() if ssh is None else not ssh
     places = [] if closed else sshd.addresses()
     answering = next(filter(sshd.answers, places), None)
-    settings = front.Front(_listen(), joined(*(answering or places[0])) if places else "", module=module)
+    settings = front.MachineSettings(_listen(), joined(*(answering or places[0])) if places else "", module=module)
     if closed:
         settings = settings._replace(command=f"{settings.command} {NO_SSH}")
     _serve(own, program, settings)
@@ -136,7 +137,7 @@ def _without_ssh(places: list[sshd.Address], answering: sshd.Address | None) -> 
     )
 
 
-def _serve(own: Identity, program: str, settings: front.Front) -> None:
+def _serve(own: Identity, program: str, settings: front.MachineSettings) -> None:
     """Have nginx run with what these files shall say. Open connections stay."""
     changed = _write(CONFIGURATION, front.configuration(own, settings))
     if _write(SYSTEM_UNITS / f"{SERVICE}.service", unit_file(program)):

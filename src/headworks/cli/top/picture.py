@@ -14,6 +14,7 @@ from headworks.cli.top.listing import about
 from headworks.cli.top.model import FULL, LIST, PANE, Choice, PlatformState, Row, Scene
 from headworks.cli.top.panes import pane
 from headworks.client import Answer
+from headworks.durations import span
 from headworks.names import short
 from headworks.sizes import size
 
@@ -172,10 +173,7 @@ def _measured(unit: Answer, display: Display) -> dict[str, str]:
 
 def age_in_one_unit(seconds: float) -> str:
     """`12 s`, `3 min`: short, and it rarely changes, so that a line is rarely drawn again."""
-    for length, unit in ((86400, "d"), (3600, "h"), (60, "min")):
-        if seconds >= length:
-            return f"{int(seconds // length)} {unit}"
-    return f"{max(0, int(seconds))} s"
+    return " ".join(span(seconds).split()[:2]) if seconds >= 1 else "0 s"
 
 
 def _aligned(content: Mapping[str, str], columns: Mapping[str, int]) -> str:

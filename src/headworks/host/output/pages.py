@@ -54,7 +54,7 @@ class LogPart(Struct, frozen=True):
     schema: str = "hw.log_part/1"
 
 
-class Place(Struct, frozen=True):
+class LogRange(Struct, frozen=True):
     """Which part of a log: the end of it, or what is before or after an offset, or since a time."""
 
     before: int | None = None
@@ -92,7 +92,7 @@ def part_query(find: str | None, stream: str | None, level: str | None, redact: 
     return LogQuery(grep=pattern, text=text, stream=stream or None, redact=redact, effort=ReadBudget(PART_BYTES_MAX))
 
 
-def read_part(home: Path, name: str, wanted: LogQuery, place: Place) -> LogPart:
+def read_part(home: Path, name: str, wanted: LogQuery, place: LogRange) -> LogPart:
     """A part of the log of this instance, as the API and the console show it."""
     limit = max(1, min(place.limit, PART_LINES_MAX))
     if place.since is not None:

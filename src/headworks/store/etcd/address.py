@@ -21,6 +21,7 @@ from urllib.parse import parse_qsl, unquote
 
 from msgspec import Struct
 
+from headworks.addresses import joined
 from headworks.errors import Refused
 from headworks.store.tls import client_context
 
@@ -37,7 +38,7 @@ class EtcdMember(Struct, frozen=True):
     port: int
 
     def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return joined(self.host, self.port)
 
 
 class EtcdAddress(Struct, frozen=True):

@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from headworks.durations import backoff_s
 from headworks.errors import Denied, Unavailable
 from headworks.store.errors import Compacted, TooLarge
 from headworks.store.etcd.gateway import Gateway
@@ -29,7 +30,7 @@ from headworks.store.types import Batch, Token
 
 SILENCE_S = 15.0  # the record is written every 5 s, so a watch that is silent for longer is dead
 REVISION_S, REVISIONS_MAX = 0.1, 1000  # it may be silent so much longer for each revision of the next message
-DOUBLINGS_MAX = 3
+REVISION_S_MAX = 0.8  # after watches that were given up
 MESSAGE_BYTES_MAX = 64 << 20
 EXHAUSTED = 8  # the code of gRPC for a message that is too long
 
@@ -49,7 +50,7 @@ async def changes(
     `live` ends when the store gets another history. What is older may name former ones: a backup has them, too.
     `silences`: the watches before this one that were given up in a row. A busy etcd gets more time after each.
     """
-    revision_s = REVISION_S * 2 ** min(silences, DOUBLINGS_MAX)
+    revision_s = backoff_s(silences + 1, REVISION_S, REVISION_S_MAX)
     for in_parts in (False, True):
         try:
             async with aclosing(_watched(gateway, keys, after, _Manner(live, in_parts, revision_s))) as batches:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from headworks import names
 from headworks.errors import NotFound, Refused, Unavailable
-from headworks.host.output.pages import PART_LINES_MAX, LogLine, LogPart, Place, part_query, read_part, shape
+from headworks.host.output.pages import PART_LINES_MAX, LogLine, LogPart, LogRange, part_query, read_part, shape
 from headworks.host.output.reader import LogQuery, ReadBudget, read_logs
 from headworks.model.joined_answer import JoinedAnswer, counted
 from headworks.names import instance_of
@@ -101,7 +101,7 @@ async def log_part(context: ApiContext, http: Http) -> LogPart:
     query, home = http.query_params, Path(context.home)
     name = names.resolve(http.path_params["name"], context.controller.state.instances)[0]
     wanted = part_query(query.get("find"), query.get("stream"), query.get("level"), await redactor_for(context, http))
-    place = Place(
+    place = LogRange(
         before=int(number(http, "before", 0, 2**62)) if "before" in query else None,
         after=int(number(http, "after", 0, 2**62)) if "after" in query else None,
         since=number(http, "since", 0, 2**40) if "since" in query else None,

@@ -22,11 +22,12 @@ from pathlib import Path
 
 import msgspec
 
+from headworks.addresses import joined
 from headworks.errors import Conflict, Denied, Refused
 from headworks.home import Layout
 from headworks.nodes import own_address
 from headworks.nodes.certificates import made
-from headworks.nodes.identity import Identity, checked_name, host_and_port, joined
+from headworks.nodes.identity import Identity, checked_name, host_and_port
 from headworks.nodes.invitation import VALID_S, Invitation, digest_of_authority, new_token
 from headworks.redact import digest_of
 from headworks.store import CreateRev, Delete, NotExists, Put, Store

@@ -17,7 +17,7 @@ import asyncio
 from msgspec.structs import replace
 
 from headworks.core.elsewhere import own_instances, picture
-from headworks.model.elsewhere import AWAITED, REACHED, TOLD, Elsewhere, NodeInstances, Reached, Told
+from headworks.model.elsewhere import AWAITED, REACHED, TOLD, Elsewhere, LastReached, NodeInstances, Reached
 from headworks.model.events import OthersSeen, ReachedTold
 from headworks.model.keys import names_in
 from headworks.model.specs import PlatformSpec
@@ -119,12 +119,12 @@ async def _tell_once(store: Store, name: str, run: Reached) -> None:
     number = run_number(run.run)
     while True:
         entries = sorted((await store.list(f"{TOLD}/{name}")).entries, key=lambda entry: entry.create_rev)
-        before = decode(entries[-1].value, Told) if entries else Told()
+        before = decode(entries[-1].value, LastReached) if entries else LastReached()
         runs = dict(before.runs)
         last = runs.pop(run.node, None)
         if last is not None and number <= last[0] and run.at <= last[1]:
             return
-        told = Told(dict([*runs.items(), (run.node, (number, run.at))][-TOLD_NODES_MAX:]), before.serial + 1)
+        told = LastReached(dict([*runs.items(), (run.node, (number, run.at))][-TOLD_NODES_MAX:]), before.serial + 1)
         created = {f"{TOLD}/{name}/{turn}": 0 for turn in (0, 1)} | {one.key: one.create_rev for one in entries}
         free, old = sorted(created, key=created.__getitem__)
         ops: list[Op] = [Put(f"{REACHED}/{name}", encode(replace(run, serial=told.serial))), Put(free, encode(told))]

@@ -32,6 +32,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 import headworks
+from headworks.addresses import joined
 from headworks.config.store_address import EMBEDDED
 from headworks.core.elsewhere import ALONE
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
@@ -40,7 +41,7 @@ from headworks.model.events import HistoryEvent
 from headworks.model.keys import PLATFORM_KEY
 from headworks.model.state import State
 from headworks.nodes import identity as identities
-from headworks.nodes.identity import Identity, KeyFiles, Peer, checked_name, host_and_port, joined, usual_name
+from headworks.nodes.identity import Identity, KeyFiles, Peer, checked_name, host_and_port, usual_name
 from headworks.procfs import boot_id
 from headworks.sockets import is_loopback
 from headworks.store import Delete, Store

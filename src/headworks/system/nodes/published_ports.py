@@ -23,15 +23,17 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from headworks import files
+from headworks.addresses import joined
 from headworks.core.draft import instances_of
 from headworks.core.rollout import HEALTHY
 from headworks.errors import Error, NotFound
 from headworks.home import Layout
 from headworks.host.process_log import log
+from headworks.host.processes import arguments
 from headworks.model.specs import Publish
 from headworks.model.state import Instance, State, Status
 from headworks.nodes import host_addresses, nginx
-from headworks.nodes.identity import Identity, host_and_port, joined
+from headworks.nodes.identity import Identity, host_and_port
 from headworks.nodes.published import Neighbour, Ports, Served, configuration
 from headworks.system.loop.tasks import repeat
 from headworks.system.nodes import store_routes
@@ -255,7 +257,7 @@ def _pid(file: Path) -> int | None:
     """Of the nginx that uses this configuration, if it runs."""
     with suppress(OSError, ValueError):
         pid = int((file.parent / "pid").read_text())
-        if os.fsencode(file) in Path(f"/proc/{pid}/cmdline").read_bytes():
+        if os.fsencode(file) in arguments(pid):
             return pid
     return None
 

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from headworks.addresses import without_login
 from headworks.model.specs import Publish
 from headworks.nodes.identity import host_and_port
 from headworks.nodes.published import Neighbour
@@ -33,7 +34,7 @@ class Route(msgspec.Struct, frozen=True):
 def local_ports(address: str) -> list[int]:
     """The ports of the loopback that an address of the store names."""
     scheme, _, rest = address.partition("://")
-    hosts = rest.partition("?")[0].rpartition("@")[2].partition("/")[0]
+    hosts = without_login(rest).partition("/")[0]
     found = []
     for host, _, port in (one.partition(":") for one in hosts.split(",")):
         if host in ("127.0.0.1", "localhost") and scheme in USUAL_PORTS:
