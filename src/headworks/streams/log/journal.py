@@ -12,8 +12,9 @@ journal takes nothing more until it is opened again. Opening recovers: see `reco
 tells what was removed. Damage does not prevent opening a journal, or reading past it: the damaged bytes are moved aside
 (`recovery/quarantine.py`).
 
-Calls block on the disk: an asyncio program makes them in a thread. Other processes read the folder through
-`reader.py`. There is no clock here: `retain` gets the time as an argument.
+`segment.py` writes the format, here as for the broker's `partition.py`. Unlike a partition, a journal has no producers
+and no syncing threads. Calls block on the disk: an asyncio program makes them in a thread. Other processes read the
+folder through `reader.py`. There is no clock here: `retain` gets the time as an argument.
 """
 
 from __future__ import annotations
@@ -37,15 +38,15 @@ from headworks.streams.log.recovery.quarantine import REQUEST_NAME, quarantine_d
 from headworks.streams.log.recovery.recovery_point import POINT_SIZE, RecoveryPoint, decode_point
 from headworks.streams.log.recovery.scan import CHUNK_BYTES
 from headworks.streams.log.segment import (
-    INDEX,
-    LOG,
     TIMES,
     ActiveSegment,
     Truncation,
     base_offsets,
+    begin_segment,
     boot_id,
     path_of,
     rebuild_indexes,
+    remove_segment,
     size_of,
     sync_folder,
 )
@@ -225,12 +226,7 @@ class Journal:
             old.finish()
         except OSError as error:
             self._break(error)
-        try:
-            self._active = ActiveSegment(self.folder, old.next_offset)
-        except OSError:  # no room for three names: leave none, or it would look like a successor
-            for suffix in (LOG, INDEX, TIMES):
-                path_of(self.folder, old.next_offset, suffix).unlink(missing_ok=True)
-            raise
+        self._active = begin_segment(self.folder, old.next_offset)
         self._new_names = True
         self._synced, self._synced_offset = 0, old.next_offset
         old.close()
@@ -289,8 +285,7 @@ class Journal:
                 aged = 0 < self.keep.ms_max < now_ms - newest_ms
                 if not aged and not 0 < self.keep.bytes_max < total:
                     break
-                for suffix in (LOG, INDEX, TIMES):
-                    path_of(self.folder, base, suffix).unlink(missing_ok=True)
+                remove_segment(self.folder, base)
                 total -= sizes[base]
                 removed += 1
             return removed

@@ -27,7 +27,7 @@ from headworks.streams.log.producer_state import CONTROL
 from headworks.streams.log.record_batch import BatchHeader, read_header
 from headworks.streams.log.recovery.inventory import MERGED, PLAN_NAME, STATE_NAME
 from headworks.streams.log.recovery.scan import DamagedBatch, damage_error, scan
-from headworks.streams.log.segment import INDEX, LOG, TIMES, path_of, reading, sync_folder
+from headworks.streams.log.segment import INDEX, LOG, TIMES, path_of, reading, remove_segment, sync_folder
 
 KEYS_MAX = 2_000_000  # remembered at once; what does not fit waits for the next cleaning
 SMALL_BYTES = 2 << 20  # busy stages write less to the log of transactions between two compactions
@@ -205,8 +205,7 @@ def finish_replacement(folder: Path) -> None:
         sync_folder(folder)
         for _, *gone in groups:
             for base in gone:
-                for suffix in (LOG, INDEX, TIMES):
-                    path_of(folder, base, suffix).unlink(missing_ok=True)
+                remove_segment(folder, base)
         plan.unlink()
     for path in folder.glob(f"*{MERGED}"):
         path.unlink(missing_ok=True)

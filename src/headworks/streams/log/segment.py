@@ -32,6 +32,21 @@ def path_of(folder: Path, base_offset: int, suffix: str = LOG) -> Path:
     return folder / f"{base_offset:0{_DIGITS}}{suffix}"
 
 
+def remove_segment(folder: Path, base_offset: int) -> None:
+    """Its log and its indexes, as far as they exist."""
+    for suffix in (LOG, INDEX, TIMES):
+        path_of(folder, base_offset, suffix).unlink(missing_ok=True)
+
+
+def begin_segment(folder: Path, base_offset: int) -> ActiveSegment:
+    """A new segment. An OSError leaves none of its three files: that would look like a successor."""
+    try:
+        return ActiveSegment(folder, base_offset)
+    except OSError:
+        remove_segment(folder, base_offset)
+        raise
+
+
 def base_offsets(folder: Path) -> list[int]:
     """The first offsets of the segments in `folder`, in order."""
     try:

@@ -33,9 +33,11 @@ from headworks.streams.log.segment import (
     ActiveSegment,
     Truncation,
     base_offsets,
+    begin_segment,
     path_of,
     reading,
     rebuild_indexes,
+    remove_segment,
 )
 
 WALK_BYTES = 64 * 1024
@@ -98,7 +100,10 @@ class LogSegments:
             )
             if self.truncation:
                 for uncertain in later:
-                    (self._set_aside if self.lost else self._unlink)(uncertain)
+                    if self.lost:
+                        self._set_aside(uncertain)
+                    else:
+                        remove_segment(self.folder, uncertain)
                 self.bases = [known for known in self.bases if known <= base]
             if self.truncation or not later:
                 break
@@ -133,7 +138,7 @@ class LogSegments:
     def _set_aside(self, base: int) -> None:
         """This file does not belong here, but it may be one that is missing, with another name."""
         path_of(self.folder, base).rename(path_of(self.folder, base, LOG + STRAY))
-        self._unlink(base)
+        remove_segment(self.folder, base)
 
     # --- writing ----------------------------------------------------------------------------------------------------
 
@@ -145,11 +150,7 @@ class LogSegments:
         """Begin a new segment; the old one, complete but not synced. OSError leaves everything as it was."""
         old = self.active
         assert old.fd >= 0  # open, before anything changes
-        try:
-            self.active = ActiveSegment(self.folder, old.next_offset)
-        except OSError:
-            self._unlink(old.next_offset)
-            raise
+        self.active = begin_segment(self.folder, old.next_offset)
         self.active.on_open = self._opened
         old.complete()
         self._sizes[old.base_offset] = old.size
@@ -161,12 +162,8 @@ class LogSegments:
         size = self.size_of(base)
         self.forget(base)
         self.bases.remove(base)
-        self._unlink(base)
+        remove_segment(self.folder, base)
         return size
-
-    def _unlink(self, base: int) -> None:
-        for suffix in (LOG, INDEX, TIMES):
-            path_of(self.folder, base, suffix).unlink(missing_ok=True)
 
     def forget(self, base: int) -> None:
         """The files of this segment are no longer what they were."""
