@@ -19,12 +19,15 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Literal, NamedTuple
 
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.durations import duration
 from headworks.errors import Refused
 from headworks.model.events import HISTORY_KINDS
+from headworks.schedules.calendar import time_of_day
+from headworks.schedules.zones import DAY_S
 
 STATES = ("started", "ready", "degraded", "recovered", "stopping", "stopped", "done", "failed", "ended")
 EVERY_S_MIN = 0.1
@@ -34,7 +37,6 @@ _COLON_OF_LOG = re.compile(r"(?<=/):(?:\s+|$)")  # a pattern may have colons
 _ASSIGNED = re.compile(r"(?:set\s+)?([A-Za-z_]\w{0,62})\s*=(?!=)\s*(.*)", re.ASCII | re.DOTALL)
 _PUBLISHED = re.compile(r"publish\s+([A-Za-z_]\w{0,62})(?:\s*=\s*(.*))?", re.ASCII | re.DOTALL)
 _VARIABLE = re.compile(r"\$(?:(\$)|\{(\w+)\}|([A-Za-z_]\w*))", re.ASCII)
-_TIME = re.compile(r"([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?", re.ASCII)
 
 
 class Do(NamedTuple):
@@ -120,10 +122,10 @@ def _duration(text: str, example: str) -> float:
 
 
 def _time(text: str) -> int:
-    found = _TIME.fullmatch(text)
-    if found is None:
-        raise Refused(f"cannot read {text!r} as a time of day", hint="for example `at 12:00: ps`")
-    return int(found[1]) * 3600 + int(found[2]) * 60 + int(found[3] or 0)
+    with suppress(ValueError):
+        if (second := time_of_day(text)) < DAY_S:
+            return second
+    raise Refused(f"cannot read {text!r} as a time of day", hint="for example `at 12:00: ps`")
 
 
 def _on(when: str, text: str) -> Line:

@@ -90,7 +90,9 @@ def advanced(old: Timer, now: Now) -> Timer | None:
 
 
 def _next_time(second: int, after: float) -> float:
-    """The next instant after `after` at which clocks on this machine's walls show this time of day."""
+    """The next instant after `after` at which this machine's clock shows this time of day. The C library says so:
+    `schedules/` needs the name of a zone, and `TZ` need not be one.
+    """
     day = datetime.fromtimestamp(after).replace(hour=0, minute=0, second=0, microsecond=0)
     for days in range(3):
         at = (day + timedelta(days=days, seconds=second)).timestamp()
