@@ -57,17 +57,17 @@ class Stage:
 
 
 STAGES = (
-    Stage("tidy", 6, 60, fast=True, processes=2),
-    Stage("unit", 8, 3200, fast=True, processes=3),
-    Stage("stories", 4, 350, fast=True),
+    Stage("tidy", 6, 77, fast=True, processes=2),
+    Stage("unit", 8, 3600, fast=True, processes=3),
+    Stage("stories", 4, 382, fast=True),
     Stage("properties", 8, 82, processes=2),
     Stage("simulation", 14, 35, processes=2),
-    Stage("wire", 4, 83, fast=True),
-    Stage("contracts", 10, 355, processes=3, beside_system=True),
-    Stage("faults", 25, 250, processes=4, whole_files=True, beside_system=True),
+    Stage("wire", 4, 86, fast=True),
+    Stage("contracts", 10, 383, processes=3, beside_system=True),
+    Stage("faults", 25, 353, processes=4, whole_files=True, beside_system=True),
     Stage("clients", 25, 247, processes=4, whole_files=True, beside_system=True),  # all: a foreign suite is one test
-    Stage("docs", 10, 31, processes=3, beside_system=True),
-    Stage(SYSTEM, 45, 530, processes=3, whole_files=True),
+    Stage("docs", 10, 34, processes=3, beside_system=True),
+    Stage(SYSTEM, 45, 623, processes=3, whole_files=True),
 )
 
 

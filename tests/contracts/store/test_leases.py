@@ -133,16 +133,12 @@ async def test_the_holder_knows_first(engines: Engines) -> None:
 @asynchronous
 async def test_a_kept_lease_outlives_its_ttl(engines: Engines) -> None:
     async with engines.open() as store:
-        for _ in range(3):  # a machine that stands still may lose a lease, but not one after the other
-            lease = await store.lease(2.0)
-            first = lease.deadline()
-            while lease.deadline() < first + 2.0 and not lease.lost.is_set():
-                await asyncio.sleep(0.05)
-            kept = not lease.lost.is_set()
-            await lease.revoke()
-            if kept:
-                return
-        raise AssertionError("no lease was kept beyond its ttl")
+        lease = await store.lease(4.0)  # long enough to miss a beat on a busy machine
+        first = lease.deadline()
+        while lease.deadline() < first + 3.5 and not lease.lost.is_set():  # the third beat, after the ttl
+            await asyncio.sleep(0.05)
+        assert not lease.lost.is_set()
+        await lease.revoke()
 
 
 @asynchronous
