@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 import threading
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from headworks import http_client
 from headworks.client.calls import exchange
 from headworks.errors import Unavailable
 from headworks.http_client import HEAD_BYTES_MAX, answer_of
@@ -104,3 +107,50 @@ def test_who_gives_up_does_so_at_once(tmp_path: Path) -> None:
 def test_a_head_has_a_limit() -> None:
     with pytest.raises(Unavailable):
         answer_of(b"HTTP/1.1 200 OK\r\n" + b"a: b\r\n" * HEAD_BYTES_MAX + b"\r\n")
+
+
+def test_the_whole_time_is_left_after_the_platform_was_last_seen_away(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Silent:
+        """A connection without an answer, and the clock on which its timeouts pass."""
+
+        now = timeout_s = 0.0
+
+        def monotonic(self) -> float:
+            return self.now
+
+        def settimeout(self, timeout_s: float) -> None:
+            self.timeout_s = timeout_s
+
+        def send(self, data: memoryview) -> int:
+            return len(data)
+
+        def recv(self, _: int) -> bytes:
+            self.now += self.timeout_s
+            raise TimeoutError
+
+    silent: Any = Silent()
+    away_at: list[float] = []
+
+    def is_away() -> bool:
+        if silent.now > 30:
+            return False
+        away_at.append(silent.now)
+        return True
+
+    monkeypatch.setattr(http_client, "time", silent)
+    with pytest.raises(TimeoutError):
+        http_client.exchange(silent, b"request", 10.0, is_away)
+    assert silent.now >= away_at[-1] + 10.0
+
+
+@pytest.mark.parametrize("fields", [b"", b"Grpc-Status: 0\r\nGrpc-Message: ok\r\n"])
+def test_after_the_chunks_the_next_answer_can_be_read(fields: bytes) -> None:
+    async def receive() -> None:
+        reader = asyncio.StreamReader()
+        reader.feed_data(CHUNKED.removesuffix(b"\r\n") + fields + b"\r\nHTTP/1.1 204 No Content\r\n\r\n")
+        reader.feed_eof()
+        assert await http_client.receive_head(reader) == (200, {b"transfer-encoding": b"chunked"})
+        assert [part async for part in http_client.receive_chunks(reader, 4)] == [b'{"a"', b": [1", b"]}"]
+        assert await http_client.receive_head(reader) == (204, {})
+
+    asyncio.run(receive())

@@ -161,3 +161,24 @@ def test_the_parts_of_a_name_on_another_node() -> None:
     assert (unit_of(run), instance_of(run), number_of(run)) == ("main/web@edge-1", "main/web.12@edge-1", 12)
     assert (run_number(run), split_node(run), short(run)) == (7, ("main/web.12#7", "edge-1"), "web.12#7@edge-1")
     assert not is_instance("main/web@edge-1")  # it would be a folder of this node
+
+
+def test_the_number_of_a_run_may_follow_the_node() -> None:
+    assert split_node("web.2@edge-1#7") == split_node("web.2#7@edge-1") == ("web.2#7", "edge-1")
+
+
+def test_only_a_plain_name_may_become_a_folder() -> None:
+    assert all(map(is_instance, ["main/web", "my-shop/till_2.10"]))
+    others = ["web", "main/", "/web", "../web", "main/..", "main/a/b", "main/web#1", "main/web.x", "main/caf\u00e9"]
+    assert [name for name in others if is_instance(name)] == []
+
+
+@pytest.mark.parametrize("word", ["db", "db@edge-1", "db@every"])
+def test_a_change_reaches_other_nodes_by_whole_names_only(word: str) -> None:
+    """They do not tell which units they had, so `db` may have been one."""
+    known = ["main/web", "main/db-backup@edge-1"]
+    was_unit = {"old"}.__contains__
+    assert resolve(word, known, here="here") == ("main/db-backup@edge-1",)
+    assert resolve(word.replace("db", "db-backup"), known, was_unit, "here") == ("main/db-backup@edge-1",)
+    with pytest.raises(NotFound):
+        resolve(word, known, was_unit, "here")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import json
+import os
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -122,3 +123,27 @@ def test_a_silent_boot_is_unavailable() -> None:
         with pytest.raises(Unavailable, match=r"no answer in 0\.05 s"):
             boot.call("hello")
         assert not boot.hung_up
+
+
+def test_who_waits_for_a_reply_learns_at_once_that_boot_has_hung_up() -> None:
+    async def ask() -> None:
+        ours, theirs = socket.socketpair()
+        with theirs:
+            boot = BootClient("/home", *await asyncio.open_connection(sock=ours))
+            asking = asyncio.create_task(boot.call("list"))
+            await asyncio.to_thread(theirs.recv, 1000)
+        with pytest.raises(Unavailable, match="it hung up"):
+            await asking
+        await boot.close()
+
+    asyncio.run(ask())
+
+
+def test_children_do_not_inherit_a_socket_from_boot() -> None:
+    """Else they would keep a listener open after its owner has closed it."""
+    ours, theirs = socket.socketpair()
+    with theirs, socket.socket(socket.AF_UNIX) as held, BootConnection("/home", ours, 60.0) as boot:
+        socket.send_fds(theirs, [b'{"id": 1, "ok": true}\n'], [held.fileno()])
+        with boot.call("listen", name="api", duplicate=True)["socket"] as taken:
+            assert os.path.sameopenfile(taken.fileno(), held.fileno())
+            assert not taken.get_inheritable()

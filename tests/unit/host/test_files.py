@@ -83,3 +83,28 @@ def test_a_created_file_is_not_written_through_a_link(tmp_path: Path) -> None:
     with files.creating(path) as file:
         file.write(b"ours")
     assert {one.name: one.read_bytes() for one in tmp_path.iterdir()} == {"plant.tar": b"ours", "other": b"other"}
+
+
+def test_a_link_that_appears_just_before_the_file_is_opened_is_not_followed(tmp_path: Path) -> None:
+    path, other = tmp_path / "plant.tar", tmp_path / "other"
+    other.write_bytes(b"other")
+    creating = files.creating(path)
+    files.own_name(path).symlink_to(other)
+    with pytest.raises(FileExistsError), creating as file:
+        file.write(b"ours")
+    assert {one.name: one.read_bytes() for one in tmp_path.iterdir()} == {"other": b"other"}
+
+
+def test_the_whole_content_is_in_the_file_when_it_is_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes: list[int] = []
+    monkeypatch.setattr(os, "fdatasync", lambda fd: sizes.append(os.fstat(fd).st_size))
+    files.replace(tmp_path / "state.json", b"short", durable=True)
+    assert sizes == [5]
+
+
+def test_a_link_is_replaced_after_an_attempt_that_was_killed(tmp_path: Path) -> None:
+    link = tmp_path / "stdout"
+    link.symlink_to("11.out")
+    (tmp_path / "stdout.new").symlink_to("12.out")
+    files.link(link, "13.out")
+    assert {one.name: os.readlink(one) for one in tmp_path.iterdir()} == {"stdout": "13.out"}

@@ -86,3 +86,36 @@ def test_the_last_write_waits_for_a_cancelled_one() -> None:
 
     asyncio.run(asyncio.wait_for(test(), 60))
     assert kept == [1, 2]
+
+
+def test_the_end_of_the_writer_counts_as_trouble() -> None:
+    async def test() -> None:
+        writer = JournalWriter(_Disk().write, late_s=3600)
+        writer.put(1)
+        running = asyncio.create_task(writer.run())
+        waiting = asyncio.create_task(writer.written(or_trouble=True))
+        await asyncio.sleep(0)
+        assert not waiting.done()
+        running.cancel()
+        await waiting
+
+    asyncio.run(asyncio.wait_for(test(), 60))
+
+
+def test_what_is_put_just_after_a_write_does_not_count_as_written() -> None:
+    disk = _Disk()
+
+    async def test() -> None:
+        def put_another(written: list[int]) -> None:
+            if written == [1]:
+                writer.put(2)
+
+        writer: JournalWriter[int] = JournalWriter(disk.write, then=put_another)
+        running = asyncio.create_task(writer.run())
+        writer.put(1)
+        await writer.written()
+        await writer.written()  # now for the second item, too
+        assert disk.kept == [1, 2]
+        running.cancel()
+
+    asyncio.run(asyncio.wait_for(test(), 60))

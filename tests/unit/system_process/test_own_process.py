@@ -1,4 +1,4 @@
-"""Who asks for one of the platform's own processes gets one with the settings that are wanted now."""
+"""The decisions of the supervisor of the platform's own processes. With a real boot: `test_own_processes.py`."""
 
 from __future__ import annotations
 
@@ -8,6 +8,9 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
+from headworks.system.processes import own_process
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 from support.store import asynchronous
 
@@ -24,3 +27,61 @@ async def test_a_process_that_is_about_to_be_replaced_is_not_up(tmp_path: Path) 
     assert not asking.done()
     process.run, process._spec = "@console#2", wanted
     assert await asking
+
+
+class _Supervised:
+    """A supervisor whose requests to boot are only noted, with a clock that the test sets."""
+
+    def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.now, self.started = 1000.0, list[str]()
+        self.connection: Any = SimpleNamespace(on_seen=[], on_own=[], up=True, leaving=False)
+        spec = ProcessSpec(folder, "headworks.console", (), (), 1.0, 0.0, restart_s=(1.0, 100.0))
+        self.process = OwnProcess(self.connection, "@console", lambda: spec)
+        monkeypatch.setattr(own_process, "time", SimpleNamespace(monotonic=lambda: self.now))
+        monkeypatch.setattr(own_process, "start", self._start)
+
+    async def _start(self, _connection: object, run: str, _spec: ProcessSpec) -> None:
+        self.started.append(run)
+
+    def boot_says(self, event: str, run: str) -> None:
+        for tell in self.connection.on_own:
+            tell({"event": event, "run": run})
+
+    async def wait_after_a_run_of(self, seconds: float) -> float:
+        """Start the process and have it end; the wait before the next start, which has then passed."""
+        await self.process._turn()
+        self.now += seconds
+        self.boot_says("ended", self.process.run)
+        wait_s = await self.process._turn()
+        assert wait_s is not None
+        self.now += wait_s
+        return wait_s
+
+
+@asynchronous
+async def test_events_of_other_runs_change_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each supervisor hears of all own processes, and boot repeats the events of earlier runs."""
+    one = _Supervised(tmp_path, monkeypatch)
+    await one.wait_after_a_run_of(0.0)
+    await one.process._turn()
+    one.boot_says("ready", "@broker#2")
+    assert one.process.state == "starting"
+    one.boot_says("ready", "@console#2")
+    one.boot_says("ended", "@console#1")
+    assert (one.process.state, one.process.run, one.process.restarts) == ("up", "@console#2", 1)
+
+
+@asynchronous
+async def test_a_steady_run_resets_the_back_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    one = _Supervised(tmp_path, monkeypatch)
+    lives_s = (1.0, 1.0, own_process.STEADY_S - 1, own_process.STEADY_S + 1, 1.0)
+    assert [await one.wait_after_a_run_of(seconds) for seconds in lives_s] == [2.0, 4.0, 8.0, 1.0, 2.0]
+
+
+@asynchronous
+async def test_nothing_is_restarted_during_a_shutdown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    one = _Supervised(tmp_path, monkeypatch)
+    await one.wait_after_a_run_of(1.0)
+    one.connection.leaving = True
+    assert await one.process._turn() is None
+    assert one.started == ["@console#1"]

@@ -1,0 +1,19 @@
+"""Where the deployed apps of a home are, with and without `apps_directory`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from headworks.home import Layout, apps_folder, watched_path
+
+
+def test_the_apps_are_in_the_home_or_where_its_link_leads(tmp_path: Path) -> None:
+    assert apps_folder(tmp_path) == f"{tmp_path}/modules"
+    (tmp_path / Layout.APPS).symlink_to(tmp_path / "apps")
+    assert apps_folder(tmp_path) == f"{tmp_path}/apps"
+
+
+def test_a_watched_folder_of_an_app_moves_with_the_apps(tmp_path: Path) -> None:
+    (tmp_path / Layout.APPS).symlink_to(tmp_path / "apps")
+    assert watched_path(tmp_path, "modules/shop/data/in/") == f"{tmp_path}/apps/shop/data/in/"
+    assert watched_path(tmp_path, "/srv/modules/in/") == "/srv/modules/in/"

@@ -1,0 +1,13 @@
+"""The waits between attempts."""
+
+from __future__ import annotations
+
+from headworks.durations import backoff_s
+
+
+def test_the_wait_doubles_up_to_the_longest() -> None:
+    assert [backoff_s(failures, 0.5, 3.0) for failures in range(6)] == [0.5, 0.5, 1.0, 2.0, 3.0, 3.0]
+
+
+def test_days_of_failures_do_not_overflow() -> None:
+    assert backoff_s(1_000_000, 0.5, 3.0) == 3.0
