@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
+from typing import Any
 
 import pytest
 
@@ -119,3 +121,47 @@ def test_what_is_put_just_after_a_write_does_not_count_as_written() -> None:
         running.cancel()
 
     asyncio.run(asyncio.wait_for(test(), 60))
+
+
+def test_items_may_be_put_at_any_moment_of_a_write() -> None:
+    """The event loop may get its turn between any two instructions of the thread that writes."""
+    disk, put = _Disk(), [0]
+    writer = JournalWriter(disk.write)
+    writer.put(0)
+
+    def put_one(frame: Any, event: str, _: object) -> Any:
+        frame.f_trace, frame.f_trace_opcodes = put_one, True
+        if event == "opcode" and not disk.kept:
+            put.append(len(put))
+            writer.put(put[-1])
+        return put_one
+
+    before = sys.gettrace()
+    sys._getframe().f_trace_opcodes = True  # Python 3.12 wants it before it traces
+    sys.settrace(lambda frame, *more: put_one(frame, *more) if "flush" in frame.f_code.co_name else None)
+    try:
+        writer.flush()
+    finally:
+        sys.settrace(before)
+    assert disk.kept == put and len(put) > 1
+
+
+def test_what_was_written_before_the_disk_was_full_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(journal_writer, "RETRY_S", 0.01)
+    monkeypatch.setattr(journal_writer, "TOGETHER_MAX", 2)
+    disk, shown = _Disk(), list[int]()
+
+    def write(items: list[int]) -> None:
+        disk.write(items)
+        if items == [1, 2]:
+            disk.errors.append(Unavailable("full"))
+
+    async def test() -> None:
+        writer = JournalWriter(write, then=shown.extend)
+        running = asyncio.create_task(writer.run())
+        writer.put(1, 2, 3)
+        await writer.written()
+        running.cancel()
+
+    asyncio.run(asyncio.wait_for(test(), 60))
+    assert disk.kept == shown == [1, 2, 3]

@@ -11,7 +11,6 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor
-from itertools import islice
 from typing import Any, Generic, TypeVar
 
 from headworks.errors import Refused, Unavailable
@@ -81,9 +80,12 @@ class JournalWriter(Generic[T]):
 
     async def _try(self) -> None:
         put = self._put
+        written: list[T] = []
         try:
-            written = await asyncio.get_running_loop().run_in_executor(self.executor, self.flush)
+            await asyncio.get_running_loop().run_in_executor(self.executor, self._flush_into, written)
         except Unavailable as error:
+            if written:
+                self._then(written)
             if not self._trouble:
                 self._say(f"{error}; trying again")
             self._end_attempt(trouble=True)
@@ -102,8 +104,13 @@ class JournalWriter(Generic[T]):
     def flush(self) -> list[T]:
         """Write what waits now, in any thread."""
         written: list[T] = []
+        self._flush_into(written)
+        return written
+
+    def _flush_into(self, written: list[T]) -> None:
         with self.writing:
-            while items := list(islice(self._waiting, TOGETHER_MAX)):
+            # By index: an iterator of a deque fails when the event loop puts an item meanwhile.
+            while items := [self._waiting[at] for at in range(min(len(self._waiting), TOGETHER_MAX))]:
                 try:
                     self._write(items)
                 except Refused as error:
@@ -111,7 +118,6 @@ class JournalWriter(Generic[T]):
                 for _ in items:
                     self._waiting.popleft()
                 written += items
-        return written
 
     def close(self) -> None:
         """Write what is left."""
