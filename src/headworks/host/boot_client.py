@@ -7,8 +7,8 @@
 
 Several requests may be pending at once; each gets its own reply. Events have a separate connection, so a slow reader
 of events delays no reply. Without a running boot every call raises `Unavailable`: connect again, `list`, and continue.
-How a boot is installed and started is in `boot_process`; the blocking client is `boot_connection`; the protocol is in
-`boot_protocol`.
+How a boot is installed and started is in `boot_process`; the blocking client is `boot_client_blocking`; the protocol
+is in `boot_protocol`.
 """
 
 from __future__ import annotations
@@ -76,11 +76,11 @@ class BootClient:
         future = self._waiting[number] = asyncio.get_running_loop().create_future()
         try:
             self._writer.write(frame)
-            await self._writer.drain()
             async with asyncio.timeout(ANSWER_S):
+                await self._writer.drain()
                 reply = await future
-        except (OSError, TimeoutError) as problem:
-            raise unreachable(self._home, problem or f"no answer in {ANSWER_S:g} s") from None
+        except OSError as problem:  # a TimeoutError has no text
+            raise unreachable(self._home, str(problem) or f"no answer in {ANSWER_S:g} s") from None
         finally:
             self._waiting.pop(number, None)
         return result_of(reply)

@@ -47,6 +47,8 @@ class BootConnection:
             self._connection.settimeout(self._timeout_s)
             sent = socket.send_fds(self._connection, [frame], [held.fileno()]) if held else 0
             self._connection.sendall(frame[sent:])
+        except ConnectionError:
+            pass  # boot may have said why it hung up
         except OSError as problem:
             raise unreachable(self._home, problem.strerror or problem) from None
         for message in self._messages(self._timeout_s):

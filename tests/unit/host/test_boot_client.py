@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from headworks.errors import Denied, NotFound, Unavailable
+from headworks.host import boot_client
 from headworks.host.boot_client import BootClient
 from headworks.host.boot_client_blocking import BootConnection
 
@@ -147,3 +148,25 @@ def test_children_do_not_inherit_a_socket_from_boot() -> None:
         with boot.call("listen", name="api", duplicate=True)["socket"] as taken:
             assert os.path.sameopenfile(taken.fileno(), held.fileno())
             assert not taken.get_inheritable()
+
+
+@pytest.mark.parametrize("size", [1, 1_000_000], ids=["does not answer", "does not even read"])
+def test_a_silent_boot_is_unavailable_for_the_event_loop_too(monkeypatch: pytest.MonkeyPatch, size: int) -> None:
+    monkeypatch.setattr(boot_client, "ANSWER_S", 0.05)
+
+    async def ask() -> None:
+        ours, theirs = socket.socketpair()
+        boot = BootClient("/home", *await asyncio.open_connection(sock=ours))
+        with theirs, pytest.raises(Unavailable, match=r"no answer in 0\.05 s"):
+            await asyncio.wait_for(boot.call("list", text="x" * size), 20)
+        await boot.close()
+
+    asyncio.run(ask())
+
+
+def test_a_refusal_counts_when_boot_has_hung_up_before_the_question() -> None:
+    ours, theirs = socket.socketpair()
+    with theirs:
+        theirs.sendall(b'{"id": null, "ok": false, "error": {"kind": "Denied", "message": "cannot serve you"}}\n')
+    with BootConnection("/home", ours, 60.0) as boot, pytest.raises(Denied, match="cannot serve you"):
+        boot.call("list")
