@@ -18,6 +18,7 @@ from pathlib import Path
 from headworks.streams.address import first_port
 
 FIRST, PORTS = 10_000, 10_000
+OF_DOCS = (18_480, 18_481)  # examples of the manual listen there
 _asked = count(os.getpid() * 40)
 
 
@@ -27,7 +28,7 @@ def free_port() -> int:
     """
     for _ in range(PORTS):
         port = FIRST + next(_asked) % PORTS
-        if _reserve(port):
+        if port not in OF_DOCS and _reserve(port):
             return port
     raise AssertionError("there is no free port")
 

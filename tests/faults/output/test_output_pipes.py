@@ -320,6 +320,7 @@ def start_with_small_pipes(node: Node) -> None:
         assert fcntl.fcntl(fifo, fcntl.F_GETPIPE_SZ) == 2 * os.sysconf("SC_PAGE_SIZE")
 
 
+@pytest.mark.alone  # the limit is that of the user, and so of all tests
 @pytest.mark.skipif(os.getuid() != 0, reason="only root may fill the limit of pipes in a moment")
 @pytest.mark.parametrize("then", ["still many", "fewer"])
 def test_small_pipes_keep_the_order_too(node: Node, then: str) -> None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
 
 from headworks.streams.address import first_port
-from support.ports import own_folder
+from support.docs import PAGES, blocks
+from support.ports import FIRST, OF_DOCS, own_folder
 from support.processes import started
 from support.tidy import ROOT
 
@@ -42,3 +44,17 @@ def test_the_port_of_a_brokers_home_is_given_to_no_other_process() -> None:
         assert done.stdout == "False\n"
     finally:
         folder.rmdir()
+
+
+def test_the_ports_of_the_manual_are_given_to_no_test() -> None:
+    """Its pages are followed while other tests run."""
+    followed = [
+        block.text for page in PAGES for block in blocks(page) if block.runs or block.file or block.word("append")
+    ]
+    named = {int(port) for port in re.findall(r"(?:127\.0\.0\.1|localhost):(\d+)", "".join(followed))}
+    assert {port for port in named if port >= FIRST} == set(OF_DOCS)
+    asks = ASKS.replace("count()", f"count({min(OF_DOCS) - FIRST})")
+    done = subprocess.run(
+        [sys.executable, "-c", asks], cwd=ROOT / "tests", input="", capture_output=True, text=True, check=True
+    )
+    assert not named & set(map(int, done.stdout.split()))

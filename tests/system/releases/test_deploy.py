@@ -8,6 +8,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
+import psutil
 import pytest
 
 from support.archives import tree
@@ -154,8 +155,9 @@ def test_R6_a_killed_deployment(here: Site) -> None:
     ) as first:
         assert first.stderr is not None
         wait_for(lambda: first.stderr is not None and "begun" in first.stderr.readline(), "the test to begin")
+        own = psutil.Process(first.pid).children(recursive=True)  # other tests have a release 3.0, too
         os.kill(first.pid, signal.SIGKILL)
-    builds = with_environment("HEADWORKS_VERSION", "3.0")
+    builds = [one for one in with_environment("HEADWORKS_VERSION", "3.0") if one in own]
     try:
         here.hw("deploy", str(source(here, "3.0", "three"))).good()
         assert {"3.0", "3.0+2"} <= versions(here) and "three" in here.hw("logs", "shop/api").out
