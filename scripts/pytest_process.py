@@ -14,6 +14,7 @@ import sys
 import time
 import xml.etree.ElementTree as ET
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -83,8 +84,15 @@ class PytestProcess:
         print(f"log: {self.log}", flush=True)
         return result
 
-    def kill(self) -> None:
-        """End it now, with all that its tests have started."""
+    def interrupt(self) -> None:
+        """Tell it to end. Its tests then end their platforms, which lack the mark and would else run on."""
+        if self._process.poll() is None:
+            os.killpg(self._process.pid, signal.SIGINT)
+
+    def end(self) -> None:
+        """After `interrupt`: wait for it a while, then kill it and what its tests have left."""
+        with suppress(subprocess.TimeoutExpired, KeyboardInterrupt):  # a second Ctrl-C shortens the wait
+            self._process.wait(END_GRACE_S)
         if self._process.poll() is None:
             os.killpg(self._process.pid, signal.SIGKILL)
             self._process.wait()
@@ -131,7 +139,9 @@ def read(report: Path) -> Result:
     for case in cases:
         outcomes = {child.tag for child in case}
         if outcomes & {"failure", "error", "skipped"}:
-            result.unproven.add((case.get("classname") or "").replace(".", "/") + ".py")
+            # A file that cannot be collected has no classname, and a class follows the name of its file.
+            words = (case.get("classname") or case.get("name") or "").split(".")
+            result.unproven |= {"/".join(words[: last + 1]) + ".py" for last in range(len(words))}
         if outcomes & {"failure", "error"}:
             result.failed += 1
         elif "skipped" in outcomes:

@@ -244,10 +244,15 @@ class StageRun:
             result.problems.append(f"{told}; skipped: {', '.join(result.skipped) or 'none'}")
         print(f"== {stage.name}: {result} in {self._spent_s:.0f} s\n", flush=True)
 
-    def close(self) -> None:
-        """End what still runs, after Ctrl-C."""
+    def interrupt(self) -> None:
+        """Tell what still runs to end, after Ctrl-C."""
         if self._process is not None:
-            self._process.kill()
+            self._process.interrupt()
+
+    def close(self) -> None:
+        """End what still runs after `interrupt`."""
+        if self._process is not None:
+            self._process.end()
 
     def _start_part(self) -> None:
         name, options = self._parts.pop(0)
@@ -263,6 +268,8 @@ def run_all(runs: Sequence[StageRun]) -> Iterator[StageRun]:
     with ExitStack() as stack:
         for one in runs:
             stack.enter_context(closing(one))
+        for one in runs:
+            stack.callback(one.interrupt)  # all of them before the first is waited for
         for one in runs:
             if one not in together:
                 one.begin()
@@ -286,7 +293,8 @@ def parts(stage: Stage, extra: Sequence[str], nightly: bool) -> dict[str, list[s
     if "-m" in extra:  # the caller chooses among the marks
         return {stage.name: []}
     today = "" if nightly else " and not nightly"
-    together = ["-m", f"not alone{today}"]
+    # Without a part for them, tests marked `alone` run with the others: else they would never run.
+    together = ["-m", f"not alone{today}" if stage.whole_files else today.removeprefix(" and ")]
     if stage.processes > 1:
         how = ["--dist=loadscope", "--no-loadscope-reorder"] if stage.whole_files else ["--dist=worksteal"]
         together += ["-n", str(stage.processes), *how]
@@ -301,4 +309,7 @@ def unexpected(skipped: Sequence[str]) -> list[str]:
 
 
 if __name__ == "__main__":
+    for number in (signal.SIGTERM, signal.SIGHUP):  # like Ctrl-C: pytest has a session of its own, and would run on
+        if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
+            signal.signal(number, signal.default_int_handler)
     sys.exit(main(sys.argv[1:]))

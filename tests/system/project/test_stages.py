@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib.util
+import json
 import os
 import shutil
 import signal
@@ -12,9 +13,10 @@ from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
 
+import psutil
 import pytest
 
-from support.processes import alive, started
+from support.processes import alive, end, started
 from support.waiting import wait_for
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -230,18 +232,55 @@ def test_runs_only_what_a_change_affects_since_it_passed(
     assert ran() == "5 passed, 0 failed, 1 skipped"
 
 
-def test_ctrl_c_ends_the_tests_and_keeps_what_passed(stages: ModuleType) -> None:
+def test_a_file_that_cannot_be_imported_or_whose_class_fails_has_not_passed(stages: ModuleType) -> None:
+    write(stages, "import no_such_module\n", "contracts/test_a.py")
+    write(stages, "class TestB:\n    def test_b(self): assert 0\n", "contracts/test_b.py")
+    write(stages, "pytest.skip('x', allow_module_level=True)\n", "contracts/test_c.py")
+    write(stages, "def test_d(): pass\n", "contracts/test_d.py")
+    stages.STAGES = (stages.Stage("contracts", 5, processes=2),)  # with several, pytest goes on after such a file
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delenv("CI", raising=False)
+        assert stages.main([]) == 1
+    assert list(json.loads((stages.ROOT / stages.OUT / "passed.json").read_text())) == ["tests/contracts/test_d.py"]
+
+
+def test_a_test_marked_alone_runs_in_every_stage(stages: ModuleType) -> None:
+    write(stages, "def test_a(): pass\n@pytest.mark.alone\ndef test_b(): assert 0\n")
+    assert stages.main(["wire"]) == 1
+
+
+CLEANS_UP = """
+import os, pathlib
+
+def test_b():
+    try:
+        pathlib.Path("{name}").write_text(str(os.getpid()))
+        time.sleep(600)
+    finally:
+        pathlib.Path("{name}-cleaned").touch()
+"""
+
+
+@pytest.mark.parametrize(
+    "name", ["SIGTERM", *(pytest.param(one, marks=pytest.mark.nightly) for one in ("SIGINT", "SIGHUP"))]
+)
+def test_a_signal_ends_the_tests_and_keeps_what_passed(stages: ModuleType, name: str) -> None:
+    """The tests get the time to end their platforms, which would else run on."""
     write(stages, "def test_a(): pass\n", "properties/test_a.py")
-    for name in ("contracts", "system"):
-        text = f"import os, pathlib\ndef test_b():\n    pathlib.Path('{name}').write_text(str(os.getpid()))\n"
-        write(stages, text + "    time.sleep(600)\n", f"{name}/test_b.py")
-    own = {name: value for name, value in os.environ.items() if name != "CI"}  # which wants a number of tests
-    command = [sys.executable, "scripts/stages.py"]
+    for stage in ("contracts", "system"):
+        write(stages, CLEANS_UP.format(name=stage), f"{stage}/test_b.py")
+    own = {key: value for key, value in os.environ.items() if key != "CI"}  # which wants a number of tests
+    command = ["env", "--default-signal=HUP", sys.executable, "scripts/stages.py"]  # these tests may run under nohup
     with started(command, cwd=stages.ROOT, env=own, stdout=subprocess.PIPE, text=True) as run:
         files = [stages.ROOT / "contracts", stages.ROOT / "system"]
         wait_for(lambda: all(file.exists() and file.read_text() for file in files))
-        run.send_signal(signal.SIGINT)
-        said, _ = run.communicate(timeout=60)
-    assert run.returncode == 1 and "PROBLEM interrupted\n1 passed, 0 failed" in said
-    wait_for(lambda: not any(alive(int(file.read_text())) for file in files))
+        tests = psutil.Process(run.pid).children(recursive=True)
+        try:
+            run.send_signal(signal.Signals[name])
+            said, _ = run.communicate(timeout=120)
+            assert run.returncode == 1 and "PROBLEM interrupted\n1 passed, 0 failed" in said
+            wait_for(lambda: not any(alive(int(file.read_text())) for file in files))
+        finally:
+            end(tests)
+    assert all(Path(f"{file}-cleaned").exists() for file in files)
     assert "tests/properties/test_a.py" in (stages.ROOT / stages.OUT / "passed.json").read_text()
