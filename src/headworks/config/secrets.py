@@ -29,7 +29,7 @@ def secret_problem(home: str, name: str) -> str:
 
 
 def read_secret(home: str, name: str) -> str | None:
-    """The text of `<home>/secrets/<name>` without empty lines at its end; None when there is none. Refused when others
+    """The text of `<home>/secrets/<name>` as `read_password` reads it; None when there is none. Refused when others
     may read it.
     """
     problem = secret_problem(home, name)
@@ -42,9 +42,14 @@ def read_secret(home: str, name: str) -> str | None:
 
 
 def read_password(path: Path, what: str) -> str | None:
-    """As `read_text`, without the empty lines that editors leave at the end."""
+    """As `read_text`; a single line comes without the empty lines that editors leave below it. A text of several lines
+    keeps them: an empty line is the only way to end it with a line end, which a key of OpenSSH needs.
+    """
     text = read_text(path, what)
-    return None if text is None else _EMPTY_LINES.sub("", text)
+    if text is None:
+        return None
+    line = _EMPTY_LINES.sub("", text)
+    return text if "\n" in line else line
 
 
 def with_secrets(home: str, text: str) -> str:

@@ -86,6 +86,15 @@ def test_a_secret_reaches_the_environment_and_nothing_else(tmp_path: Path, text:
     assert "canary" not in repr(launch) + repr(loaded) + repr(unit)
 
 
+@pytest.mark.parametrize("end", ["", "\n"])
+def test_a_secret_of_several_lines_loses_only_its_last_line_end(tmp_path: Path, end: str) -> None:
+    key = f"-----BEGIN KEY-----\nabc\n-----END KEY-----{end}"
+    (tmp_path / "secrets").mkdir()
+    (tmp_path / "secrets" / "key").write_text(f"{key}\n")
+    (tmp_path / "secrets" / "key").chmod(0o600)
+    assert expand_unit(spec(env={"KEY": "${secret:key}"}), facts(home=str(tmp_path))).env["KEY"] == key
+
+
 def test_a_secret_that_others_can_read_is_refused(tmp_path: Path) -> None:
     (tmp_path / "secrets").mkdir()
     (tmp_path / "secrets" / "db").write_text("x")

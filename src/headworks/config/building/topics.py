@@ -129,7 +129,10 @@ def _schema(declared: Declared, name: str, settings: RecordSchema, home: str | N
         hint = f"looked for {file}"
         declared.refuse(path, f"cannot read the schema: {(error.strerror or 'it failed').lower()}", hint)
         return None
-    fault, schema = _read(data)
+    try:
+        fault, schema = _read(data)
+    except RecursionError:
+        fault, schema = "its lists or objects are nested too deep", {}
     if fault:
         declared.refuse(path, f"`{settings.file}` is no schema: {fault}", "it must be a JSON Schema (draft 7)")
         return None
@@ -158,6 +161,8 @@ def _read(data: bytes) -> tuple[str, dict[str, Any]]:
         return f"line {text.count(chr(10), 0, at) + 1}: {_json_fault(text, at, error.msg)}", {}
     except UnicodeDecodeError:
         return "it is not UTF-8 text", {}
+    except ValueError:  # Python's limit for the digits of an integer
+        return "a number in it has too many digits", {}
     if not isinstance(schema, dict):
         return "it is not an object", {}
     if not VERSION.fullmatch(str(schema.get("version", "1.0"))):

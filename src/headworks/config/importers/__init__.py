@@ -23,6 +23,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from headworks.config.building.host_checks import Checks
+from headworks.config.importers import murmur
 from headworks.config.importers.draft import Draft, ForeignFile, Remark, read_file
 from headworks.config.importers.formats import format_of
 from headworks.config.importers.merging import merged, plain_name
@@ -85,7 +86,8 @@ def convert_files(
     for name, draft in drafts.items():
         draft.format.read(grouped[name], draft)
     report.raise_mistakes()
-    if not any(draft.units for draft in drafts.values()):
+    model = drafts.get(murmur.FORMAT.name)  # its classes and variables are of use without processes, too
+    if not any(draft.units for draft in drafts.values()) and not (model and (model.classes or model.vars)):
         names = ", ".join(file.path for file in files)
         raise Refused(f"cannot import {names}: nothing in it starts a program")
     content, remarks = merged(list(drafts.values()), report)

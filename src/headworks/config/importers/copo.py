@@ -34,6 +34,8 @@ KEYS = (
     Key("context.max_records", "", _CONTEXT),
     Key("context.headers", "", _CONTEXT),
 )
+SUFFIXES = (".toml",)
+TOP = ("processes",)
 TRIGGERS = {"onstart": "OnStart", "manual": "Manual", "cron": "Cron", "dependencefinish": "DependenceFinish"}
 
 
@@ -108,11 +110,15 @@ def _literal(text: str) -> str:
     return escape(text)
 
 
+def _looks(file: ForeignFile) -> bool:
+    return file.name.lower().endswith(SUFFIXES) and bool(re.search(r"\[\[[ \t]*processes[ \t]*\]\]", file.text))
+
+
 FORMAT = Format(
     name="Copo",
     files="`copo.toml`, or TOML with `[[processes]]`",
     named=("copo.toml",),
-    looks=lambda file: file.name.endswith(".toml") and bool(re.search(r"^\[\[processes\]\]", file.text, re.MULTILINE)),
+    looks=_looks,
     read=read,
     keys=KEYS,
 )

@@ -1,6 +1,7 @@
 """All formats that `hw import` reads, and how a file's format is found.
 
-The content decides. A file whose content fits none, because of a mistake in it or because it is empty, is read as the
+The content decides: for TOML, JSON and HOCON the parsed keys, since these have many ways to write one key; else the
+look of the text. A file whose content fits none, because of a mistake in it or because it is empty, is read as the
 format to which its name belongs, so that its reader can say what is wrong. All other files are refused.
 
 Read next: `crontab.py`, a whole importer.
@@ -11,8 +12,21 @@ from __future__ import annotations
 import re
 from fnmatch import fnmatchcase
 
-from headworks.config.importers import copo, crontab, murmur, pm2, process_compose, procfile, supervisord, systemd_units
+from headworks.config.importers import (
+    copo,
+    crontab,
+    hocon,
+    murmur,
+    pm2,
+    process_compose,
+    procfile,
+    supervisord,
+    systemd_units,
+    toml,
+)
 from headworks.config.importers.draft import ForeignFile, Format
+from headworks.config.importers.keys import folded
+from headworks.config.reading.mistakes import Report
 from headworks.errors import Refused
 
 FORMATS: tuple[Format, ...] = (
@@ -24,6 +38,8 @@ _CONTAINERS = re.compile(r"^services:(?:\n(?:[ \t#].*)?)*\n[ \t]+.*\b(?:image|bu
 
 def format_of(file: ForeignFile) -> Format:
     """The format of a file. Raises Refused when it is none of them, or fits several."""
+    if found := _by_keys(file):
+        return found
     if fnmatchcase(file.name, "docker-compose*.y*ml") or _CONTAINERS.search(file.text):
         raise Refused(
             f"cannot import {file.path}: Docker Compose starts containers, and Headworks starts programs, so keep this "
@@ -40,6 +56,18 @@ def format_of(file: ForeignFile) -> Format:
         names = " and ".join(one.name for one in fitting)
         raise Refused(f"cannot import {file.path}: it could be a file of {names}", hint=_known())
     raise Refused(f"cannot import {file.path}: this is no format that `hw import` knows", hint=_known())
+
+
+def _by_keys(file: ForeignFile) -> Format | None:
+    """The format whose parser reads the file and finds one of that format's top-level keys."""
+    for one, suffixes, parse, keys in (
+        (copo.FORMAT, copo.SUFFIXES, toml.read, copo.TOP),
+        (murmur.FORMAT, murmur.SUFFIXES, hocon.read, murmur.TOP),
+    ):
+        top = parse(file.text, file.path, Report()) if file.name.lower().endswith(suffixes) else None
+        if top is not None and set(map(folded, keys)) & set(map(folded, top.entries)):
+            return one
+    return None
 
 
 def _known() -> str:

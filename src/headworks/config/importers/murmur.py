@@ -17,6 +17,7 @@ from typing import Any
 from headworks.config.importers import hocon
 from headworks.config.importers.draft import Draft, ForeignFile, Format
 from headworks.config.importers.keys import Key
+from headworks.config.importers.merging import plain_name
 from headworks.config.importers.source import SourceMapping
 from headworks.config.reading.mistakes import Location
 from headworks.config.reading.suggestions import did_you_mean
@@ -41,6 +42,7 @@ KEYS = (
     Key("processes.upgrade-sequence", "", _UPGRADE),
     Key("processes.restart-on-upgrade", "", _UPGRADE),
 )
+SUFFIXES = (".json", ".conf", ".hocon")
 TOP = ("processes", "classes", "magic-variables")
 BUILT_IN = ("root_dir", "app_dir", "run_date", "version", "version_dir")
 _REFERENCE = re.compile(r"\$\{([^}]+)\}|\$(root-dir|app-dir|run-date|version-dir|version)\b")
@@ -97,7 +99,8 @@ def _service(process: SourceMapping, classes: dict[str, Any], known: set[str]) -
     kind = process.text("type")
     unit: dict[str, Any] = {}
     if kind:
-        unit["class"] = kind
+        alike = (name for name in classes if plain_name(name) and plain_name(name) == plain_name(kind))
+        unit["class"] = kind if kind in classes else next(alike, kind)  # `ems a` and `ems.a` are both `ems-a` here
         if unit["class"] not in classes:
             hint = did_you_mean(kind, classes, "classes")
             process.draft.report.add(process.location("type"), f"there is no class `{kind}`", hint)
@@ -161,7 +164,7 @@ def _mapping(node: Node | None) -> MappingNode:
 
 def _looks(file: ForeignFile) -> bool:
     begins = rf'^\s*[{{"]*(?:{"|".join(TOP)})"?\s*[:={{]'
-    return file.name.endswith((".json", ".conf", ".hocon")) and bool(re.search(begins, file.text, re.MULTILINE))
+    return file.name.lower().endswith(SUFFIXES) and bool(re.search(begins, file.text, re.MULTILINE))
 
 
 FORMAT = Format(

@@ -44,6 +44,9 @@ def read(text: str, file: str, report: Report) -> MappingNode | None:
     except RecursionError:
         report.add(Location(file, 1), "lists or tables in this file are nested too deep")
         return None
+    except ValueError:  # Python's limit for the digits of an integer
+        report.add(Location(file, 1), "a number in this file has too many digits", "write it in quotes")
+        return None
     lines = LineIndex(text, file)
     places = {path: lines.at(offset) for path, offset in _statements(text)}
     node = _node(values, (), Location(file, 1), places)

@@ -1,0 +1,27 @@
+"""A topic's schema that is beyond the limits of Python's JSON parser is a mistake like any other."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from headworks.config import Mistakes
+from support.config import loaded_from
+
+
+@pytest.mark.parametrize(
+    ("text", "fault"),
+    [
+        pytest.param('{"a":' * 4000 + "1" + "}" * 4000, "nested too deep", id="deep objects"),
+        pytest.param('{"maximum": ' + "9" * 5000 + "}", "a number in it has too many digits", id="digits"),
+    ],
+)
+def test_a_schema_that_cannot_be_parsed_is_a_mistake(tmp_path: Path, text: str, fault: str) -> None:
+    (tmp_path / "s.json").write_text(text)
+    with pytest.raises(Mistakes) as error:
+        loaded_from(tmp_path, "platform: p\ntopics: {t: {schema: s.json}}\n")
+    (mistake,) = error.value.mistakes
+    assert mistake.line == 2
+    assert mistake.message.startswith("`s.json` is no schema: ")
+    assert fault in mistake.message
