@@ -132,7 +132,7 @@ def main(arguments: Sequence[str]) -> int:
     except KeyboardInterrupt:
         total.problems.append("interrupted")
     if not options.pytest:
-        memory.add(proven)
+        memory.add(proven, failed=total.unproven)
     return summary(total)
 
 

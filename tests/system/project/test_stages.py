@@ -232,6 +232,16 @@ def test_runs_only_what_a_change_affects_since_it_passed(
     assert ran() == "5 passed, 0 failed, 1 skipped"
 
 
+def test_a_file_that_passed_and_then_fails_unchanged_runs_again(
+    stages: ModuleType, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("CI", raising=False)
+    (stages.ROOT / "tests" / "wire").rmdir()
+    write(stages, "import os\ndef test_a(): os.mkdir('build/' + 'once')\n", "simulation/test_a.py")
+    assert [stages.main(arguments) for arguments in ([], ["--all"], [])] == [0, 1, 1]
+    assert last_line(capfd) == "0 passed, 1 failed, 0 skipped"
+
+
 def test_a_file_that_cannot_be_imported_or_whose_class_fails_has_not_passed(stages: ModuleType) -> None:
     write(stages, "import no_such_module\n", "contracts/test_a.py")
     write(stages, "class TestB:\n    def test_b(self): assert 0\n", "contracts/test_b.py")
