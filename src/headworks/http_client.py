@@ -82,13 +82,14 @@ def _patiently(
     do: Callable[[], Done], connection: socket.socket, timeout_s: float, is_away: Callable[[], bool]
 ) -> Done:
     """What `do` returns once the other end is ready for it."""
-    look_s, deadline = LOOK_S, time.monotonic() + timeout_s
+    look_s, deadline, away = LOOK_S, time.monotonic() + timeout_s, False
     while True:
         connection.settimeout(max(0.001, min(look_s, deadline - time.monotonic())))
         try:
             return do()
         except TimeoutError:
-            if is_away():
+            was_away, away = away, is_away()
+            if away or was_away:  # it may have come back just now
                 deadline = time.monotonic() + timeout_s
             elif time.monotonic() >= deadline:
                 raise
@@ -102,10 +103,10 @@ def answer_of(received: bytes) -> tuple[int, bytes]:
     if is_chunked(fields):
         return status, b"".join(read_chunks(file))
     body = file.read()
-    length = int(fields.get(b"content-length", len(body)))
-    if len(body) < length:
+    length = fields.get(b"content-length", b"%d" % len(body))
+    if not length.isdigit() or len(length) > 18 or len(body) < int(length):
         raise _broken_off()
-    return status, body[:length]
+    return status, body[: int(length)]
 
 
 def status_of(line: bytes) -> int | None:

@@ -42,6 +42,12 @@ def test_anything_else_is_told(received: bytes) -> None:
         answer_of(received)
 
 
+@pytest.mark.parametrize("length", [b"x", b"-1", b"", b"9" * 5000])
+def test_a_length_that_is_none_is_told(length: bytes) -> None:
+    with pytest.raises(Unavailable):
+        answer_of(b"HTTP/1.1 200 OK\r\ncontent-length: %s\r\n\r\nbody" % length)
+
+
 def test_an_early_refusal_of_a_large_body_is_read(tmp_path: Path) -> None:
     """The other side answers after the first bytes and hangs up."""
     path = str(tmp_path / "sock")
@@ -109,7 +115,7 @@ def test_a_head_has_a_limit() -> None:
         answer_of(b"HTTP/1.1 200 OK\r\n" + b"a: b\r\n" * HEAD_BYTES_MAX + b"\r\n")
 
 
-def test_the_whole_time_is_left_after_the_platform_was_last_seen_away(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_whole_time_is_left_after_the_platform_is_back(monkeypatch: pytest.MonkeyPatch) -> None:
     class Silent:
         """A connection without an answer, and the clock on which its timeouts pass."""
 
@@ -129,18 +135,10 @@ def test_the_whole_time_is_left_after_the_platform_was_last_seen_away(monkeypatc
             raise TimeoutError
 
     silent: Any = Silent()
-    away_at: list[float] = []
-
-    def is_away() -> bool:
-        if silent.now > 30:
-            return False
-        away_at.append(silent.now)
-        return True
-
     monkeypatch.setattr(http_client, "time", silent)
     with pytest.raises(TimeoutError):
-        http_client.exchange(silent, b"request", 10.0, is_away)
-    assert silent.now >= away_at[-1] + 10.0
+        http_client.exchange(silent, b"request", 10.0, lambda: silent.now < 30)
+    assert 40 <= silent.now <= 50
 
 
 @pytest.mark.parametrize("fields", [b"", b"Grpc-Status: 0\r\nGrpc-Message: ok\r\n"])
