@@ -11,6 +11,7 @@ _SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0, "w": 60
 _IN_WORDS = re.compile(
     r"(?<=\d) ?(?:(s)(?:ec(?:ond)?s?)?|(m)(?:in(?:ute)?s?)?|(h)(?:(?:ou)?rs?)?|(d)(?:ays?)?|(w)(?:eeks?)?)(?![a-z])"
 )
+_GAPS = re.compile(r"(?<![\d. ]) +| +(?![\d. ])")  # not within a number: `1 5m` is no 15 minutes
 _PART = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h|d|w)", re.ASCII)
 
 
@@ -20,7 +21,8 @@ def duration(text: str) -> float:
         return 0.0
     short = text
     if not _PART.fullmatch(text):  # most are one number with its unit
-        short = _IN_WORDS.sub(lambda unit: unit[unit.lastindex or 0], text).replace(" ", "")
+        short = _IN_WORDS.sub(lambda unit: unit[unit.lastindex or 0], text)
+        short = _GAPS.sub("", short)
     if _PART.sub("", short) or not short:
         raise ValueError(
             f"`{text}` is not a duration: write a number with a unit (ms s m h d w), such as 100ms, 5m or 7d"

@@ -35,7 +35,7 @@ def test_values_are_shared_as_the_configuration_says() -> None:
         assert "1.6" in redis.run("hget", "hw:values", "level")
 
 
-@pytest.mark.parametrize("address", ["redis://:secret@host/0", "memcached://host"])
+@pytest.mark.parametrize("address", ["redis://:secret@host/0", "redis://host/0?password=secret", "memcached://host"])
 def test_addresses_that_cannot_be_right(address: str) -> None:
     with site() as here:
         here.write(f"engines: {{values: '{address}'}}\n")

@@ -53,3 +53,10 @@ def test_durations_are_shown_as_they_are_written(text: str) -> None:
 
 def test_sizes_are_shown_as_they_are_written() -> None:
     assert [size_text(value_parsers.size(text)) for text in ("64MiB", "500MB", "3B")] == ["64MiB", "500MB", "3B"]
+
+
+@pytest.mark.parametrize("text", ["1 5m", "1  30 seconds", "1. 5s", "1 .5s"])
+def test_two_numbers_are_not_joined_to_one(text):
+    with pytest.raises(ValueError, match="is not a duration"):
+        duration(text)
+    assert duration(" 1  h 30 ms ") == 3600.03

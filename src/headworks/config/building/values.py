@@ -8,7 +8,7 @@ from headworks.config.building.declared import Declared
 
 PLACE = ("engines", "values")
 _REDIS = re.compile(r"rediss?://\S+")
-_PASSWORD = re.compile(r"rediss?://[^@/:]*:([^@/]+)@")
+_PASSWORD = re.compile(r"^rediss?://[^@/:]*:([^@/]+)@|[?&]password=([^&]+)")
 
 
 def build_values(declared: Declared, written: str) -> str:
@@ -19,7 +19,7 @@ def build_values(declared: Declared, written: str) -> str:
     if not _REDIS.fullmatch(address):
         hint = "allowed: embedded, redis://HOST:PORT/0, and rediss:// with TLS"
         declared.refuse(PLACE, f"`{address}` is no place for values", hint)
-    elif (found := _PASSWORD.match(address)) and "${" not in found[1]:
+    elif any("${" not in (login or option) for login, option in _PASSWORD.findall(address)):
         hint = 'write it into a file that only you can read, and here "redis://:${file:redis.password}@HOST"'
         declared.refuse(PLACE, "the password itself cannot stand here: the configuration is stored and shown", hint)
     return address
