@@ -1,4 +1,4 @@
-# For developers. Everything here also works without make: see CONTRIBUTING.md.
+# For developers: see CONTRIBUTING.md.
 python := .venv/bin/python
 
 .PHONY: help environment check test fix bench sim nightly docs jmx clean
@@ -9,7 +9,7 @@ help:  ## this list
 environment:
 	@scripts/environment modbus test
 
-check: environment  ## tidy, imports, types, unit tests and stories: less than a minute, before every commit
+check: environment  ## tidy, imports, types, unit tests and stories: two or three minutes, before every commit
 	@$(python) scripts/stages.py --fast
 
 test:  ## all tests that a change since the last run can affect

@@ -1,6 +1,6 @@
 """How soon programs start, beside a loop that does nothing else, and beside another version of Headworks.
 
-    python benchmarks/starts.py                                  # two minutes
+    python benchmarks/starts.py                                  # three minutes
     python benchmarks/starts.py --other ../earlier/.venv/bin/hw  # did a change make it slower?
 
 The loop shows what the machine can do at that moment, so the ratios hold on fast and slow days. The children are those
@@ -21,11 +21,14 @@ from peers import Headworks, Loop, Peer
 from supervision import SETTLE_S, one, running
 from tables import Found, Row, table
 
-FIRST_STARTS, KILLS, PAUSE_S = 3, 30, 0.05
+FIRST_STARTS, KILLS, PAUSE_S = 7, 30, 0.05
 
 ROWS = (
     Row("start ratio", "{units} units started ÷ the loop", "{:.1f}", 3, compared=False),
     Row("back ratio", "a killed child is back ÷ the loop", "{:.1f}", 4, compared=False),
+    Row("first before", "the first unit ÷ the other version", "{:.2f}", compared=False),
+    Row("start before", "{units} units started ÷ the other version", "{:.2f}", compared=False),
+    Row("back before", "a killed child is back ÷ the other version", "{:.2f}", compared=False),
     Row("first", "the first unit runs after", "{:.0f} ms", 300, compared=False),
     Row("start", "{units} units started", "{:.2f} s", compared=False),
     Row("cpu", "… processor time of the supervisor", "{:.2f} s", compared=False),
@@ -66,6 +69,9 @@ def main() -> None:
         for peer, found in versions:
             values = measure(peer, options)
             found.add(values | {f"{key} ratio": values[key] / plain[key] for key in ("start", "back")})
+        if options.other:
+            ours, theirs = (found.values for _, found in versions)
+            versions[0][1].add({f"{key} before": ours[key][-1] / theirs[key][-1] for key in ("first", "start", "back")})
     print(f"rounds: {options.rounds}. {before}\n")
     print(table(ROWS, [*(found for _, found in versions), of_loop], units=f"{options.units:,}"))
 
