@@ -14,9 +14,8 @@ import os
 import socket
 import time
 from contextlib import suppress
-from typing import Any
 
-from hwboot import linux, proc, wire
+from hwboot import Any, linux, proc, wire
 from hwboot.listeners import address_of
 from hwboot.loop import log
 from hwboot.run_records import remove

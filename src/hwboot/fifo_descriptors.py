@@ -12,12 +12,16 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Container
-from typing import TypeVar
 
+from hwboot import TYPE_CHECKING
 from hwboot.loop import log
 from hwboot.worker_thread import Thread
 
-T = TypeVar("T")
+if TYPE_CHECKING:
+    from typing import TypeVar
+
+    T = TypeVar("T")
+
 BATCH = 500  # runs
 BATCH_SHARE = 8  # a batch takes at most this part of the main table
 ALONE_SHARE = 4  # of it for each run, when all stay there: two FIFOs, and as much for sockets and what `adopt` opens

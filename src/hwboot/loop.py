@@ -14,7 +14,8 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
+
+from hwboot import Any
 
 WAIT_S_MAX = 86_400.0 * 7  # the kernel's own limit is not far above; a longer timer fires early and is set again
 

@@ -11,9 +11,8 @@ import pwd
 import socket
 import time
 from functools import partial
-from typing import TYPE_CHECKING
 
-from hwboot import proc
+from hwboot import TYPE_CHECKING, proc
 from hwboot.run_records import remove
 from hwboot.run_states import LEFTOVERS, RUNNING, STOPPING, Run
 

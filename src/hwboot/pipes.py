@@ -22,8 +22,8 @@ import os
 import time
 from collections import deque
 from contextlib import suppress
-from typing import Any
 
+from hwboot import Any
 from hwboot.collector_client import CollectorClient
 from hwboot.fifo_descriptors import FifoDescriptors
 from hwboot.fifos import FIONREAD, SUFFIXES, TARGET

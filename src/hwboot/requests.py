@@ -5,10 +5,9 @@ from __future__ import annotations
 import os
 import signal
 import time
-from typing import Any
 
 import hwboot
-from hwboot import notify_socket, proc, wire
+from hwboot import Any, notify_socket, proc, wire
 from hwboot.home_path import GONE, place_of
 from hwboot.leases import Leases
 from hwboot.listeners import address_of, close_listener, open_listener

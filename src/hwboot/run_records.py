@@ -14,9 +14,8 @@ import json
 import os
 import time
 from contextlib import suppress
-from typing import Any
 
-from hwboot import proc, wire
+from hwboot import Any, proc, wire
 from hwboot.loop import log
 
 SEQS_MAX = 10**9  # no boot tells as many events

@@ -15,9 +15,8 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any
 
-from hwboot import linux, notify_socket, proc, spawn, stop_targets, wire
+from hwboot import Any, linux, notify_socket, proc, spawn, stop_targets, wire
 from hwboot.listeners import address_of
 from hwboot.loop import Loop
 from hwboot.pipes import Pipes

@@ -12,9 +12,8 @@ import socket
 import struct
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
 
-from hwboot import wire
+from hwboot import Any, wire
 from hwboot.loop import Loop, log
 from hwboot.run_records import remove
 from hwboot.wire import RequestError

@@ -26,8 +26,8 @@ import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
-from typing import Any
 
+from hwboot import Any
 from hwboot.linux import start_session
 from hwboot.spawn_thread import SpawnThread
 from hwboot.wire import RequestError

@@ -13,8 +13,8 @@ import os
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any
 
+from hwboot import Any
 from hwboot.worker_thread import Thread
 
 SENT_MAX = 50  # starts whose descriptors fit into the socket together

@@ -13,9 +13,8 @@ import os
 import signal
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
 
-from hwboot import proc, spawn
+from hwboot import Any, proc, spawn
 from hwboot.pipes import Pipes
 from hwboot.run_states import Run
 

@@ -15,9 +15,8 @@ import os
 import signal
 import time
 from contextlib import suppress
-from typing import Any
 
-from hwboot import linux, proc, wire
+from hwboot import Any, linux, proc, wire
 from hwboot.fifos import ORDER
 from hwboot.loop import log
 from hwboot.run_states import ENDED, RUNNING, SYSTEM, Run, wait_before_restart_s

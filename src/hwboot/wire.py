@@ -8,7 +8,8 @@ in docs/contributors/formats/boot-wire.md; the socket is in `server`, the answer
 from __future__ import annotations
 
 import json
-from typing import Any
+
+from hwboot import Any
 
 WIRE = 1
 FRAME_BYTES_MAX = 1 << 20

@@ -10,9 +10,8 @@ import _thread
 import gc
 import signal
 from collections.abc import Callable, Container
-from typing import Any
 
-from hwboot import linux
+from hwboot import Any, linux
 
 
 class Thread:

@@ -2,6 +2,9 @@
 
 import subprocess
 import sys
+from pathlib import Path
+
+import hwboot
 
 LATER = ("system.health", "system.cleanup", "system.api.endpoints", "core.health", "host.machine", "streams.client.c")
 
@@ -12,3 +15,9 @@ def test_observers_and_the_api_are_not_loaded_before_the_first_turn():
     assert "headworks.system.loop.loop" in loaded
     assert [name for name in loaded if name.removeprefix("headworks.").startswith(LATER)] == []
     assert {"pydantic", "tarfile", "yaml"}.isdisjoint(loaded)
+
+
+def test_boot_does_not_load_typing():
+    source = Path(hwboot.__file__).parents[1]
+    program = "import sys, hwboot.__main__, hwboot.collector; sys.exit('typing' in sys.modules)"
+    subprocess.run([sys.executable, "-S", "-c", program], cwd=source, check=True)
