@@ -52,7 +52,8 @@ def start_with(client: Client, loaded: Loaded, by: str, early: EarlyBoot | None)
             file.parent.mkdir(mode=0o700, exist_ok=True)
             files.replace(file, msgspec.json.encode(new_config(loaded.spec, by)), shared=True)
     try:
-        return start(client)
+        platform_start = early.join() if early else None  # only now: the system process may be waiting for the file
+        return start(client) if platform_start is None else wait_for_system(client, platform_start)
     finally:
         if handed:
             files.remove(file)
@@ -127,12 +128,12 @@ class EarlyBoot:
             return None  # it exists, or `start` tells why it cannot be made
         return cls(home, made)
 
-    def join(self) -> None:
-        """Wait until boot answers, or could not be started."""
+    def join(self) -> int | None:
+        """Wait until boot answers: the number of this platform start. None if it could not be started."""
         start, self._start = self._start, None
-        if start is not None:
-            with suppress(Error):
-                start.wait()
+        with suppress(Error):
+            return int(start.wait()["platform_start"]) if start else None
+        return None
 
     def take_back(self) -> None:
         """End it and remove what was made, unless another command has applied a configuration meanwhile."""

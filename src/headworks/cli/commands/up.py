@@ -95,8 +95,8 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
         named = [str(file)]
     loaded, early = _load(cli, named) if named else (None, None)
     client = cli.client().at_once()  # `start` waits, and tells why it dies
-    has_run = find_home.is_running(client.home)
-    if is_tied and has_run and early is None:
+    has_run = early is None and find_home.is_running(client.home)
+    if is_tied and has_run:
         hint = f"`{find_home.command(client.home)} down` first; `hw run NAME` runs a task in it"
         raise Refused("cannot end the platform with a unit: it runs already", hint=hint)
     if is_tied:
@@ -122,7 +122,7 @@ def _start(cli: CliContext, client: Client, loaded: Loaded | None, early: EarlyB
     """See that the platform runs, with this configuration or else with the one applied last."""
     if loaded is not None:
         with nothing_left(client.home, early):
-            move_apps(cli, loaded, runs=how.has_run)
+            move_apps(cli, loaded, runs=how.has_run or early is not None)
             start_with(client, loaded, _who(), early)
             planned = apply(cli, client, loaded, again=how.again)
         if how.has_run:
@@ -230,10 +230,8 @@ def _load(cli: CliContext, named: list[str]) -> tuple[Loaded, EarlyBoot | None]:
         if early is not None:
             early.take_back()
         raise
-    if early is not None:
-        early.join()
-        if not is_given:
-            _tell_former(cli, loaded)
+    if early is not None and not is_given:
+        _tell_former(cli, loaded)
     return loaded, early
 
 
