@@ -2,7 +2,7 @@
 
 `<home>/runtime/system/die_at` holds `point` or `point:3` (at the third time). The process reads the file when it starts
 and removes it just before the kill, so that the next process lives. Further lines apply to the following processes, one
-line each. Without the file a failpoint costs nothing.
+line each. Removing the file ends the deaths. Without the file a failpoint costs nothing.
 """
 
 from __future__ import annotations
@@ -29,7 +29,11 @@ def failpoint(folder: Path) -> Failpoint:
         nonlocal left
         left -= here == point
         if left == 0 and here == point:
-            path.write_text(others) if others else path.unlink()
+            try:
+                with path.open("r+") as file:  # not created again
+                    file.truncate(file.write(others)) if others else path.unlink()
+            except FileNotFoundError:
+                return
             os.kill(os.getpid(), signal.SIGKILL)
 
     return strike

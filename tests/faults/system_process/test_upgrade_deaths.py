@@ -13,11 +13,12 @@ import signal
 import sqlite3
 import sys
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
 import msgspec
+import psutil
 import pytest
 
 from headworks.home import Layout
@@ -115,7 +116,7 @@ class Shop:
     def has_exactly(self, name: str) -> None:
         """All of the app that lives is of this release, and nothing is missing."""
         shop = wait_for(self.is_over, f"the end of the upgrade, with {name}", timeout_s=3 * TIMEOUT_S)
-        assert shop["release"] == name
+        assert shop["release"] == name, shop["rolled_back"]
         wanted = ["shop/api.1", "shop/api.2", "shop/feed"]
         wait_for(lambda: sorted(self._living()) == [(one, name) for one in wanted], f"{wanted} of {name}")
         migrations = (self.home / "migrations").read_text().split()
@@ -123,10 +124,15 @@ class Shop:
 
     def _living(self) -> Iterator[tuple[str, str]]:
         """The instance and the release of each process, by what the kernel says."""
-        for process in with_environment("HEADWORKS_APP", "shop"):
-            environment = process.environ()
-            if environment["HEADWORKS_HOME"] == str(self.home):
-                yield environment["HEADWORKS_RUN"].partition("#")[0], environment["HEADWORKS_VERSION"]
+        for process in with_environment("HEADWORKS_HOME", str(self.home)):
+            with suppress(psutil.NoSuchProcess):
+                if (environment := process.environ()).get("HEADWORKS_APP") == "shop":
+                    yield environment["HEADWORKS_RUN"].partition("#")[0], environment["HEADWORKS_VERSION"]
+
+    def after_death_of_boot(self, expected: str, before: str) -> str:
+        """The release that has to run. Boot may take a migration's exit code with it, and none runs twice."""
+        failed = wait_for(self.is_over, "the end of the upgrade", timeout_s=3 * TIMEOUT_S)["rolled_back"]
+        return before if failed.startswith(f"{expected}: shop/migrate failed: end unknown") else expected
 
 
 @pytest.fixture(scope="module")
@@ -172,7 +178,7 @@ def test_boot_dies_with_the_system_process_after_each_commit(shop: Shop, way: st
 
 def _upgrade_with_deaths_of_boot(shop: Shop, way: str) -> int:
     shop.prepare(way)
-    expected = shop.begin_with_deaths(way, ["after_commit:1", "after_commit:2"])
+    before, expected = shop.is_over()["release"], shop.begin_with_deaths(way, ["after_commit:1", "after_commit:2"])
     deaths, left = 0, shop.deaths_left()
     while _is_upgrading(shop.home):
         boot = shop.platform.boot_pid()
@@ -188,7 +194,7 @@ def _upgrade_with_deaths_of_boot(shop: Shop, way: str) -> int:
     shop.end_deaths()
     print(f"{way}: {deaths} deaths of both")
     assert deaths
-    shop.has_exactly(expected)
+    shop.has_exactly(shop.after_death_of_boot(expected, before))
     return deaths
 
 
@@ -222,10 +228,7 @@ def test_boot_dies_at_each_step_of_each_wave(shop: Shop, way: str) -> None:
         before, expected = shop.is_over()["release"], shop.begin(way)
         _wait_for_end(old, f"boot to die: {point} of {name}")
         _die_at(shop, "")
-        failed = wait_for(shop.is_over, "the end of the upgrade", timeout_s=3 * TIMEOUT_S)["rolled_back"]
-        if name == "migrate" and failed.startswith(f"{expected}: shop/migrate failed: end unknown"):
-            expected = before  # boot took the exit code with it, and a migration never runs twice
-        shop.has_exactly(expected)
+        shop.has_exactly(shop.after_death_of_boot(expected, before) if name == "migrate" else expected)
     print(f"{way}: {len(chosen)} of {len(steps)} deaths of boot")
 
 

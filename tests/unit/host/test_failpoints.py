@@ -1,0 +1,24 @@
+"""Each process takes one line of `die_at`, and a test that removes the file ends the deaths."""
+
+import signal
+import subprocess
+import sys
+
+PROGRAM = """
+import pathlib, sys
+from headworks.host.failpoints import failpoint
+folder = pathlib.Path(sys.argv[1])
+strike = failpoint(folder)
+if sys.argv[2:]:
+    (folder / "die_at").unlink()
+strike("here")
+"""
+
+
+def test_a_removed_file_does_not_come_back(tmp_path):
+    file, command = tmp_path / "die_at", [sys.executable, "-c", PROGRAM, tmp_path]
+    file.write_text("here\nhere:1\nhere")
+    assert subprocess.run(command, check=False).returncode == -signal.SIGKILL
+    assert file.read_text() == "here:1\nhere"
+    assert subprocess.run([*command, "removed"], check=False).returncode == 0
+    assert not file.exists()
