@@ -169,7 +169,8 @@ class EndsLeasesInParts(Mutant):
         granted = await super().lease(ask)
         if isinstance(ask, KeepAlive):
             leased = [entry.key for entry in (await self.list(List("/leased"))).entries if entry.lease == ask.lease]
-            await self.txn(Txn(then=(Delete(leased[0]),)), 60.0)
+            if len(leased) > 1:  # the last one goes with the lease
+                await self.txn(Txn(then=(Delete(leased[0]),)), 60.0)
         return granted
 
 

@@ -148,7 +148,7 @@ async def hold(store: Store, *others: Store) -> History:
             held = Leased(granted.lease, granted.ttl_s, 0.0, 0.0)
             try:
                 await store.txn((), [Put(f"{prefix}/{name}", b"%d" % number, granted.lease) for name in "abc"])
-                for _ in range(3):
+                for _ in range(6):  # much longer than the half second by which etcd may end a lease late
                     sent_at = boottime()
                     await store.engine.lease(KeepAlive(granted.lease))
                     held.kept_at = sent_at
