@@ -330,7 +330,7 @@ def test_what_is_not_permitted_is_told(nodes: KafkaCluster, client: KafkaClient,
         with pytest.raises(Denied, match=told):
             user.producer().append(name, [Record(None, b"x")])
         with pytest.raises(Denied, match="lacks a permission for the group"):
-            list(user.consumer(f"g-{name}", [name]).read())
+            list(user.consumer(f"g-{name}", [name]).read(int(TIMEOUT_S * 1000)))  # the refusal ends the wait
         assert told in topics.declare(user, [TopicSpec(name)], embedded=False)[name]
 
 
