@@ -30,7 +30,7 @@ def rows(page: str) -> dict[str, list[str]]:
 
 def test_the_first_page_has_the_figures_that_were_measured() -> None:
     said, measured = rows("README.md"), rows("docs/benchmarks.md")
-    restart = measured["kill -9 a child → the new one's first instruction, p50"][2]
+    restart = measured["kill -9 a child → the new one's first instruction, p50"][1]  # of the last table, Starts
     assert said["a killed program runs again after"] == [f"{float(restart.split()[0]):.0f} ms"]
     memory, with_topics = measured["memory of the supervisor (PSS)"][2], measured["memory while idle"][2]
     assert said["memory of Headworks itself"] == [f"{memory}, and {float(with_topics.split()[0]):.0f} MB for topics"]
