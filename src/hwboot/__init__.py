@@ -5,10 +5,3 @@ library alone: a broken installation of Headworks cannot stop it. Read `__main__
 """
 
 VERSION = "0.1.1"
-
-# For annotations. Each start of a platform would wait 5 ms for the module `typing`.
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any as Any
-else:
-    Any = object

@@ -15,13 +15,14 @@ import socket
 import time
 from contextlib import suppress
 
-from hwboot import Any, linux, proc, wire
+from hwboot import linux, proc, wire
 from hwboot.listeners import address_of
 from hwboot.loop import log
 from hwboot.run_records import remove
 from hwboot.run_states import ENDED, SYSTEM, Run
 from hwboot.runs import Runs
 from hwboot.spawn import LOCK_FD
+from hwboot.type_hints import Any
 
 LOCK_WAIT_S = 30.0
 LOCK_WAIT_SHARED_S = 5.0  # another run of the same instance lives, and holds the lock too

@@ -13,8 +13,8 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Container
 
-from hwboot import TYPE_CHECKING
 from hwboot.loop import log
+from hwboot.type_hints import TYPE_CHECKING
 from hwboot.worker_thread import Thread
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from hwboot import Any
+from hwboot.type_hints import Any
 
 WAIT_S_MAX = 86_400.0 * 7  # the kernel's own limit is not far above; a longer timer fires early and is set again
 

@@ -12,9 +12,10 @@ import socket
 import time
 from functools import partial
 
-from hwboot import TYPE_CHECKING, proc
+from hwboot import proc
 from hwboot.run_records import remove
 from hwboot.run_states import LEFTOVERS, RUNNING, STOPPING, Run
+from hwboot.type_hints import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Callable

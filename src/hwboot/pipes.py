@@ -23,7 +23,6 @@ import time
 from collections import deque
 from contextlib import suppress
 
-from hwboot import Any
 from hwboot.collector_client import CollectorClient
 from hwboot.fifo_descriptors import FifoDescriptors
 from hwboot.fifos import FIONREAD, SUFFIXES, TARGET
@@ -31,6 +30,7 @@ from hwboot.home_path import GONE
 from hwboot.loop import Loop
 from hwboot.run_records import remove
 from hwboot.run_states import SYSTEM, Run
+from hwboot.type_hints import Any
 from hwboot.write_packets import PACKET_BYTES_MAX
 
 STREAMS = ("stdout", "stderr")

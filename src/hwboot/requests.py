@@ -7,7 +7,7 @@ import signal
 import time
 
 import hwboot
-from hwboot import Any, notify_socket, proc, wire
+from hwboot import notify_socket, proc, wire
 from hwboot.home_path import GONE, place_of
 from hwboot.leases import Leases
 from hwboot.listeners import address_of, close_listener, open_listener
@@ -19,6 +19,7 @@ from hwboot.server import Client, Server
 from hwboot.shutdown import Shutdown
 from hwboot.stop_targets import signal_number
 from hwboot.system_process import System
+from hwboot.type_hints import Any
 from hwboot.wire import RequestError
 
 Fields = dict[str, Any]

@@ -15,8 +15,9 @@ import os
 import time
 from contextlib import suppress
 
-from hwboot import Any, proc, wire
+from hwboot import proc, wire
 from hwboot.loop import log
+from hwboot.type_hints import Any
 
 SEQS_MAX = 10**9  # no boot tells as many events
 

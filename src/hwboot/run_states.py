@@ -15,7 +15,7 @@ nothing else changes a run's state. The words in it are done by `runs`:
 
 from __future__ import annotations
 
-from hwboot import Any
+from hwboot.type_hints import Any
 
 STATES = ("running", "stopping", "killing", "leftovers", "clearing", "ended")
 RUNNING, STOPPING, KILLING, LEFTOVERS, CLEARING, ENDED = STATES

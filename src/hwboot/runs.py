@@ -16,7 +16,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
-from hwboot import Any, linux, notify_socket, proc, spawn, stop_targets, wire
+from hwboot import linux, notify_socket, proc, spawn, stop_targets, wire
 from hwboot.listeners import address_of
 from hwboot.loop import Loop
 from hwboot.pipes import Pipes
@@ -24,6 +24,7 @@ from hwboot.run_records import Records, first_seq, remove, replace
 from hwboot.run_states import CLEARING, ENDED, RUNNING, STOPPING, SYSTEM, Run
 from hwboot.stop_command import OVER, StopCommands, end
 from hwboot.stop_targets import signal_number
+from hwboot.type_hints import Any
 
 POLL_S, POLL_S_MAX = 0.02, 0.5  # how often we look whether the leftovers of a run are gone: twice as long each time
 HOPELESS_S = 30.0  # so long SIGKILL is repeated before a run counts as ended with a process stuck in the kernel

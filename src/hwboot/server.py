@@ -13,9 +13,10 @@ import struct
 from collections.abc import Callable
 from contextlib import suppress
 
-from hwboot import Any, wire
+from hwboot import wire
 from hwboot.loop import Loop, log
 from hwboot.run_records import remove
+from hwboot.type_hints import Any
 from hwboot.wire import RequestError
 
 CLIENTS_MAX = 256

@@ -27,9 +27,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
 
-from hwboot import Any
 from hwboot.linux import start_session
 from hwboot.spawn_thread import SpawnThread
+from hwboot.type_hints import Any
 from hwboot.wire import RequestError
 
 REPORT_FD = 9

@@ -14,7 +14,7 @@ import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from hwboot import Any
+from hwboot.type_hints import Any
 from hwboot.worker_thread import Thread
 
 SENT_MAX = 50  # starts whose descriptors fit into the socket together

@@ -14,9 +14,10 @@ import signal
 from collections.abc import Callable
 from contextlib import suppress
 
-from hwboot import Any, proc, spawn
+from hwboot import proc, spawn
 from hwboot.pipes import Pipes
 from hwboot.run_states import Run
+from hwboot.type_hints import Any
 
 NOT_ITS_OWN = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID")
 OVER = "the program still ran at the end of its grace"

@@ -16,11 +16,12 @@ import signal
 import time
 from contextlib import suppress
 
-from hwboot import Any, linux, proc, wire
+from hwboot import linux, proc, wire
 from hwboot.fifos import ORDER
 from hwboot.loop import log
 from hwboot.run_states import ENDED, RUNNING, SYSTEM, Run, wait_before_restart_s
 from hwboot.runs import Runs
+from hwboot.type_hints import Any
 
 WAIT_S_MAX = 2.0
 STEADY_S = 10.0  # a run that was ready and lasted so long forgives the failures before it

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 
-from hwboot import Any
+from hwboot.type_hints import Any
 
 WIRE = 1
 FRAME_BYTES_MAX = 1 << 20

@@ -11,7 +11,8 @@ import gc
 import signal
 from collections.abc import Callable, Container
 
-from hwboot import Any, linux
+from hwboot import linux
+from hwboot.type_hints import Any
 
 
 class Thread:
