@@ -120,13 +120,13 @@ class OurUpgrades(OurWeb):
 
     def begin(self, place: Place) -> None:
         wait_for(lambda: self.peer.first_daemon(place), "the platform")
-        self.release(place, "good-0")
+        self.release(place, "good-0", (0,))
 
-    def release(self, place: Place, name: str) -> None:
+    def release(self, place: Place, name: str, codes: tuple[int, ...] = (0, ROLLED_BACK)) -> None:
         (place.folder / "shop/release").write_text(name)
         command = [Headworks.hw, "deploy", place.folder / "shop", "--release", name]
         done = subprocess.run(command, env=self.peer.environment(place), capture_output=True, text=True, check=False)
-        if done.returncode not in (0, ROLLED_BACK):
+        if done.returncode not in codes:
             raise RuntimeError(f"{name}: {done.stderr.strip() or done.stdout.strip()}")
 
 

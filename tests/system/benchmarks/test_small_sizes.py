@@ -62,9 +62,15 @@ SMALL: dict[str, tuple[str, ...]] = {  # what to run: lines that must be in the 
 }
 
 
+ALONE = "upgrades "  # its good releases have little time to become ready, as its bad ones are to fail quickly
+
+
 @pytest.mark.nightly
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("command", SMALL, ids=lambda command: command.partition(" ")[0])
+@pytest.mark.parametrize(
+    "command",
+    [pytest.param(one, id=one.split()[0], marks=[pytest.mark.alone] * one.startswith(ALONE)) for one in SMALL],
+)
 def test_it_runs(command: str) -> None:
     name, *options = command.split()
     env = {**os.environ, "PIP_RETRIES": "1", "PIP_DEFAULT_TIMEOUT": "20"}
