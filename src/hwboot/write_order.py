@@ -61,8 +61,8 @@ class WriteOrder:
             _pages(each) < room and not late for each, room, late in zip(packets, self._rooms, self._late, strict=True)
         ]
         kept, waits_for, doubt_s = self._without_waits(packets, sure)
-        unclear = any(map(may_miss_a_mark, packets, (kept.count(OUT), kept.count(ERR)), sure))
-        if waited_s < max(doubt_s, unclear * WAIT_S_MAX) and all(packets):  # one stream alone has an order
+        unclear = waits_for == NONE and any(map(may_miss_a_mark, packets, (kept.count(OUT), kept.count(ERR))))
+        if waited_s < max(doubt_s, unclear * MARK_S_MAX) and all(packets):  # one stream alone has an order
             return []
         if doubt_s:
             self._late = [True, True]

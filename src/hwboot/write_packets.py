@@ -37,10 +37,10 @@ def writes(packets: Sequence[bytes], marks: int, sure: bool, first: bool = False
     return found
 
 
-def may_miss_a_mark(packets: Sequence[bytes], marks: int, sure: bool) -> bool:
+def may_miss_a_mark(packets: Sequence[bytes], marks: int) -> bool:
     """Whether there may be another write, whose mark will tell."""
     full, missing = _full(packets, marks)
-    return sure and max(0, missing) < len(_line_ends(packets, full))
+    return max(0, missing) < len(_line_ends(packets, full))
 
 
 def _full(packets: Sequence[bytes], marks: int) -> tuple[list[int], int]:

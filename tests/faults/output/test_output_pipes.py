@@ -11,7 +11,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from itertools import chain, pairwise
+from itertools import chain
 from pathlib import Path
 
 import pytest
@@ -21,7 +21,7 @@ from headworks.host.output.files import prepare
 from headworks.host.output.lines import Line
 from headworks.host.output.output import Output
 from headworks.host.output.reader import read_logs
-from hwboot.fifos import RECORD
+from hwboot.fifos import PIPE_BYTES_MAX, RECORD
 from hwboot.write_packets import PACKET_BYTES_MAX
 from support.boot import PYTHON, Node, a_node
 from support.disks import fill, mounted
@@ -98,6 +98,17 @@ def test_both_streams_are_shown_in_the_order_in_which_they_were_written(node: No
     assert told[0] == "file 7" and told[1].startswith("Traceback") and told[-1] == "ValueError: bad row"
 
 
+def check_order(numbers: list[int], count: int) -> None:
+    """Nearly always no line of a flood is misplaced. But the collector has to guess when the program loses the
+    processor just before it waits, and a wrong guess swaps neighbours until the FIFOs are empty.
+    `test_boot_write_order` counts how often, in a simulation.
+    """
+    assert sorted(numbers) == list(range(count))
+    shifts = [abs(number - place) for place, number in enumerate(numbers) if number != place]
+    assert len(shifts) <= 2 * PIPE_BYTES_MAX // PACKET_BYTES_MAX, "more lines are misplaced than both FIFOs hold"
+    assert max(shifts, default=0) <= 3
+
+
 @pytest.mark.parametrize(
     ("count", "line"),
     [
@@ -113,10 +124,7 @@ def test_a_flood_on_both_streams_keeps_its_order(node: Node, count: int, line: s
     program = f"import os\nfor n in range({count}): os.write(1 + n % 2, {line})"
     spawn(node, "main/flood#1", sys.executable, "-c", program)
     numbers = [int(text.split()[0]) for text in texts(node, "main/flood#1")]
-    assert sorted(numbers) == list(range(count))
-    assert sum(after != before + 1 for before, after in pairwise(numbers)) < 10, (
-        "two lines may change places when a write is not marked in time"
-    )
+    check_order(numbers, count)
 
 
 BUFFERED = """
@@ -333,10 +341,7 @@ def test_small_pipes_keep_the_order_too(node: Node, then: str) -> None:
             limit.close()
         spawn(node, "main/quick#1", sys.executable, "-c", program)
         numbers = [int(text) for text in texts(node, "main/quick#1")]
-    assert sorted(numbers) == list(range(5000))
-    assert sum(after != before + 1 for before, after in pairwise(numbers)) < 10, (
-        "two lines may change places when a write is not marked in time"
-    )
+    check_order(numbers, 5000)
 
 
 def test_more_runs_than_boot_may_have_open_files_keep_their_output(node: Node) -> None:

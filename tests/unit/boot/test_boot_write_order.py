@@ -172,6 +172,20 @@ def test_a_buffer_that_one_line_fills_exactly_is_a_write() -> None:
     assert found == [turn for write in out for turn in ((OUT, len(write)), (ERR, 2))]
 
 
+@pytest.mark.parametrize("was_full", [False, True])
+def test_a_write_behind_a_line_of_a_whole_page_waits_for_its_mark(was_full: bool) -> None:
+    """Without its mark it looks like the rest of that line's write. On a busy machine a mark can be very late."""
+    order = WriteOrder([4, 4])
+    if was_full:
+        order.marks += [OUT, ERR] * 4
+        assert order.turns(([b"1\n"] * 4, [b"2\n"] * 4))
+    waiting = [b"1\n", LINE, b"5\n"], [b"2\n", b"4\n"]
+    order.marks += [OUT, ERR] * 2
+    assert order.turns(waiting, MARK_S_MAX / 2) == []
+    order.marks.append(OUT)
+    assert order.turns(waiting, MARK_S_MAX) == [(OUT, 2), (ERR, 2), (OUT, len(LINE)), (ERR, 2), (OUT, 2)]
+
+
 class Pieces(NamedTuple):
     """What a program writes: lines."""
 
