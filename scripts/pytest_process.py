@@ -17,6 +17,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Self
 
 OUT = Path("build/tests")  # in the project
 END_GRACE_S = 30
@@ -51,14 +52,13 @@ class PytestProcess:
     """It starts at once, and writes `name`.log and `name`.xml. `sizes` are added to its environment."""
 
     def __init__(self, root: Path, name: str, arguments: Sequence[str], sizes: Mapping[str, str]) -> None:
-        self.started = time.monotonic()
-        self.log = OUT / f"{name}.log"
+        self._log = OUT / f"{name}.log"
         self._root, self._report = root, root / OUT / f"{name}.xml"
         self._mark = f"{name}-{os.getpid()}-{time.time_ns()}"
         self._report.parent.mkdir(parents=True, exist_ok=True)
         self._report.unlink(missing_ok=True)
         command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--durations=5", "--durations-min=5"]
-        with (root / self.log).open("wb") as output:
+        with (root / self._log).open("wb") as output:
             self._process = subprocess.Popen(
                 [*command, f"--junitxml={self._report}", *arguments],
                 cwd=root,
@@ -69,9 +69,24 @@ class PytestProcess:
                 start_new_session=True,
             )
 
-    def wait(self, budget_s: float) -> Result:
-        """Show its output until it ends, at the latest so long after its start."""
-        in_time = self._follow(self.started + budget_s)
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """After Ctrl-C it still runs. An interrupt first: its tests then end their platforms, which lack the mark."""
+        if self._process.poll() is None:
+            os.killpg(self._process.pid, signal.SIGINT)
+        with suppress(subprocess.TimeoutExpired, KeyboardInterrupt):  # a second Ctrl-C shortens the wait
+            self._process.wait(END_GRACE_S)
+        if self._process.poll() is None:
+            os.killpg(self._process.pid, signal.SIGKILL)
+            self._process.wait()
+        if left := end_left_behind(self._mark):
+            print(f"left behind by tests and ended now: {', '.join(left)}")
+
+    def wait(self, deadline: float) -> Result:
+        """Show its output until it ends, at the latest at this time of the monotonic clock."""
+        in_time = self._follow(deadline)
         result, code = read(self._report), self._process.returncode
         if not in_time:
             result.problems.append("ended after its budget of time")
@@ -79,29 +94,13 @@ class PytestProcess:
             result.problems.append(f"pytest ended with {code}")
         elif code == 1 and not result.failed:
             result.problems.append("pytest failed outside of a test")
-        if left := end_left_behind(self._mark):
-            print(f"left behind by tests and ended now: {', '.join(left)}")
-        print(f"log: {self.log}", flush=True)
+        print(f"log: {self._log}", flush=True)
         return result
-
-    def interrupt(self) -> None:
-        """Tell it to end. Its tests then end their platforms, which lack the mark and would else run on."""
-        if self._process.poll() is None:
-            os.killpg(self._process.pid, signal.SIGINT)
-
-    def end(self) -> None:
-        """After `interrupt`: wait for it a while, then kill it and what its tests have left."""
-        with suppress(subprocess.TimeoutExpired, KeyboardInterrupt):  # a second Ctrl-C shortens the wait
-            self._process.wait(END_GRACE_S)
-        if self._process.poll() is None:
-            os.killpg(self._process.pid, signal.SIGKILL)
-            self._process.wait()
-        end_left_behind(self._mark)
 
     def _follow(self, deadline: float) -> bool:
         """Copy the output to the screen until the process ends; False when it had to be ended at the deadline."""
         in_time = True
-        with (self._root / self.log).open("rb") as copy:
+        with (self._root / self._log).open("rb") as copy:
             while True:
                 ended = self._process.poll() is not None
                 sys.stdout.buffer.write(copy.read())

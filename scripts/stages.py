@@ -2,9 +2,6 @@
 
 A stage is a folder of tests/. Its output goes to build/tests/<stage>.log and to the screen (see pytest_process.py).
 
-The tests of `system` mostly compute, and those of the stages marked `beside_system` mostly wait. So the two run at the
-same time, with two tests each. The output of `system` is shown after that of the others.
-
 `./test` alone runs the quick stages, and of the others the test files that can be affected by what changed since they
 passed (see affected.py). All run in a new clone, with --all, --nightly or CI=true, and in stages asked for by name.
 
@@ -24,8 +21,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -33,8 +29,6 @@ from affected import Passed
 from pytest_process import OUT, PytestProcess, Result
 
 ROOT = Path(__file__).resolve().parent.parent
-SYSTEM = "system"
-PROCESSES_BESIDE = 2  # of each of two stages that run at the same time
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +47,6 @@ class Stage:
     fast: bool = False
     processes: int = 1
     whole_files: bool = False
-    beside_system: bool = False
 
 
 STAGES = (
@@ -63,11 +56,11 @@ STAGES = (
     Stage("properties", 8, 82, processes=2),
     Stage("simulation", 14, 35, processes=2),
     Stage("wire", 4, 86, fast=True),
-    Stage("contracts", 10, 383, processes=3, beside_system=True),
-    Stage("faults", 25, 353, processes=4, whole_files=True, beside_system=True),
-    Stage("clients", 25, 247, processes=4, whole_files=True, beside_system=True),  # all: a foreign suite is one test
-    Stage("docs", 10, 34, processes=3, beside_system=True),
-    Stage(SYSTEM, 45, 623, processes=3, whole_files=True),
+    Stage("contracts", 10, 383, processes=3),
+    Stage("faults", 20, 353, processes=4, whole_files=True),
+    Stage("clients", 20, 247, processes=4, whole_files=True),  # all: a foreign suite is one test
+    Stage("docs", 10, 34, processes=3),
+    Stage("system", 30, 623, processes=3, whole_files=True),
 )
 
 
@@ -120,15 +113,12 @@ def main(arguments: Sequence[str]) -> int:
     total, proven, memory = Result(), list[str](), Passed(ROOT, ROOT / OUT / "passed.json")
     stages = choose(wanted(options.stages, options.fast), options, memory)
     sizes = night(options.small) if options.nightly else {}
-    runs = [
-        StageRun(replace(stage, budget_min=stage.budget_min * options.patience), options.pytest, sizes, files)
-        for stage, files in stages.items()
-    ]
     try:
-        for one in run_all(runs):
-            if not one.result.problems:
-                proven += [name for name in one.files or slow_files(one.stage) if name not in one.result.unproven]
-            total.add(replace(one.result, problems=[f"{one.stage.name}: {text}" for text in one.result.problems]))
+        for stage, files in stages.items():
+            result = run(replace(stage, budget_min=stage.budget_min * options.patience), options.pytest, sizes, files)
+            if not result.problems:
+                proven += [name for name in files or slow_files(stage) if name not in result.unproven]
+            total.add(replace(result, problems=[f"{stage.name}: {text}" for text in result.problems]))
     except KeyboardInterrupt:
         total.problems.append("interrupted")
     if not options.pytest:
@@ -204,88 +194,21 @@ def night(small: bool) -> dict[str, str]:
     return found
 
 
-class StageRun:
-    """The tests of one stage, or those of some files: `begin`, `follow`, `finish`. `sizes`: what a nightly run adds to
-    their environment.
-    """
-
-    def __init__(self, stage: Stage, extra: Sequence[str], sizes: Mapping[str, str], files: Sequence[str] = ()) -> None:
-        self.stage, self.files, self._extra, self._sizes = stage, files, extra, sizes
-        self.result = Result()
-        self._parts: list[tuple[str, list[str]]] = []
-        self._process: PytestProcess | None = None
-        self._spent_s = 0.0
-
-    def begin(self, processes_max: int | None = None) -> None:
-        """Start the tests that need not be alone."""
-        stage = replace(self.stage, processes=min(self.stage.processes, processes_max or self.stage.processes))
-        self._parts = list(parts(stage, self._extra, bool(self._sizes)).items())
-        self._start_part()
-
-    def follow(self) -> None:
-        """Show the output of the tests that were started, until they end."""
-        assert self._process is not None
-        print(f"== {self._process.log.stem} (budget {self.stage.budget_min} min)", flush=True)
-        self.result.add(self._process.wait(self.stage.budget_min * 60 - self._spent_s))
-        self._spent_s += time.monotonic() - self._process.started
-        self._process = None
-
-    def finish(self) -> None:
-        """Run the tests that must be alone, and see that enough tests ran."""
-        while self._parts:
-            self._start_part()
-            self.follow()
-        stage, result = self.stage, self.result
-        if not self.files and not (result.passed or result.failed or result.skipped or result.problems):
-            result.problems.append("no test ran")
-        ran = result.passed + result.failed
-        if ran < stage.tests_min and not self._extra and os.environ.get("CI") == "true":
-            told = f"{ran} tests ran, and scripts/stages.py demands {stage.tests_min}"
-            result.problems.append(f"{told}; skipped: {', '.join(result.skipped) or 'none'}")
-        print(f"== {stage.name}: {result} in {self._spent_s:.0f} s\n", flush=True)
-
-    def interrupt(self) -> None:
-        """Tell what still runs to end, after Ctrl-C."""
-        if self._process is not None:
-            self._process.interrupt()
-
-    def close(self) -> None:
-        """End what still runs after `interrupt`."""
-        if self._process is not None:
-            self._process.end()
-
-    def _start_part(self) -> None:
-        name, options = self._parts.pop(0)
-        tests = self.files or [f"tests/{self.stage.name}"]
-        self._process = PytestProcess(ROOT, name, [*tests, *options, *self._extra], self._sizes)
-
-
-def run_all(runs: Sequence[StageRun]) -> Iterator[StageRun]:
-    """Run the stages; each one when it is over."""
-    system = next((one for one in runs if one.stage.name == SYSTEM), None)
-    beside = [one for one in runs if one.stage.beside_system] if system else []
-    together = [*beside, system] if system and beside else []
-    with ExitStack() as stack:
-        for one in runs:
-            stack.enter_context(closing(one))
-        for one in runs:
-            stack.callback(one.interrupt)  # all of them before the first is waited for
-        for one in runs:
-            if one not in together:
-                one.begin()
-                one.follow()
-                one.finish()
-                yield one
-        if system and together:
-            print(f"{SYSTEM} runs beside the next stages; its output follows theirs\n", flush=True)
-            system.begin(PROCESSES_BESIDE)
-            for one in beside:
-                one.begin(PROCESSES_BESIDE)
-                one.follow()
-            system.follow()
-        for one in together:
-            one.finish()
-            yield one
+def run(stage: Stage, extra: Sequence[str], sizes: Mapping[str, str], files: Sequence[str] = ()) -> Result:
+    """Run the tests of a stage, or those of some files. `sizes`: what a nightly run adds to their environment."""
+    result, started = Result(), time.monotonic()
+    for name, options in parts(stage, extra, bool(sizes)).items():
+        print(f"== {name} (budget {stage.budget_min} min)", flush=True)
+        with PytestProcess(ROOT, name, [*(files or [f"tests/{stage.name}"]), *options, *extra], sizes) as process:
+            result.add(process.wait(started + stage.budget_min * 60))
+    if not files and not (result.passed or result.failed or result.skipped or result.problems):
+        result.problems.append("no test ran")
+    ran = result.passed + result.failed
+    if ran < stage.tests_min and not extra and os.environ.get("CI") == "true":
+        told = f"{ran} tests ran, and scripts/stages.py demands {stage.tests_min}"
+        result.problems.append(f"{told}; skipped: {', '.join(result.skipped) or 'none'}")
+    print(f"== {stage.name}: {result} in {time.monotonic() - started:.0f} s\n", flush=True)
+    return result
 
 
 def parts(stage: Stage, extra: Sequence[str], nightly: bool) -> dict[str, list[str]]:

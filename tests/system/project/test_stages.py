@@ -50,8 +50,7 @@ def write(stages: ModuleType, text: str, file: str = "wire/test_it.py") -> None:
 
 
 def problems(stages: ModuleType, stage: object, *extra: str) -> list[str]:
-    (ran,) = stages.run_all([stages.StageRun(stage, extra, {})])
-    return ran.result.problems
+    return stages.run(stage, extra, {}).problems
 
 
 def last_line(capfd: pytest.CaptureFixture[str]) -> str:
@@ -124,7 +123,7 @@ def test_meets_the_other():
     Path("{own}").touch()
     while not Path("{other}").exists():
         time.sleep(0.01)
-    time.sleep({stay_s})
+    time.sleep(0.5)
     Path("{own}").unlink()
 """
 ALONE = """
@@ -134,24 +133,13 @@ def test_is_alone():
 """
 
 
-@pytest.mark.parametrize("other", ["faults", "system"])
 def test_files_run_at_the_same_time_and_marked_tests_alone(
-    stages: ModuleType, capfd: pytest.CaptureFixture[str], other: str
-) -> None:
-    write(stages, MEETS.format(own="one", other="two", stay_s=2), f"{other}/test_one.py")
-    write(stages, MEETS.format(own="two", other="one", stay_s=0.5) + ALONE, "faults/test_two.py")
-    assert stages.main(["faults", other, "--", "--timeout=60"]) == 0
-    assert last_line(capfd) == "3 passed, 0 failed, 0 skipped"
-
-
-def test_a_failure_in_the_stage_that_runs_beside_the_others_counts(
     stages: ModuleType, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    write(stages, "def test_a(): pass\n", "docs/test_a.py")
-    write(stages, "def test_b(): assert 0, 'the reason'\n", "system/test_b.py")
-    assert stages.main(["docs", "system"]) == 1
-    said = capfd.readouterr().out
-    assert "AssertionError: the reason" in said and said.endswith("1 passed, 1 failed, 0 skipped\n")
+    write(stages, MEETS.format(own="one", other="two"), "faults/test_one.py")
+    write(stages, MEETS.format(own="two", other="one") + ALONE, "faults/test_two.py")
+    assert stages.main(["faults", "--", "--timeout=60"]) == 0
+    assert last_line(capfd) == "3 passed, 0 failed, 0 skipped"
 
 
 def test_what_is_marked_nightly_runs_at_night_with_seeds_of_that_day(
@@ -264,10 +252,10 @@ import os, pathlib
 
 def test_b():
     try:
-        pathlib.Path("{name}").write_text(str(os.getpid()))
+        pathlib.Path("pid").write_text(str(os.getpid()))
         time.sleep(600)
     finally:
-        pathlib.Path("{name}-cleaned").touch()
+        pathlib.Path("cleaned").touch()
 """
 
 
@@ -277,20 +265,18 @@ def test_b():
 def test_a_signal_ends_the_tests_and_keeps_what_passed(stages: ModuleType, name: str) -> None:
     """The tests get the time to end their platforms, which would else run on."""
     write(stages, "def test_a(): pass\n", "properties/test_a.py")
-    for stage in ("contracts", "system"):
-        write(stages, CLEANS_UP.format(name=stage), f"{stage}/test_b.py")
+    write(stages, CLEANS_UP, "contracts/test_b.py")
     own = {key: value for key, value in os.environ.items() if key != "CI"}  # which wants a number of tests
     command = ["env", "--default-signal=HUP", sys.executable, "scripts/stages.py"]  # these tests may run under nohup
     with started(command, cwd=stages.ROOT, env=own, stdout=subprocess.PIPE, text=True) as run:
-        files = [stages.ROOT / "contracts", stages.ROOT / "system"]
-        wait_for(lambda: all(file.exists() and file.read_text() for file in files))
+        pid = int(wait_for(lambda: (stages.ROOT / "pid").exists() and (stages.ROOT / "pid").read_text()))
         tests = psutil.Process(run.pid).children(recursive=True)
         try:
             run.send_signal(signal.Signals[name])
             said, _ = run.communicate(timeout=120)
             assert run.returncode == 1 and "PROBLEM interrupted\n1 passed, 0 failed" in said
-            wait_for(lambda: not any(alive(int(file.read_text())) for file in files))
+            wait_for(lambda: not alive(pid))
         finally:
             end(tests)
-    assert all(Path(f"{file}-cleaned").exists() for file in files)
+    assert (stages.ROOT / "cleaned").exists()
     assert "tests/properties/test_a.py" in (stages.ROOT / stages.OUT / "passed.json").read_text()
