@@ -107,6 +107,17 @@ def test_an_environment_is_made_once_and_again_when_something_is_wrong(clone: Pa
     assert run(moved, "ps")[2] == ""
 
 
+@pytest.mark.parametrize("chosen", [False, True])
+def test_the_distributions_python_is_preferred_unless_another_is_chosen(clone: Path, chosen: bool) -> None:
+    other = clone / "python3.11"
+    other.write_text("#!/bin/sh\n")
+    other.chmod(0o755)
+    (clone / ".venv").touch()  # so that no time goes into making it
+    env = {"PATH": f"{clone}:/usr/bin:/bin", "PYTHON": other.name if chosen else ""}
+    done = subprocess.run([clone / "hw"], env=env, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    assert f"making .venv with {other.name if chosen else '/usr/bin/python3'} " in done.stderr
+
+
 @pytest.mark.parametrize(
     ("python", "hint"),
     [
