@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 BUFFER_BYTES = 8192
+NAME_BYTES_MAX = 255
 
 
 def replace(path: Path, data: bytes, *, durable: bool = False, mode: int = 0o600, shared: bool = False) -> None:
@@ -81,7 +82,8 @@ def link(path: str | Path, target: str, *, shared: bool = False) -> None:
 def _fresh(path: str | Path, shared: bool) -> str | Path:
     if shared:
         return own_name(Path(path))
-    return os.path.splitext(path)[0] + ".new"  # not longer than the name of a topic may be
+    fits = len(os.fsencode(os.path.basename(path))) + len(".new") <= NAME_BYTES_MAX  # not so for the longest topics
+    return f"{path if fits else os.path.splitext(path)[0]}.new"
 
 
 def own_name(path: Path) -> Path:

@@ -29,6 +29,20 @@ def test_a_file_that_cannot_be_replaced_stays(tmp_path: Path, monkeypatch: pytes
     assert [(one.name, one.read_bytes()) for one in tmp_path.iterdir()] == [("state.json", b"new")]
 
 
+def test_files_that_differ_only_in_their_suffix_can_be_replaced_at_the_same_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "fdatasync", lambda _: files.replace(tmp_path / "1.1", b"second"))
+    files.replace(tmp_path / "1.0", b"first", durable=True)
+    assert {one.name: one.read_bytes() for one in tmp_path.iterdir()} == {"1.0": b"first", "1.1": b"second"}
+
+
+def test_a_file_with_the_longest_name_can_be_replaced(tmp_path: Path) -> None:
+    file = tmp_path / f"{'ä' * 125}.json"
+    files.replace(file, b"{}")
+    assert list(tmp_path.iterdir()) == [file]
+
+
 def test_only_a_durable_file_waits_for_the_disk(tmp_path: Path) -> None:
     calls: list[str] = []
 
