@@ -42,6 +42,8 @@ UNKNOWN_WORDS = (  # of later drafts: to pass over them in silence would let wro
     "prefixItems", "unevaluatedProperties", "unevaluatedItems", "dependentRequired", "dependentSchemas", "minContains",
     "maxContains", "$dynamicRef", "$recursiveRef",
 )  # fmt: skip
+_BY_NAME = ("properties", "patternProperties", "dependencies", "definitions", "$defs")  # keywords with {name: schema}
+_DATA = ("const", "enum", "default", "examples")  # keywords with values of records
 
 
 def is_reserved(name: str) -> bool:
@@ -167,7 +169,7 @@ def _read(data: bytes) -> tuple[str, dict[str, Any]]:
         return "it is not an object", {}
     if not VERSION.fullmatch(str(schema.get("version", "1.0"))):
         return f"its version `{schema['version']}` is not like 1.0", {}
-    if word := next((word for word in _keys(schema) if word in UNKNOWN_WORDS), None):
+    if word := next((word for part in _parts(schema) for word in part if word in UNKNOWN_WORDS), None):
         return f"`{word}` is of a later draft and would not be checked", {}
     return schema_fault(schema), schema
 
@@ -192,19 +194,23 @@ def _json_fault(text: str, at: int, message: str) -> str:
     return next((cause for applies, cause in causes if applies), message.lower())
 
 
-def _ignored_words(value: Any) -> Iterator[str]:
+def _ignored_words(schema: dict[str, Any]) -> Iterator[str]:
     """What stands beside a reference, and would refuse records elsewhere."""
-    if isinstance(value, dict) and isinstance(value.get("$ref"), str):
-        yield from (word for word in value if word in CONSTRAINTS)
-    for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
-        yield from _ignored_words(inner)
+    for part in _parts(schema):
+        if isinstance(part.get("$ref"), str):
+            yield from (word for word in part if word in CONSTRAINTS)
 
 
-def _keys(value: Any) -> Iterator[str]:
-    if isinstance(value, dict):
-        yield from value
-    for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
-        yield from _keys(inner)
+def _parts(value: Any) -> Iterator[dict[str, Any]]:
+    """A schema and all schemas in it. Their keys are keywords, unlike names of properties and keys of examples."""
+    if isinstance(value, list):
+        for inner in value:
+            yield from _parts(inner)
+    elif isinstance(value, dict):
+        yield value
+        for word, inner in value.items():
+            if word not in _DATA:
+                yield from _parts(list(inner.values()) if word in _BY_NAME and isinstance(inner, dict) else inner)
 
 
 def _check_history(
