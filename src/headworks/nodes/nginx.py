@@ -33,6 +33,7 @@ WORKERS = 2
 CONNECTIONS_MAX = 16384  # of each worker; a client takes two, or four
 BROWSERS_MAX = 12_000  # their connections: the rest is left for nodes and ssh
 CLIENT_CONNECTIONS_MAX = 1000  # from one address, which may be that of a whole site
+LOADED = "loaded.conf"  # beside the configuration of published ports: a copy of the one that their nginx has read
 MODULE = "ngx_stream_module.so"
 MODULE_FOLDERS = ("/usr/lib/nginx/modules", "/usr/lib64/nginx/modules", "/etc/nginx/modules")
 VERSION_MIN = 1, 20  # for `-e` and `ssl_reject_handshake`; Ubuntu 22.04 has 1.18

@@ -47,6 +47,7 @@ FAILURES_MAX = 2  # in a row: until then clients wait for the next start, afterw
 ENDED = frozenset({Status.FAILED, Status.DONE, Status.SKIPPED})  # no start follows
 AGAIN_S = 5.0
 REFRESH_S = 300.0  # certificates are renewed, and machines get other addresses
+RELOAD_S = 0.2  # so often an nginx that still starts is told to read its configuration again
 TAKEN_S = 0.5  # so often a port is tried that something else has
 LOOKUPS_MAX = 16  # nodes whose addresses are tried at the same time
 GRACE_S = 3.0
@@ -70,6 +71,7 @@ class PublishedPorts:
         self._module: str | None = None  # of nginx; None: there is none, or it was not needed yet
         self._is_told = False
         self._has_addresses = False  # whether the right one is known of each node that serves something
+        self._is_loaded = True  # whether nginx has the configuration that was written last
         self._taken: frozenset[int] = frozenset()
         self._process = OwnProcess(node.boot, "@nginx", self._wanted)
 
@@ -180,7 +182,7 @@ class PublishedPorts:
             code=("nodes/run_nginx.py",),
             grace_s=GRACE_S,
             rank=RANK,
-            refresh_s=REFRESH_S if self._has_addresses else AGAIN_S,
+            refresh_s=RELOAD_S if not self._is_loaded else REFRESH_S if self._has_addresses else AGAIN_S,
             prepare=self._prepare,
         )
 
@@ -202,7 +204,7 @@ class PublishedPorts:
         file = self._folder / "nginx.conf"
         if not file.exists() or file.read_text() != text:
             files.replace(file, text.encode())
-            _reload(file)
+        self._is_loaded = reload(file)
 
 
 def _published(state: State) -> Mapping[str, Publish]:
@@ -262,7 +264,19 @@ def _pid(file: Path) -> int | None:
     return None
 
 
-def _reload(file: Path) -> None:
-    if pid := _pid(file):
-        with suppress(OSError):
-            os.kill(pid, signal.SIGHUP)
+def reload(file: Path) -> bool:
+    """Have nginx read this configuration, unless it has. False: it does not run, or it still starts. Then it may have
+    read an older one, and would miss the signal.
+    """
+    text, loaded = file.read_bytes(), file.with_name(nginx.LOADED)
+    with suppress(OSError):
+        if loaded.read_bytes() == text:
+            return True
+        loaded.unlink()  # from now on it is not known which one it has
+    pid = _pid(file)
+    if pid is None or not arguments(pid).startswith(b"nginx: master process"):  # its title once it waits for signals
+        return False
+    with suppress(OSError):  # it has just ended, or the disk is full: at worst it reads the file once more
+        os.kill(pid, signal.SIGHUP)
+        files.replace(loaded, text)
+    return True

@@ -176,6 +176,7 @@ class OwnProcess:
             if left_s > 0:
                 return left_s
             await self._start(spec)
+        spec = self._wanted()  # `prepare` may want to be called sooner
         return None if spec is None else spec.refresh_s
 
     async def stop(self) -> None:
