@@ -13,7 +13,7 @@ PROC = Path("/proc")
 
 
 def describe() -> str:
-    """Processors, memory, system and present load, in one line."""
+    """Processors, memory, system, Python and present load, in one line."""
     cpu = next(
         (
             line.split(":")[1].strip()
@@ -24,7 +24,8 @@ def describe() -> str:
     )
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 1e9
     load = ", ".join(f"{one:.1f}" for one in os.getloadavg())
-    return f"{os.cpu_count()} × {cpu}, {memory:.0f} GB, {platform.freedesktop_os_release()['PRETTY_NAME']}, load {load}"
+    system = f"{platform.freedesktop_os_release()['PRETTY_NAME']}, Python {platform.python_version()}"
+    return f"{os.cpu_count()} × {cpu}, {memory:.0f} GB, {system}, load {load}"
 
 
 class Cost(NamedTuple):
