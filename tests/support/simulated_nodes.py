@@ -87,7 +87,8 @@ def simulated_time() -> Iterator[SimulatedTime]:
         tasks = asyncio.all_tasks(loop)
         for task in tasks:
             task.cancel()
-        loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
+        if tasks:
+            loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
     finally:
         time.clock_gettime = real
         loop.close()

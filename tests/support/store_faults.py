@@ -25,7 +25,7 @@ from typing import NamedTuple
 from headworks.errors import Error
 from headworks.store import Batch, Delete, List, Op, Put, Store, Token, TxnResult
 from headworks.store.errors import Compacted, HistoryLost
-from headworks.store.lease import boottime
+from headworks.store.kept_lease import boottime
 from headworks.store.types import Grant, Txn
 from headworks.store.validation import below
 from support.store_history import History, Leased, Watched, check

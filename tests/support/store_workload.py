@@ -18,7 +18,7 @@ from itertools import chain, repeat
 from headworks.errors import Conflict, Error, Unavailable
 from headworks.store import CreateRev, Delete, Get, List, NotExists, Op, Put, Store, Token, TxnResult
 from headworks.store.errors import LeaseNotFound, Unknown
-from headworks.store.lease import boottime
+from headworks.store.kept_lease import boottime
 from headworks.store.types import Grant, KeepAlive, Txn
 from support.store_history import Call, History, Leased, Term, Watched
 

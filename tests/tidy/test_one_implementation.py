@@ -44,6 +44,7 @@ CONCERNS = {
         r'app, _, \w+ = \S+\.partition\("/"|(unit|instance|full)\.partition\("/"', ("names.py",)
     ),
     "relaying a connection": Concern(r"while \w+ := await \w+\.read\(.*\n +\w+\.write\(", ("streams/relay.py",)),
+    "renewing a lease": Concern(r"engine\.lease\(KeepAlive\(", ("store/kept_lease.py",)),
     "keys of the store": Concern(r'key\.split\("/"', ("model/keys.py",)),
 }
 SOURCES = sources(ROOT / "src/headworks")

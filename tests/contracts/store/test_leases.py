@@ -11,7 +11,7 @@ import pytest
 from headworks.store import Batch, CreateRev, Get, GetResult, Lease, Put, Store
 from headworks.store.election import election_key
 from headworks.store.errors import LeaseNotFound, TooLarge
-from headworks.store.lease import boottime
+from headworks.store.kept_lease import boottime
 from headworks.store.types import Grant, KeepAlive, Revoke
 from support.store import LEASE_TTL_S_MIN, Engines, asynchronous, told, upto
 from support.waiting import wait_for_async

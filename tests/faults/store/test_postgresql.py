@@ -18,7 +18,7 @@ import pytest
 from headworks.errors import Unavailable
 from headworks.store import Put, Store
 from headworks.store.errors import Compacted, HistoryLost, NotSent, Unknown
-from headworks.store.lease import boottime
+from headworks.store.kept_lease import boottime
 from headworks.store.postgresql import connections, follower
 from headworks.store.postgresql.engine import TABLES, Postgresql, PostgresqlOptions
 from headworks.store.postgresql.requests import end_request

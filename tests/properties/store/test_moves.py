@@ -22,7 +22,7 @@ from headworks.store.below import Below
 from headworks.store.engine import Engine
 from headworks.store.errors import Unknown
 from headworks.store.follower import StoreFollower
-from headworks.store.lease import boottime
+from headworks.store.kept_lease import boottime
 from headworks.store.movable import Movable
 from headworks.store.move import Journey
 from headworks.store.move_state import STATE, Place

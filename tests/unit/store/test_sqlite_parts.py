@@ -11,7 +11,7 @@ import pytest
 from headworks.errors import Corrupt
 from headworks.store import Put, open_store
 from headworks.store.errors import LeaseNotFound, NotSent, Unknown
-from headworks.store.lease import boottime
+from headworks.store.kept_lease import boottime
 from headworks.store.sqlite.engine import Options, Sqlite
 from headworks.store.sqlite.lease_timers import LeaseTimers
 from headworks.store.sqlite.retention import Retention

@@ -28,7 +28,7 @@ from headworks.store.etcd.gateway import Gateway
 from headworks.store.etcd.identity import identify, is_same
 from headworks.store.etcd.keys import Keys
 from headworks.store.etcd.messages import Compaction, EtcdAnswer
-from headworks.store.lease import boottime
+from headworks.store.kept_lease import boottime
 from headworks.store.types import Batch, Token
 from headworks.store.validation import below
 from headworks.store.watches import Feed, size_of

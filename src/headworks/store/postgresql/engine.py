@@ -22,7 +22,7 @@ import msgspec
 
 from headworks.errors import Refused
 from headworks.store.errors import LeaseNotFound, NotSent
-from headworks.store.lease import boottime
+from headworks.store.kept_lease import boottime
 from headworks.store.postgresql.connections import Connections, closed
 from headworks.store.postgresql.follower import COMPACT, Follower
 from headworks.store.postgresql.reader import LOCK, TableReader

@@ -24,7 +24,7 @@ from msgspec import Struct
 
 from headworks.errors import Unavailable
 from headworks.store.errors import NotSent, Unknown
-from headworks.store.lease import boottime
+from headworks.store.kept_lease import boottime
 from headworks.store.sqlite.damaged_rows import OnDamage, repair
 from headworks.store.sqlite.folder_lock import lock_folder
 from headworks.store.sqlite.reader import Reader

@@ -13,7 +13,7 @@ import threading
 from collections.abc import Mapping
 
 from headworks.store.errors import LeaseNotFound
-from headworks.store.lease import boottime
+from headworks.store.kept_lease import boottime
 
 
 class LeaseTimers:

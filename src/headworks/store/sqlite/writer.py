@@ -27,7 +27,7 @@ from msgspec import Struct
 
 from headworks.errors import Error, Unavailable
 from headworks.store.errors import DiskFull, NotSent, Unknown
-from headworks.store.lease import boottime
+from headworks.store.kept_lease import boottime
 from headworks.store.sqlite.retention import Retention
 from headworks.store.sqlite.tables import Tables
 from headworks.store.types import Batch

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from headworks.errors import Error
 from headworks.store.errors import Compacted
-from headworks.store.lease import boottime
+from headworks.store.kept_lease import boottime
 from headworks.store.types import Batch, Event, Token
 from headworks.store.validation import below
 from headworks.store.watches import Feed, size_of

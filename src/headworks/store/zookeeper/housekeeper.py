@@ -19,7 +19,7 @@ from kazoo.exceptions import ConnectionLoss, NodeExistsError, NoNodeError
 
 from headworks.errors import Error
 from headworks.store.errors import LeaseNotFound
-from headworks.store.lease import boottime
+from headworks.store.kept_lease import boottime
 from headworks.store.zookeeper.draft import Draft, LeaseEnd
 from headworks.store.zookeeper.log import ZookeeperLog
 from headworks.store.zookeeper.sequencer import Sequencer

@@ -24,7 +24,7 @@ from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.store import CreateRev, Delete, Event, LeaseIs, Put, Store
 from headworks.store.errors import LeaseNotFound
-from headworks.store.lease import boottime
+from headworks.store.kept_lease import boottime
 
 NODES, ALIVE, JOINING = "/node", "/alive", "/joining"
 ALIVE_S = 6.0

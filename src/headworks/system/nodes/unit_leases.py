@@ -4,8 +4,8 @@
                         └────────► boot: until when an exclusive run may live (hwboot/leases.py)
 
 Each unit has an entry in the shared store, which belongs to a lease of this node. Units with the same `lease:` share a
-lease (`kept_lease.py`). A new system process takes over what the last one of its home had. Tasks also have a record
-there, with which another node can continue (`task_store.py`).
+lease (`store/kept_lease.py`). A new system process takes over what the last one of its home had. Tasks also have a
+record there, with which another node can continue (`task_store.py`).
 
 A node that cannot commit, as on a full disk, starts nothing. It keeps the units that run, and gives up the others.
 
@@ -31,14 +31,14 @@ from headworks.model.specs import UnitSpec
 from headworks.model.state import State, UnitLease
 from headworks.names import unit_of
 from headworks.store import CreateRev, Delete, Get, GetResult, LeaseIs, NotExists, Op, Put, Store, Token
-from headworks.store.lease import boottime
+from headworks.store.kept_lease import KeptLease, boottime
 from headworks.system.loop.tasks import repeat, start_task
-from headworks.system.nodes.kept_lease import MARGIN_S, KeptLease
 from headworks.system.nodes.lease_host import Host
 from headworks.system.nodes.mirror import Mirror, decode, encode
 from headworks.system.nodes.task_store import TaskStore, keys_of
 
 AGAIN_S = 1.0
+MARGIN_S = 1.0  # a node counts the end of its leases so much earlier than the store does
 LEAVE_S = 1.0
 KEYS_MAX = 1000  # of one lease, on every engine
 OLD_BOOT = "the boot process of this node is older than Headworks: `hw down` and `hw up` there"
@@ -395,7 +395,7 @@ class UnitLeases:
             self._leases = Counter({one: many for one, many in self._leases.items() if not one.is_gone})
             usable = (one for one, many in self._leases.items() if one.length_s == length_s and many < KEYS_MAX)
             if (lease := next(usable, None)) is None:
-                lease = await KeptLease.grant(self._store, length_s)
+                lease = await KeptLease.grant(self._store.engine, length_s, MARGIN_S)
                 start_task(self._keep(lease), self._tasks)
             self._leases[lease] += 1
             return lease

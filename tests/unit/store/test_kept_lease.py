@@ -1,0 +1,92 @@
+"""The beats of a lease while its store is away, in simulated time. With real stores: contracts/store/test_leases.py."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from headworks.errors import Denied, Unavailable
+from headworks.store import Lease
+from headworks.store.kept_lease import KeptLease, boottime
+from headworks.store.types import KeepAlive
+from support.simulated_nodes import simulated_time
+from support.store_memory import Memory
+
+TTL_S = 12.0
+
+
+class Troubled(Memory):
+    """Its beats fail with `error`. With `is_late` they count, and their answers take ten seconds."""
+
+    error, is_late, beats = None, False, 0
+
+    async def lease(self, request):
+        if not isinstance(request, KeepAlive):
+            return await super().lease(request)
+        self.beats += 1
+        if self.error:
+            raise self.error
+        answer = await super().lease(request)
+        await asyncio.sleep(10 if self.is_late else 0)
+        return answer
+
+
+@pytest.fixture
+def run():
+    with simulated_time() as loop:
+        yield loop.run_until_complete
+
+
+def test_a_lease_outlasts_a_store_that_is_away_for_two_beats(run):
+    async def story():
+        engine = Troubled()
+        lease = await Lease.grant(engine, TTL_S)
+        engine.error = Unavailable("away")
+        await asyncio.sleep(9.5)
+        engine.error = None
+        await asyncio.sleep(3 * TTL_S)
+        assert lease.is_alive()
+        await lease.revoke()
+
+    run(story())
+
+
+@pytest.mark.parametrize(("error", "is_repeated"), [(Unavailable("away"), True), (Denied("no"), False)])
+def test_a_lease_without_beats_is_lost_a_tenth_before_its_end(run, error, is_repeated):
+    async def story():
+        engine, began_at = Troubled(), boottime()
+        lease, engine.error = await Lease.grant(engine, TTL_S), error
+        await lease.lost.wait()
+        assert boottime() - began_at == pytest.approx(0.9 * TTL_S)
+        assert (engine.beats > 1) == is_repeated
+
+    run(story())
+
+
+def test_a_late_answer_renews_no_lost_lease(run):
+    async def story():
+        engine = Troubled()
+        lease, engine.is_late = await Lease.grant(engine, TTL_S, keep=False), True
+        deadline = lease.deadline()
+        await asyncio.sleep(5)
+        await lease.keep_alive()
+        assert (lease.is_alive(), lease.deadline()) == (False, deadline)
+
+    run(story())
+
+
+def test_a_beat_counts_from_when_it_was_sent_and_only_with_its_check(run):
+    async def refuse():
+        raise Unavailable("restored")
+
+    async def story():
+        engine, began_at = Troubled(), boottime()
+        lease = await KeptLease.grant(engine, TTL_S, 1.0)
+        await anext(lease.beats(refuse))
+        assert (lease.until - began_at, lease.trouble) == (pytest.approx(TTL_S - 1), "restored")
+        engine.is_late, sent_at = True, boottime()
+        await lease.renew()
+        assert (lease.until - sent_at, lease.trouble) == (pytest.approx(TTL_S - 1), "")
+
+    run(story())
