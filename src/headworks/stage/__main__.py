@@ -5,6 +5,11 @@ It ends on SIGTERM after the batches that are being written. What is not written
 
 from __future__ import annotations
 
+import gc
+
+if __name__ == "__main__":
+    gc.disable()  # modules leave hardly any garbage, and records wait while a changed stage starts
+
 import logging
 import os
 import signal
@@ -134,4 +139,6 @@ def clock(at: float, now: float) -> str:
 
 
 if __name__ == "__main__":
+    gc.freeze()  # later collections pass over the modules, and so does the one at the end
+    gc.enable()
     sys.exit(main())
