@@ -6,11 +6,11 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from headworks.durations import backoff_s
 from headworks.errors import Unavailable
 
 T = TypeVar("T")
 AGAIN_S, AGAIN_S_MAX = 0.02, 0.5
+AGAIN_SHARE = 0.2  # of the time that has passed: records are held up by no more than that when the wait is over
 SILENT_S = 5.0  # a broker that is away for longer is reported
 
 
@@ -23,7 +23,7 @@ def persist(
     """The result of `work`, which is done again while it raises `Unavailable`, for `patience_s`. `on_wait` gets the
     reason when that takes long.
     """
-    began_at, tries, is_told = time.monotonic(), 0, False
+    began_at, is_told = time.monotonic(), False
     while True:
         try:
             return work()
@@ -36,5 +36,4 @@ def persist(
             if on_wait is not None and not is_told and passed_s >= SILENT_S:
                 on_wait(error)
                 is_told = True
-        tries += 1
-        time.sleep(backoff_s(tries, AGAIN_S, AGAIN_S_MAX))
+        time.sleep(min(max(AGAIN_S, AGAIN_SHARE * passed_s), AGAIN_S_MAX))
