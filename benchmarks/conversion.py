@@ -15,6 +15,8 @@ import tempfile
 import time
 from pathlib import Path
 
+import machine
+
 sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 
 from headworks.model.specs import TopicSchema, TopicSpec
@@ -48,6 +50,7 @@ def main() -> None:
     parser.add_argument("--records", type=int, default=10_000)
     parser.add_argument("--rounds", type=int, default=7)
     options = parser.parse_args()
+    print(f"{machine.describe()}\n", flush=True)
     found: dict[str, list[float]] = {way: [] for way in WAYS}
     with tempfile.TemporaryDirectory() as home, running(Path(home)) as broker:
         writer = Topics(broker.address, "writer")

@@ -16,6 +16,8 @@ import sys
 import time
 from pathlib import Path
 
+import machine
+
 sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 
 from headworks.model.specs import Ready
@@ -68,6 +70,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=float, default=5.0)
     options = parser.parse_args()
+    print(f"{machine.describe()}\n", flush=True)
     with running() as platform:
         platform.apply(service("plc", ["sleep", "100000"], ready=Ready(kind="spawned")))
         platform.until_found("main/plc", "ready")

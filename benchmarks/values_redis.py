@@ -18,6 +18,7 @@ import sys
 import time
 from pathlib import Path
 
+import machine
 import msgspec
 import psutil
 from redis import Redis
@@ -105,6 +106,7 @@ def main() -> None:
     parser.add_argument("--stall", type=float, default=2.0, help="seconds for which the system process is stopped")
     parser.add_argument("--send", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
+    print(f"{machine.describe()}\n", flush=True)
     if options.send:
         send(options.seconds, options.rate)
     elif not measure(options.seconds, options.rate, options.stall):
