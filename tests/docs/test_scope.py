@@ -32,10 +32,12 @@ def test_the_first_page_has_the_figures_that_were_measured() -> None:
     said, measured = rows("README.md"), rows("docs/benchmarks.md")
     restart = measured["kill -9 a child → the new one's first instruction, p50"][1]  # of the last table, Starts
     assert said["a killed program runs again after"] == [f"{float(restart.split()[0]):.0f} ms"]
-    memory, with_topics = measured["memory of the supervisor (PSS)"][2], measured["memory while idle"][2]
-    assert said["memory of Headworks itself"] == [f"{memory}, and {float(with_topics.split()[0]):.0f} MB for topics"]
+    memory, with_topics = (
+        measured[row][2].split()[0] for row in ("memory of the supervisor (PSS)", "memory while idle")
+    )
+    assert said["memory of Headworks itself"] == [f"{memory} MB, and {float(with_topics):.0f} MB for topics"]
     assert measured["programs that end in order: failed requests"][1] == "0"
     assert said["requests that fail while a web service is replaced under load"] == ["none, if it shuts down cleanly"]
-    assert 2 < float(measured["written, 1 KB, synced"][1]) < 3
+    assert round(float(measured["written, 1 KB, synced"][1])) == 3
     synced = said["records of 1 KB through topics, each synced to the disk"]
-    assert synced == ["more than twice as many as with Apache Kafka"]
+    assert synced == ["about three times as many as with Apache Kafka"]
