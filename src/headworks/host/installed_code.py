@@ -22,7 +22,6 @@ from headworks import files
 
 BROKER = (
     "addresses.py",
-    "durations.py",
     "errors.py",
     "files.py",
     "home.py",
