@@ -17,7 +17,7 @@ from headworks.streams.client import dead_letters, group_offsets, topics
 from headworks.streams.client.connect import connect
 from headworks.streams.client.consumer import Consumer
 from headworks.streams.client.embedded import EmbeddedClient
-from headworks.streams.client.interface import END, START, ConsumerRecord, KafkaClient
+from headworks.streams.client.interface import END, START, WRITER_REPLACED, ConsumerRecord, KafkaClient
 from headworks.streams.log.record_batch import Record, header_text
 from headworks.streams.protocol.api import Api
 from headworks.streams.protocol.groups import LeaveGroup
@@ -165,6 +165,17 @@ def test_records_and_a_position_count_together_or_not_at_all(cluster: KafkaClien
     wait_for(lambda: group_offsets.committed_offsets(cluster, f"g-{topic}") == {(topic, 1): 7}, "the position")
     found = wait_for(lambda: [one.value for found in read_all(cluster, topic) for one in found.records], "records")
     assert found == [b"done"]
+
+
+@pytest.mark.parametrize("count", [1, 50_000])
+def test_a_replaced_writer_is_told_so_each_time(cluster: KafkaClient, topic: str, count: int) -> None:
+    """Not that its records are refused. It learns of its successor after the last record, or among many."""
+    writer = cluster.transactions(f"t-{topic}")
+    cluster.transactions(f"t-{topic}")
+    for _ in range(2):
+        with pytest.raises(Conflict) as told:
+            writer.append(topic, [Record(b"k", b"too late")] * count)
+        assert told.value.code in WRITER_REPLACED
 
 
 def test_members_share_a_topic_and_lose_nothing(topic: str, place: str) -> None:

@@ -33,6 +33,7 @@ QUEUE_S = 0.01  # until a full queue has room
 TRANSACTION_MS = 60_000
 OFFSETS_S = 15.0  # for two requests one after the other, each to another node
 OVERDUE_S = 5.0
+CAUSE_S = 1.0  # for the cause of a fatal error, which follows the error itself
 _FENCED = {KafkaError._FENCED, error_codes.PRODUCER_FENCED, error_codes.INVALID_PRODUCER_EPOCH}
 PATIENCE_S_MIN = 5.0  # a first connection takes a moment
 
@@ -44,6 +45,7 @@ class ClusterProducer:
         self._client, self._reports = client, Reports()
         self._settings = {**WRITING, "message.timeout.ms": self._patience_ms(), **settings}
         self._made: Producer | None = None
+        self._fatal: KafkaError | None = None  # why it cannot be used any more
 
     def _patience_ms(self) -> int:
         return round(1000 * max(self._client.patience_s, PATIENCE_S_MIN))
@@ -51,7 +53,7 @@ class ClusterProducer:
     @property
     def _producer(self) -> Producer:
         if self._made is None:
-            self._reports = Reports()
+            self._reports, self._fatal = Reports(), None
             self._made = make(OurProducer, {**self._client.settings(self._reports), **self._settings})
         return self._made
 
@@ -109,8 +111,23 @@ class ClusterProducer:
                     reason = self._client.missing_copies(topic) or "no answer yet"
                     self._client.on_wait(Unavailable(self._reports.away or f"cannot {what}: {reason}"))
 
+    def _cause(self, error: KafkaError) -> KafkaError:
+        """librdkafka tells the cause of a fatal error once, to a poll. For each further record it only says "fatal"."""
+        if error.fatal():
+            self._fatal = error
+        if error.code() != KafkaError._FATAL:
+            return error
+        deadline = time.monotonic() + CAUSE_S
+        while self._fatal is None and time.monotonic() < deadline:
+            try:
+                self._producer.poll(QUEUE_S)
+            except KafkaException as told:
+                self._fatal = told.args[0]
+        return self._fatal or error
+
     def _ours(self, error: KafkaError, what: str, topic: str = "") -> Error:
         """An error as ours. After a fatal one this producer cannot be used any more: the next append makes another."""
+        error = self._cause(error)
         if topic and error.code() == KafkaError._MSG_TIMED_OUT and not self._reports.away:
             reason = self._client.missing_copies(topic)
             return Unavailable(f"cannot {what}: {reason}") if reason else ours(error, what)
@@ -200,6 +217,7 @@ class ClusterTransactions(ClusterProducer):
 
     def _ours(self, error: KafkaError, what: str, topic: str = "") -> Error:
         """Another producer with this id has taken over: this one stays out."""
+        error = self._cause(error)
         if error.code() in _FENCED:
             return Conflict(f"cannot {what}: another program does the same just now", code="kafka_90")
         return ours(error, what, self._reports.away)
