@@ -129,8 +129,7 @@ def agree(tab: Tab) -> str:
 
 def start_console(platform: Platform, role: str = "operator") -> str:
     """Start the console of a platform if need be. Returns a link that logs one browser in."""
-    status, answer = platform.call("POST", "/v1/console")
-    assert status == 200, answer
+    platform.start_console()
     status, answer = platform.call("POST", "/v1/console/access", {"role": role})
     assert status == 200, answer
     return str(answer["url"])

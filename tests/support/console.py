@@ -33,9 +33,7 @@ class Console:
     """The console of a platform, which is started if need be."""
 
     def __init__(self, platform: Platform) -> None:
-        status, answer = platform.call("POST", "/v1/console")
-        assert status == 200, answer
-        self.platform, self.url = platform, answer["url"]
+        self.platform, self.url = platform, platform.start_console()
         self.host = urlsplit(self.url).netloc
 
     def call(self, method: str, path: str, body: Any = None, **headers: str) -> Answer:

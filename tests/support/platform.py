@@ -23,11 +23,12 @@ from typing import Any
 
 import msgspec
 
+from headworks.home import Layout
 from headworks.host.boot_client_blocking import ask
 from headworks.host.boot_process import hello, install_boot, start_boot, stop_boot
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.triggers import OnStart
-from support.ports import own_folder
+from support.ports import free_port, own_folder
 from support.processes import end, end_tree, with_environment
 from support.waiting import wait_for
 
@@ -108,6 +109,16 @@ class Platform:
             return instance if instance["ready"] and instance["run"] != than else None
 
         return wait_for(other, f"a run of {name} after {than}")
+
+    def start_console(self) -> str:
+        """Start the console if need be; its address. It gets a port that no other test takes while it restarts."""
+        before = self.home / Layout.CONSOLE_ADDRESS
+        if not before.exists() and self.get("/v1/console")["state"] == "off":
+            before.parent.mkdir(mode=0o700, exist_ok=True)
+            before.write_text(f"127.0.0.1:{free_port()}\n")
+        status, answer = self.call("POST", "/v1/console")
+        assert status == 200, answer
+        return str(answer["url"])
 
     def system_pid(self) -> int:
         """Pid of the living system process, as boot knows it; waits for one that is up."""

@@ -190,7 +190,7 @@ def test_sessions_outlive_the_console_and_the_system_process(console: Console) -
 
 
 def test_a_console_that_was_asked_for_returns_after_an_update(console: Console) -> None:
-    """With its sessions. The console of another test may take its port meanwhile."""
+    """With its sessions."""
     cookie, note = console.log_in(), console.platform.home / "runtime/console/code"
     note.write_text("older")
     console.platform.kill_system()
