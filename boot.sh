@@ -19,6 +19,7 @@ unset HEADWORKS_HOME HEADWORKS_NODE
 here=$(dirname -- "$(readlink -f -- "$0")")
 place=/opt/headworks      # the program, and what the next machine needs
 work=$place/new           # only while this runs
+masked=$place/masked      # this script has masked the service nginx, and may have been killed since
 home=/var/lib/headworks   # the data of the platform
 user=headworks
 packages="python3 python3-venv nginx libnginx-mod-stream"
@@ -46,16 +47,24 @@ apt_install() {  # options; what is missing, and what an interrupted installatio
         install $(missing)
 }
 
-unmask_nginx() {
-    if [ "$(systemctl is-enabled nginx 2>/dev/null)" = masked ]; then
+is_masked() { [ "$(systemctl is-enabled nginx 2>/dev/null)" = masked ]; }
+
+mask_nginx() {  # its package would serve port 80 at once; `systemctl enable --now nginx` does that later
+    command -v nginx >/dev/null || is_masked && return
+    touch "$masked"
+    systemctl mask --quiet nginx 2>/dev/null || :
+}
+
+unmask_nginx() {  # an administrator's own mask stays
+    if [ -e "$masked" ] && is_masked; then
         systemctl unmask --quiet nginx
         systemctl disable --quiet nginx 2>/dev/null || :
     fi
+    rm -f "$masked"
 }
 
 carry_out() {  # options with which apt has made $work/plan; if that fails, the new packages are removed again
-    # The package of nginx would serve port 80 at once. Who wants that calls `systemctl enable --now nginx`.
-    command -v nginx >/dev/null || systemctl mask --quiet nginx 2>/dev/null || :
+    mask_nginx
     apt_install "$@" > "$work/log" 2>&1 && return
     awk '$1 == "Inst" && $3 !~ /^\[/ { print $2 }' "$work/plan" | xargs -r dpkg --remove >/dev/null 2>&1 || :
     dpkg --configure -a >/dev/null 2>&1 || :

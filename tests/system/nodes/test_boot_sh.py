@@ -396,6 +396,18 @@ def test_only_needed_packages_are_installed_also_after_a_kill(tmp_path: Path) ->
         assert "has no wheel of it" in machine.run("/opt/kit/boot.sh", code=1)
         new = {"needed 1.0-2 installed", "nginx 9.0-1 installed", "libnginx-mod-stream 9.0-1 installed"}
         assert versions(machine) ^ before == new | {"needed 1.0-1 installed"}
+        assert machine.run("find /etc/systemd/system /opt -name nginx.service -o -name masked") == ""
+
+
+@pytest.mark.nightly
+def test_nginx_stays_masked_if_the_administrator_has_masked_it(tmp_path: Path) -> None:
+    with bare(tmp_path) as machine:
+        for name in ("nginx", "libnginx-mod-stream"):
+            package(machine.root / "opt/kit/debs", name)
+        machine.run("systemctl mask nginx")
+        for _ in ("installs the packages", "finds them"):
+            assert "has no wheel of it" in machine.run("/opt/kit/boot.sh", code=1)
+            assert machine.run("readlink /etc/systemd/system/nginx.service").strip() == "/dev/null"
 
 
 @pytest.mark.nightly
