@@ -29,7 +29,7 @@ def test_a_file_without_dates_is_told(tmp_path: Path, text: str, warnings: list[
     assert [one.message for one in load([tmp_path / "platform.yaml"]).warnings] == warnings
 
 
-SAVED = "2026-12-25 Zoë's day\n2026-12-26\n"
+SAVED = "2099-12-25 Zoë's day\n2099-12-26\n"
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -41,5 +41,5 @@ def test_files_are_read_as_editors_save_them(tmp_path: Path, encoding: str, line
     loaded = load(tmp_path)
     (trigger,) = loaded.spec.units["main/t"].triggers
     assert isinstance(trigger, Cron) and trigger.days is not None
-    assert sorted(map(str, trigger.days.exclude.added)) == ["2026-12-25", "2026-12-26"]
+    assert sorted(map(str, trigger.days.exclude.added)) == ["2099-12-25", "2099-12-26"]
     assert (loaded.warnings, name_of_platform([tmp_path])) == ((), "p")
