@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import gc
 import json
 import os
 import subprocess
@@ -32,6 +33,7 @@ import machine
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 
+from headworks import GARBAGE_OBJECTS
 from headworks.core.turn import Turn
 from headworks.model import actions as a
 from headworks.model import events as e
@@ -140,6 +142,8 @@ class Quiet:
 
 def ours(schedules: int, each: int, seconds: float) -> dict[str, float]:
     """So many schedules, `each` of them at one task. `RATE` of them fire in each second, evenly."""
+    gc.freeze()  # it collects garbage as the system process does
+    gc.set_threshold(GARBAGE_OBJECTS)
     before_mb = machine.memory_mb([os.getpid()])
     tasks, period_s, clock = schedules // each, schedules / RATE, Clock()
     begun_at = clock.steady()

@@ -78,16 +78,18 @@ def written(size: int, **configs: str) -> Callable[[str, int], float]:
 
 
 def read(address: str, records: int) -> float:
-    """MB a second of 1 KB records."""
+    """MB a second of 1 KB records. By default librdkafka pauses for a second whenever its queue is full."""
     topic = create(address)
     write(address, topic, records, 1000)
-    consumer = Consumer({"bootstrap.servers": address, "group.id": "bench", "queued.max.messages.kbytes": 500_000})
+    settings = {"queued.max.messages.kbytes": 500_000, "fetch.queue.backoff.ms": 1}
+    consumer = Consumer({"bootstrap.servers": address, "group.id": "bench", **settings})
     consumer.assign([TopicPartition(topic, 0, 0)])
     began_at, seen = time.perf_counter(), 0
     while seen < records:
-        seen += len(consumer.consume(100_000, 1))
+        seen += len(consumer.consume(min(records - seen, 10_000), 1))
+    took = time.perf_counter() - began_at
     consumer.close()
-    return records / 1000 / (time.perf_counter() - began_at)
+    return records / 1000 / took
 
 
 def unbatched(address: str, records: int) -> float:
