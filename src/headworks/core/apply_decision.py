@@ -100,10 +100,12 @@ def _restart_others(draft: Draft, instance: Instance, now: Now, *, by_itself: bo
     """Restart the services that follow a unit with a new run. `by_itself`: its last run failed or ended, which concerns
     those that end with it, unless another instance ran on.
     """
+    if not (followers := draft.index.restarted_with.get(instance.unit)):
+        return  # without a look at the other instances, of which thousands may start now
     kind = unit.kind if (unit := draft.unit(instance.unit)) is not None else "service"
     cause = f"{instance.unit} {'was restarted' if kind == 'service' else 'ran again'}"
     lasted = any(one.name != instance.name and is_running(one) for one in instances_of(draft, instance.unit))
-    for name in draft.index.restarted_with.get(instance.unit, ()):
+    for name in followers:
         spec = draft.unit(name)
         for other in [one for one in instances_of(draft, name) if one.up and not one.held and is_running(one)]:
             if not by_itself:

@@ -9,6 +9,7 @@
 from __future__ import annotations
 
 import hashlib
+from functools import lru_cache
 from typing import Literal
 
 import msgspec
@@ -202,8 +203,9 @@ class UnitSpec(msgspec.Struct, frozen=True):
         name, many = self.full_name, self.instances if self.concurrency is None else self.concurrency
         if many is None:
             return (name,) if self.here is None or self.here else ()
-        numbers = range(1, many + 1) if self.here is None else sorted({one for one in self.here if 1 <= one <= many})
-        return tuple(f"{name}.{number}" for number in numbers)
+        if self.here is None:
+            return _numbered(name, many)
+        return tuple(f"{name}.{number}" for number in sorted({one for one in self.here if 1 <= one <= many}))
 
     def has_instance(self, name: str) -> bool:
         """Whether `instance_names` holds a name, without making them all."""
@@ -352,3 +354,9 @@ class PlatformSpec(msgspec.Struct, frozen=True):
     apps_directory: str = ""  # where deployed apps are; empty: in the home
     broker: BrokerSpec | None = None
     pools: dict[str, int] = {}  # name: slots, which is how many runs of its tasks there may be at a time
+
+
+@lru_cache(maxsize=32)
+def _numbered(unit: str, count: int) -> tuple[str, ...]:
+    """Remembered: decisions about one of a thousand instances ask for the names of all."""
+    return tuple(f"{unit}.{number}" for number in range(1, count + 1))

@@ -184,6 +184,24 @@ def test_the_last_words_about_a_quiet_unit_are_found_in_the_journal(tmp_path: Pa
     _run(test)
 
 
+def test_a_search_for_one_instance_does_not_decode_the_events_of_the_others(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test() -> None:
+        history, decoded, decode = History(tmp_path), list[Record](), history_module._entry
+        work = start_task(history.run())
+        names = ["main/web", *(f"main/web.{number}" for number in range(1, 3000))]
+        notes = [HistoryEvent("Tested", name, 1.0, name, {"unit": "main/web"}) for name in names]
+        history.publish(Batch(1, (), tuple(notes)))
+        await wait_for_async(lambda: _true(history.last_seq == len(names)), "everything to be published")
+        monkeypatch.setattr(history_module, "_entry", lambda record: decoded.append(record) or decode(record))
+        assert _texts(await history.latest_about(10, {"main/web", "main/web.1"})) == ["main/web", "main/web.1"]
+        assert len(decoded) == 2
+        await _close(history, work)
+
+    _run(test)
+
+
 def test_old_requests_are_listed_while_the_oldest_are_put_away(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with Journal.open(tmp_path / "requests", Keep(segment_bytes_max=2000)) as journal:
         for number in range(50):

@@ -116,7 +116,16 @@ async def platform(context: ApiContext, http: Http) -> Platform:
     context.version.keep_launcher()  # each `hw up` asks this after it has written the settings of boot
     await context.boot_connection.refresh()
     snapshot = await context.snapshot()
-    state, spec, status = snapshot.state, snapshot.state.spec, await context.store.status()
+    state, spec = snapshot.state, snapshot.state.spec
+    # Together: in a busy process each of these waits some milliseconds for its thread.
+    status, (shared, bootstrap, topics_trouble), damages, output, health, upgrades = await asyncio.gather(
+        context.store.status(),
+        asyncio.to_thread(lambda: (_shared(context), context.broker.bootstrap(), context.topics.trouble())),
+        context.damage.known(),
+        _failed_output(http, context, snapshot),
+        context.health.measure(),
+        upgrade_notes(context, snapshot),
+    )
     return Platform(
         platform=spec.name if spec is not None else None,
         home=context.home,
@@ -142,15 +151,15 @@ async def platform(context: ApiContext, http: Http) -> Platform:
             "trouble": snapshot.trouble,
         },
         socket=context.installation.socket,
-        shared=await asyncio.to_thread(_shared, context),
-        bootstrap=await asyncio.to_thread(context.broker.bootstrap),
-        topics_trouble=await asyncio.to_thread(context.topics.trouble),
+        shared=shared,
+        bootstrap=bootstrap,
+        topics_trouble=topics_trouble,
         cluster=context.topics.cluster,
         topics_warning=context.topics.warning(),
-        damages=[damage._asdict() for damage in await context.damage.known()],
-        output=await _failed_output(http, context, snapshot),
-        machine=machine_problems(await context.health.measure()),
-        upgrades=await upgrade_notes(context, snapshot),
+        damages=[damage._asdict() for damage in damages],
+        output=output,
+        machine=machine_problems(health),
+        upgrades=upgrades,
         shared_store=removal(context.nodes) or context.nodes.store_trouble() or "",
         pools=pool_shapes(state),
         skipped=sorted(name for name, unit in spec.units.items() if unit.skip) if spec is not None else [],
@@ -161,8 +170,8 @@ async def _failed_output(http: Http, context: ApiContext, snapshot: Snapshot) ->
     instances = (snapshot.state.instances[name] for name in unmet_names(snapshot))
     runs = (why_in_words.failed_run(snapshot, instance) for instance in instances if instance.status not in WAIT)
     chosen = list(islice(filter(None, runs), OUTPUT_OF_MAX))
-    found = [FailedOutput(instance_of(run), run, await run_output(http, context.home, run)) for run in chosen]
-    return [one for one in found if one.lines]
+    found = await asyncio.gather(*(run_output(http, context.home, run) for run in chosen))
+    return [FailedOutput(instance_of(run), run, lines) for run, lines in zip(chosen, found, strict=True) if lines]
 
 
 def _shared(context: ApiContext) -> dict[str, list[str]]:

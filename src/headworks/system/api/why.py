@@ -59,8 +59,8 @@ async def why(context: ApiContext, http: Http) -> Why:
     about = {name, full_name}
     shown = 0 if is_set(http, "brief") else EVENTS_SHOWN
     await context.history.wait_until_readable()
-    events = await context.history.latest(shown, lambda note: note.about in about, about)
-    recent = [told.note for told in context.history.recent if told.note.about in found]
+    events = await context.history.latest_about(shown, about)
+    recent = [told.note for told in context.history.recent if told.note.about in shapes]
     shape, run = shapes[name], why_in_words.telling_run(snapshot, name)
     output = await run_output(http, context.home, run) if run else []
     cause = await hint(output, snapshot.state.unit(instance_of(run))) if run else ""

@@ -16,7 +16,7 @@ import contextlib
 import math
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -246,11 +246,22 @@ class History:
         """The newest `limit` wanted notes, oldest first. `about`: each has one of these in it; `since`: none is older.
         Both spare reading.
         """
+        return await self._latest(limit, wanted, [msgspec.json.encode(name)[1:-1] for name in about], since)
+
+    async def latest_about(self, limit: int, names: Collection[str]) -> NewestEntries:
+        """The newest `limit` notes about exactly these names. `latest` would decode those of all instances of a unit,
+        because their names contain its name.
+        """
+        fields = [msgspec.json.encode({"about": name})[1:-1] for name in names]
+        return await self._latest(limit, lambda note: note.about in names, fields, 0.0)
+
+    async def _latest(
+        self, limit: int, wanted: Callable[[HistoryEvent], bool], names: Sequence[bytes], since: float
+    ) -> NewestEntries:
         found = [told for told in self.recent if wanted(told.note)][-limit:] if limit else []
         is_whole = not self.recent or self.recent[0].seq <= self._notes.first_offset + 1
         if len(found) >= limit or is_whole or self.recent[0].note.at < since - CLOCK_S:
             return NewestEntries(found)
-        names = [msgspec.json.encode(name)[1:-1] for name in about]
         return await asyncio.to_thread(newest_entries, self._notes.folder, limit, wanted, names, since)
 
     def statistics(self) -> dict[str, object]:
