@@ -153,10 +153,11 @@ class Headworks(Peer):
         return int((place.folder / "home/runtime/boot/pid").read_text().split()[0])
 
     def daemons(self, place: Place) -> set[int]:
-        found = set()
+        runtime = place.folder / "home/runtime"
+        found = machine.having("cmdline", f"{runtime}/boot/output\0")  # the collector of output, and its standby
         for name in ("boot", "system"):
             with suppress(OSError, ValueError, IndexError):
-                pid = int((place.folder / "home/runtime" / name / "pid").read_text().split()[0])
+                pid = int((runtime / name / "pid").read_text().split()[0])
                 if Path(f"/proc/{pid}").exists():
                     found.add(pid)
         return found
