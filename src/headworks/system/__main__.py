@@ -13,6 +13,7 @@ if __name__ == "__main__":
     gc.disable()  # modules leave hardly any garbage, and the first unit waits for them
 
 import asyncio
+import ctypes
 import importlib
 import os
 import resource
@@ -40,6 +41,7 @@ from headworks.system.startup.predecessor import replace_predecessor
 from headworks.system.triggers.time_zone_updates import watch_rules
 
 OPEN_FILES_MAX = 65_536
+M_ARENA_MAX = -8  # of glibc's mallopt
 LAST_WORDS_S = 3.0  # in a shutdown, to record how the last runs ended
 LOOK_S_MAX = 5.0  # if boot does not answer, the API serves the old state and says so
 FIRST_STARTS_S = 0.03  # the first starts have the interpreter alone: beside an import, each of their steps waits 5 ms
@@ -51,6 +53,12 @@ def raise_limit() -> None:
     wanted = OPEN_FILES_MAX if hard == resource.RLIM_INFINITY else min(hard, OPEN_FILES_MAX)
     if soft < wanted:
         resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+
+
+def use_one_arena() -> None:
+    """glibc gives each thread a heap of its own. Python's threads take turns anyway, so that only costs memory."""
+    with suppress(AttributeError):  # another C library
+        ctypes.CDLL(None).mallopt(M_ARENA_MAX, 1)
 
 
 def leave(context: SystemContext, turning: asyncio.Task[State]) -> None:
@@ -77,6 +85,7 @@ async def open_api(context: SystemContext, closing: AsyncExitStack) -> None:
 async def main(home: Path) -> None:
     """Read the state, connect the parts, run the loop, serve the API. The stack closes everything in reverse order."""
     raise_limit()
+    use_one_arena()
     notify = Notify()
     await replace_predecessor(home)
     async with AsyncExitStack() as closing:

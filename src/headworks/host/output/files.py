@@ -108,6 +108,16 @@ def _names_in(folder: str) -> list[str]:
 def raw_files(folder: Path) -> list[RawFile]:
     """The raw files in an instance's folder, those of older runs first."""
     stdio = f"{folder}/stdio"
+    return [RawFile(Path(stdio, name), number, SUFFIXES[name[-4:]]) for number, name in sorted(_raw_names(stdio))]
+
+
+def run_numbers(folder: Path) -> set[int]:
+    """Of the runs that have raw files in an instance's folder."""
+    return {number for number, _ in _raw_names(f"{folder}/stdio")}
+
+
+def _raw_names(stdio: str) -> list[tuple[int, str]]:
+    """Each with the number of its run."""
     try:
         names = os.listdir(stdio)
     except FileNotFoundError:
@@ -117,7 +127,7 @@ def raw_files(folder: Path) -> list[RawFile]:
         number, _, rest = name.partition(".")
         if rest[-4:] in SUFFIXES and number.isdigit():
             found.append((int(number), name))
-    return [RawFile(Path(stdio, name), number, SUFFIXES[name[-4:]]) for number, name in sorted(found)]
+    return found
 
 
 def remove(folder: Path) -> None:

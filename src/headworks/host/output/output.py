@@ -181,7 +181,7 @@ class Output:
 
         def order() -> None:
             for instance, drain in self._drains.items():
-                numbers = {file.number for file in output_files.raw_files(drain.folder)}
+                numbers = output_files.run_numbers(drain.folder)
                 drain.ended |= {number for number in numbers if (instance, number) not in alive}
                 self._schedule(instance)
 

@@ -13,11 +13,14 @@ The names are reserved, whether the journals are there or not. New journals are 
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from headworks.errors import Error
 from headworks.home import Layout
-from headworks.streams.log.log import Log
 from headworks.streams.log.segment import base_offsets
+
+if TYPE_CHECKING:  # commands and the system process need only the names
+    from headworks.streams.log.log import Log
 
 LOOK_EVERY_MS = 5000
 RESERVED = {"events", "logs", "store.changes", "__consumer_offsets", "__transaction_state"}

@@ -13,7 +13,6 @@ from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple
 
-from headworks.config.reading.yaml_nodes import TEXT_BYTES_MAX, top_scalar
 from headworks.errors import Error
 from headworks.home import apps_folder
 from headworks.host.releases.archives import open_archive
@@ -44,6 +43,8 @@ def candidates(home: str) -> Iterator[CandidateApp]:
 @lru_cache(maxsize=1000)
 def _candidate(path: str, size_bytes: int, changed_ns: int) -> CandidateApp:
     """An archive is read once, until it changes."""
+    from headworks.config.reading.yaml_nodes import TEXT_BYTES_MAX, top_scalar  # slow to import, and rarely needed
+
     checked = CheckedEntries(Path(path).name, size_bytes)
     checked.bytes_max = min(checked.bytes_max, SEARCHED_BYTES_MAX)
     try:
