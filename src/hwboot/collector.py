@@ -5,10 +5,10 @@ other. When boot is killed the collector goes on until the last program has ende
 its place.
 
 A program waits while its FIFO is full. So that one is made larger, and is read again at once. The others are read
-after a rest that is three times as long as the work: a thousand talkative programs then cost a quarter of one
-processor at most. While there is always something to move, several lines share a look. Read next: `fifos` (how bytes
-are moved), `write_order` (in which order), `collector_standby` (what happens when this process is killed),
-`extra_collector` (and when it cannot have so many open files).
+after a rest that is three times as long as the work: a thousand talkative programs then cost about a quarter of one
+processor, unless one of them nearly fills its FIFO. While there is always something to move, several lines share a
+look. Read next: `fifos` (how bytes are moved), `write_order` (in which order), `collector_standby` (what happens when
+this process is killed), `extra_collector` (and when it cannot have so many open files).
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ sys.path[0] = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))  # the
 from hwboot import linux, proc  # noqa: E402
 from hwboot.collector_standby import Standby  # noqa: E402
 from hwboot.extra_collector import ExtraCollector  # noqa: E402
-from hwboot.fifos import PIPE_BYTES_MAX, SUFFIXES, TARGET, Pair, names  # noqa: E402
+from hwboot.fifos import PIPE_BYTES_MAX, SUFFIXES, TARGET, Pair, crowd_rest_s, names  # noqa: E402
 from hwboot.write_order import ERR, MARK_S_MAX, NONE, OUT  # noqa: E402
 from hwboot.write_packets import PACKET_BYTES_MAX  # noqa: E402
 from hwboot.write_signals import START, Marks  # noqa: E402
 
 BOOT = 0  # the descriptor on which boot speaks
 REST_SHARE = 3  # after the work comes a rest so many times as long
-REST_S_MAX = 0.03
+REST_S_MAX = 0.03  # unless many programs write: `crowd_rest_s`
 STEADY_LOOKS, STEADY_REST_S = 8, 0.01  # after so many looks without a pause, the rest is at least so long
 SHORT_REST_S = 0.00005  # while an order is not certain yet
 READ_BYTES = 1 << 16  # a larger buffer would be new memory each time
@@ -113,10 +113,12 @@ class Collector:
                     pair, stream = self._streams[fd]
                     pair.hung_up[stream] |= bool(event & select.EPOLLHUP)
                     due.add(pair)
-            due = {pair for pair in due | self._stuck if self._try(pair)}
+            looked_at = due | self._stuck
+            due = {pair for pair in looked_at if self._try(pair)}
             if not due:
                 least_s = STEADY_REST_S if looks >= STEADY_LOOKS else 0.0
-                self._rest(min(max(least_s, REST_SHARE * (time.monotonic() - began_at)), REST_S_MAX))
+                most_s = max(REST_S_MAX, crowd_rest_s(looked_at) if self._boot_lives else 0.0)  # see `main`
+                self._rest(min(max(least_s, REST_SHARE * (time.monotonic() - began_at)), most_s))
                 rested_at = time.monotonic()
             elif since := min(pair.unsure_since for pair in due):
                 time.sleep(min(max(SHORT_REST_S, time.monotonic() - since), REST_S_MAX))
@@ -211,6 +213,7 @@ class Collector:
         pair.begin()
         turns = self._turns(pair) if pair.move() else []
         pair.record_order(turns)
+        pair.note_room(turns)
         if self._standby:
             self._standby.note(pair)
         waited = bool(turns) and pair.order.waits_for != NONE

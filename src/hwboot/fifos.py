@@ -18,7 +18,7 @@ import fcntl
 import os
 import struct
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from operator import lt
 
@@ -32,6 +32,7 @@ BLOCK_BYTES = 4096  # of a disk
 PIPE_BYTES_MAX = 1 << 20  # what Linux allows without privileges
 FIONREAD = 0x541B
 NOT_BEGUN = -1
+PAIR_REST_S, CROWD_REST_S_MAX = 0.0004, 0.4
 
 
 def blocks(size: int) -> int:
@@ -76,6 +77,7 @@ class Pair:
         self.unsure_since = 0.0  # something waits, but its order is not certain yet
         self.seen: tuple[int, ...] | None = None  # since then: how many marks and packets
         self.fresh = self.simple = False
+        self.had_room = True  # at the last look its FIFOs were at most half full
         self.stuck_since = 0.0  # bytes wait for room on the disk
         self.hung_up = [False, False]  # it has no writer left
         self._sizes = [0, 0]  # of the files
@@ -130,6 +132,11 @@ class Pair:
                     os.pwrite(order, b"".join(records), count * RECORD.size)
                 finally:
                     os.close(order)
+
+    def note_room(self, turns: list[tuple[int, int]]) -> None:
+        """How full the FIFOs are with these bytes."""
+        half_bytes = max(self.pages) * PACKET_BYTES_MAX // 2
+        self.had_room = self.order.had_room and sum(size for _, size in turns) <= half_bytes
 
     def _is_recorded(self) -> bool:
         """An earlier collector was killed just after it had written this down."""
@@ -208,3 +215,10 @@ class Pair:
                 os.truncate(path, blocks(self._sizes[stream]))
         os.close(self.fds[stream])
         self.fds[stream] = NONE
+
+
+def crowd_rest_s(moved: Collection[Pair]) -> float:
+    """How long the collector may rest after a look at these. A look at hundreds takes long, and needs a long rest;
+    but not when a program would fill its FIFO meanwhile.
+    """
+    return min(len(moved) * PAIR_REST_S, CROWD_REST_S_MAX) if all(pair.had_room for pair in moved) else 0.0

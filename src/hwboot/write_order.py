@@ -53,10 +53,10 @@ class WriteOrder:
         empty while it is not certain. When nothing has changed for `waited_s`, the most probable order is taken.
         """
         marks = self.marks
-        if len(marks) == 1 and len(packets[marks[0]]) == 1 and not packets[1 - marks[0]] and self._rooms[marks[0]]:
-            self.drop_marks()  # as nearly always
-            self._note_taken([1 - marks[0], marks[0]], NONE)
-            return [(marks[0], len(packets[marks[0]][0]))]
+        if marks and self._is_plain(only := marks[0], packets):  # as nearly always
+            self.drop_marks()
+            self._note_taken([len(each) for each in packets], NONE)
+            return [(only, sum(map(len, packets[only])))]
         sure = [
             _pages(each) < room and not late for each, room, late in zip(packets, self._rooms, self._late, strict=True)
         ]
@@ -77,6 +77,17 @@ class WriteOrder:
         self.drop_marks()
         self._note_taken([len(each) - _last(each, size) for each, size in zip(packets, left, strict=True)], waits_for)
         return turns
+
+    def _is_plain(self, stream: int, packets: Packets) -> bool:
+        """Whether only this stream was written to, a packet each time, and its program cannot have waited."""
+        count, room = len(self.marks), self._rooms[stream]
+        is_alone = not packets[1 - stream] and 1 - stream not in self.marks
+        return is_alone and len(packets[stream]) == count and (count < room or count == room == 1)
+
+    @property
+    def had_room(self) -> bool:
+        """Whether both FIFOs had at most half as many packets at the last look as they can hold."""
+        return all(2 * count <= pages for count, pages in zip(self._taken, self._pages, strict=True))
 
     def drop_old_marks(self, packets: Packets) -> None:
         """Forget the marks of what an earlier collector has moved. What waits was written last."""

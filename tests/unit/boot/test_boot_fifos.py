@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from hwboot.fifos import BLOCK_BYTES, ERR, OUT, RECORD, Pair
+from hwboot.fifos import BLOCK_BYTES, ERR, OUT, RECORD, Pair, crowd_rest_s
+from hwboot.write_packets import PACKET_BYTES_MAX
 
 
 class Home:
@@ -101,3 +102,15 @@ def test_output_goes_on_behind_a_hole_with_a_new_line(home: Home) -> None:
     assert pair.move()
     assert home.files()[ERR] == bytes(BLOCK_BYTES) + b"\nkept\n"
     assert pair.waiting(ERR) == 0
+
+
+@pytest.mark.parametrize(("writes", "pages", "rest_s"), [(1, 0, 0.4), (8, 0, 0.4), (9, 0, 0), (0, 8, 0.4), (0, 9, 0)])
+def test_many_programs_get_a_long_rest_unless_one_nearly_fills_its_fifo(
+    home: Home, writes: int, pages: int, rest_s: float
+) -> None:
+    """A FIFO holds 16 writes; one with both streams holds 16 pages, however they are written."""
+    quiet, pair = home.collector(), home.collector()
+    pair.order.marks = [OUT] * writes
+    pair.note_room(pair.order.turns(([b"line\n"] * writes, [])) if writes else [(OUT, pages * PACKET_BYTES_MAX)])
+    assert crowd_rest_s([*[quiet] * 2000, pair]) == rest_s
+    assert crowd_rest_s([quiet] * 100) == pytest.approx(0.04)
