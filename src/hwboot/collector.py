@@ -25,7 +25,7 @@ from contextlib import suppress
 
 sys.path[0] = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))  # the folder that holds the package hwboot
 
-from hwboot import linux, proc  # noqa: E402
+from hwboot import proc  # noqa: E402
 from hwboot.collector_standby import Standby  # noqa: E402
 from hwboot.extra_collector import ExtraCollector  # noqa: E402
 from hwboot.fifos import PIPE_BYTES_MAX, SUFFIXES, TARGET, Pair, crowd_rest_s, names  # noqa: E402
@@ -39,7 +39,6 @@ REST_S_MAX = 0.03  # unless many programs write: `crowd_rest_s`
 STEADY_LOOKS, STEADY_REST_S = 8, 0.01  # after so many looks without a pause, the rest is at least so long
 SHORT_REST_S = 0.00005  # while an order is not certain yet
 READ_BYTES = 1 << 16  # a larger buffer would be new memory each time
-NO_WAIT = os.SPLICE_F_NONBLOCK
 RETRY_S, GIVE_UP_S = 0.1, 1.0  # on a full disk
 DESCRIPTORS_MAX = 1 << 17  # where the machine allows as many
 OWN_DESCRIPTORS = 32  # so many are not for FIFOs
@@ -111,9 +110,11 @@ class Collector:
                     self._hear_further(self._further)
                 elif fd in self._streams:
                     pair, stream = self._streams[fd]
+                    pair.silent[stream] = False
                     pair.hung_up[stream] |= bool(event & select.EPOLLHUP)
                     due.add(pair)
             looked_at = due | self._stuck
+            self._hear_marks()
             due = {pair for pair in looked_at if self._try(pair)}
             if not due:
                 least_s = STEADY_REST_S if looks >= STEADY_LOOKS else 0.0
@@ -227,7 +228,7 @@ class Collector:
         self._stuck.discard(pair)
         if turns:
             self._hear_marks()
-            pair.order.moved([*map(pair.waiting, (OUT, ERR))])
+            pair.order.moved([0 if pair.silent[stream] else pair.waiting(stream) for stream in (OUT, ERR)])
         if not pair.unsure_since and any(pair.hung_up):
             self._close(pair)
         return waited or pair.unsure_since > 0
@@ -249,6 +250,8 @@ class Collector:
 
     def _hear_marks(self) -> None:
         fds, lost = self._marks.read()
+        if not fds and not lost:
+            return
         self._take(fds)
         for pair in self._pairs.values() if lost else ():
             pair.fresh = True
@@ -288,10 +291,9 @@ class Collector:
         return turns
 
     def _snapshot(self, pair: Pair) -> tuple[list[bytes], list[bytes]] | None:
-        """The packets that wait, which stay in their FIFOs. None: the program wrote meanwhile."""
-        self._hear_marks()
+        """The packets that wait, which stay in their FIFOs. None: the program wrote since marks were heard last."""
         count = len(pair.order.marks)
-        sizes = [linux.tee(pair.fds[stream], self._copies[stream][1], PIPE_BYTES_MAX, NO_WAIT) for stream in (OUT, ERR)]
+        sizes = [pair.copy(OUT, self._copies[OUT][1]), pair.copy(ERR, self._copies[ERR][1])]
         self._hear_marks()
         if len(pair.order.marks) == count:
             return self._packets(OUT, sizes[OUT]), self._packets(ERR, sizes[ERR])

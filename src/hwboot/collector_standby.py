@@ -128,9 +128,13 @@ class Standby:
         linux.wake_at_end_of_parent(WAKE)
         self._complete, dead = True, False
         self._passed.clear()
+        kept = 0
         while not dead:
             dead = os.getppid() != collector  # first, so that nothing follows what is read now
             self._read()
+            if dead or len(self._left) >= 2 * kept:  # a resting collector leaves thousands: do not sift them each time
+                self._drop_used()
+                kept = len(self._left)
             if not dead:
                 signal.sigwait({WAKE})
         self._complete = self._complete and self._used[COUNTS] != DIFFERENT
@@ -141,7 +145,7 @@ class Standby:
         self._started_at, self._waiting, self._inherited = 0.0, 0, True
 
     def _read(self) -> None:
-        """Keep the marks that the collector has not used."""
+        """Add the marks that wait to those that are left."""
         new, lost = self._marks.read()
         if lost:
             self._complete, self._used[COUNTS] = False, DIFFERENT
@@ -152,6 +156,11 @@ class Standby:
             self._passed.subtract(marks[:before])
             marks = [fd for fd in marks if fd != START]
             self._complete = not lost
+        self._left = marks
+
+    def _drop_used(self) -> None:
+        """Keep the marks that the collector has not used."""
+        marks = self._left
         counts = Counter(marks) if self._used[COUNTS] == AGREED else None
         if counts and all(self._passed[fd] + count <= self._used[fd] for fd, count in counts.items()):
             self._passed.update(counts)  # quicker than one by one

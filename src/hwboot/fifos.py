@@ -22,6 +22,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from operator import lt
 
+from hwboot import linux
 from hwboot.write_order import ERR, NONE, OUT, WriteOrder
 from hwboot.write_packets import PACKET_BYTES_MAX
 
@@ -79,6 +80,7 @@ class Pair:
         self.fresh = self.simple = False
         self.had_room = True  # at the last look its FIFOs were at most half full
         self.stuck_since = 0.0  # bytes wait for room on the disk
+        self.silent = [False, False]  # it was empty at the last look, and epoll has not named it since
         self.hung_up = [False, False]  # it has no writer left
         self._sizes = [0, 0]  # of the files
         self.settled = [NOT_BEGUN, NOT_BEGUN]  # and once all is moved whose order is settled
@@ -136,7 +138,7 @@ class Pair:
     def note_room(self, turns: list[tuple[int, int]]) -> None:
         """How full the FIFOs are with these bytes."""
         half_bytes = max(self.pages) * PACKET_BYTES_MAX // 2
-        self.had_room = self.order.had_room and sum(size for _, size in turns) <= half_bytes
+        self.had_room = self.order.had_room and sum([size for _, size in turns]) <= half_bytes
 
     def _is_recorded(self) -> bool:
         """An earlier collector was killed just after it had written this down."""
@@ -147,6 +149,18 @@ class Pair:
         if self.fds[stream] < 0:
             return 0
         return int.from_bytes(fcntl.ioctl(self.fds[stream], FIONREAD, bytes(4)), "little")
+
+    def copy(self, stream: int, pipe: int) -> int:
+        """Copy what is in a FIFO into a pipe; how many bytes these are.
+
+        Most programs use one stream. The other is passed over while it is silent and has no mark: a write that has just
+        begun there follows all others, and epoll will name it.
+        """
+        if self.silent[stream] and not self.fresh and stream not in self.order.marks:
+            return 0
+        size = max(0, linux.tee(self.fds[stream], pipe, PIPE_BYTES_MAX, os.SPLICE_F_NONBLOCK))
+        self.silent[stream] = not size
+        return size
 
     def move(self) -> bool:
         """Move the bytes whose order is settled. False: the disk does not take them.

@@ -87,7 +87,7 @@ class WriteOrder:
     @property
     def had_room(self) -> bool:
         """Whether both FIFOs had at most half as many packets at the last look as they can hold."""
-        return all(2 * count <= pages for count, pages in zip(self._taken, self._pages, strict=True))
+        return 2 * self._taken[OUT] <= self._pages[OUT] and 2 * self._taken[ERR] <= self._pages[ERR]
 
     def drop_old_marks(self, packets: Packets) -> None:
         """Forget the marks of what an earlier collector has moved. What waits was written last."""

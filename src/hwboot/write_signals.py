@@ -9,8 +9,8 @@ from __future__ import annotations
 import ctypes
 import fcntl
 import os
+import select
 import signal
-from contextlib import suppress
 
 from hwboot import linux
 
@@ -29,6 +29,8 @@ class Marks:
         signals = {MARK, signal.SIGIO}  # SIGIO comes instead when too many wait
         signal.pthread_sigmask(signal.SIG_BLOCK, signals)
         self.fd = libc.signalfd(-1, linux.signal_set(signals), os.O_NONBLOCK | os.O_CLOEXEC)
+        self._poll = select.poll()
+        self._poll.register(self.fd, select.POLLIN)
 
     @staticmethod
     def ask(fd: int) -> None:
@@ -46,14 +48,13 @@ class Marks:
         """The descriptors that were written to, in order, and whether some are missing."""
         fds: list[int] = []
         lost = False
-        with suppress(BlockingIOError):
-            count = NOTICES_MAX
-            while count == NOTICES_MAX:  # else there are no more
-                numbers = memoryview(os.read(self.fd, 4 * NOTICE_NUMBERS * NOTICES_MAX)).cast("i")
-                new = numbers[NOTICE_FD::NOTICE_NUMBERS].tolist()
-                count = len(new)
-                if signal.SIGIO in (kinds := numbers[::NOTICE_NUMBERS].tolist()):
-                    lost = True
-                    new = [fd for fd, kind in zip(new, kinds, strict=True) if kind != signal.SIGIO]
-                fds += new
+        count = NOTICES_MAX
+        while count == NOTICES_MAX and self._poll.poll(0):  # asking is cheaper than the exception of an empty read
+            numbers = memoryview(os.read(self.fd, 4 * NOTICE_NUMBERS * NOTICES_MAX)).cast("i")
+            new = numbers[NOTICE_FD::NOTICE_NUMBERS].tolist()
+            count = len(new)
+            if signal.SIGIO in (kinds := numbers[::NOTICE_NUMBERS].tolist()):
+                lost = True
+                new = [fd for fd, kind in zip(new, kinds, strict=True) if kind != signal.SIGIO]
+            fds += new
         return fds, lost

@@ -233,6 +233,59 @@ for turn in range(3):
     assert node.ask("list")["orphans"] == [], "the last of them belongs to boot"
 
 
+MOSTLY_STDOUT = r"""
+$| = 1;
+until (-e $ARGV[0]) { $n++; print { $n % 9 == 5 ? STDERR : STDOUT } "$n\n"; select(undef, undef, undef, 0.1) }
+"""
+
+
+def test_many_programs_that_seldom_use_standard_error_keep_their_order_through_a_kill(node: Node) -> None:
+    """So many that the collector rests, while its standby is woken again and again with marks that are not used yet."""
+    start(node)
+    end, runs = Path(node.home, "end"), [f"main/talk.{number}#1" for number in range(1, 151)]
+    for run in runs:
+        spawn(node, run, "perl", "-e", MOSTLY_STDOUT, str(end))
+    last = prepare(Path(node.home), runs[-1]).stderr
+    wait_for(lambda: b"14\n" in last.read_bytes(), "output of the last program")
+    os.kill(collector(node), signal.SIGKILL)
+    written = last.stat().st_size
+    wait_for(lambda: last.stat().st_size > written, "output after the kill")
+    end.touch()
+    for run in runs:
+        found = texts(node, run)
+        assert len(found) >= 14
+        assert found == [str(number + 1) for number in range(len(found))], run
+
+
+ON_SIGNAL = r"""
+$| = 1;
+for $streams ("11111111111", "21") {
+    select(undef, undef, undef, 0.02) until -e "$ARGV[0]/$streams";
+    print { $_ == 1 ? STDOUT : STDERR } ++$n . "\n" for split //, $streams;
+    mkdir "$ARGV[0]/$streams/$$";
+}
+"""
+
+
+def test_a_standby_forgets_the_marks_that_were_used_after_its_last_look(node: Node) -> None:
+    start(node)
+    runs, pid = [f"main/talk.{number}#1" for number in range(1, 51)], collector(node)
+    for run in runs:
+        spawn(node, run, "perl", "-e", ON_SIGNAL, node.home)
+
+    def write(streams: str, then: signal.Signals) -> None:
+        os.kill(pid, signal.SIGSTOP)
+        Path(node.home, streams).mkdir()
+        wait_for(lambda: len(os.listdir(Path(node.home, streams))) == len(runs), "all have written")
+        os.kill(pid, then)
+
+    write("11111111111", signal.SIGCONT)  # so many marks at once wake the standby, before they are used
+    wait_for(lambda: all(prepare(Path(node.home), run).stdout.read_bytes().endswith(b"11\n") for run in runs), "moved")
+    write("21", signal.SIGKILL)
+    for run in runs:
+        assert texts(node, run) == [str(number + 1) for number in range(13)], run
+
+
 def standby(node: Node) -> int:
     """The pid of the process that knows what the collector knows."""
     pid = collector(node)

@@ -114,3 +114,25 @@ def test_many_programs_get_a_long_rest_unless_one_nearly_fills_its_fifo(
     pair.note_room(pair.order.turns(([b"line\n"] * writes, [])) if writes else [(OUT, pages * PACKET_BYTES_MAX)])
     assert crowd_rest_s([*[quiet] * 2000, pair]) == rest_s
     assert crowd_rest_s([quiet] * 100) == pytest.approx(0.04)
+
+
+@pytest.mark.parametrize("sign", ["event", "mark", "lost marks"])
+def test_a_silent_stream_is_passed_over_until_there_is_a_sign_of_a_write(home: Home, sign: str) -> None:
+    pair, (copied, pipe) = home.collector(), os.pipe()
+    try:
+        os.write(home.writers[OUT], b"one\n")
+        assert [pair.copy(OUT, pipe), pair.copy(OUT, pipe), pair.copy(ERR, pipe)] == [4, 4, 0]
+        os.write(home.writers[ERR], b"second\n")
+        pair.order.marks.append(OUT)
+        assert pair.copy(ERR, pipe) == 0
+        if sign == "event":
+            pair.silent[ERR] = False
+        elif sign == "mark":
+            pair.order.marks.append(ERR)
+        else:
+            pair.fresh = True
+        assert pair.copy(ERR, pipe) == 7
+        assert os.read(copied, 100) == b"one\none\nsecond\n"
+    finally:
+        os.close(copied)
+        os.close(pipe)
