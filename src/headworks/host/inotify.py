@@ -15,6 +15,7 @@ _IN_ATTRIB, _IN_MOVED_FROM, _IN_DELETE = 0x4, 0x40, 0x200
 _IN_MODIFY, _IN_MOVED_TO, _IN_CREATE, _IN_Q_OVERFLOW, _IN_IGNORED = 0x2, 0x80, 0x100, 0x4000, 0x8000
 _IN_ONLYDIR = 0x01000000
 _EVENT = struct.Struct("iIII")
+_READ_BYTES, _EVENT_BYTES_MAX = 65536, _EVENT.size + 256
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.inotify_add_watch.argtypes = [ctypes.c_int, ctypes.c_char_p, ctypes.c_uint32]
 
@@ -46,7 +47,7 @@ class Inotify:
         found: set[int] = set()
         while True:
             try:
-                data = os.read(self.fd, 65536)
+                data = os.read(self.fd, _READ_BYTES)
             except BlockingIOError:
                 return found
             at = 0
@@ -55,6 +56,8 @@ class Inotify:
                 at += _EVENT.size + size
                 if not mask & _IN_IGNORED:
                     found.add(-1 if mask & _IN_Q_OVERFLOW else number)
+            if len(data) + _EVENT_BYTES_MAX <= _READ_BYTES:  # there was room for another one
+                return found
 
     def close(self) -> None:
         os.close(self.fd)

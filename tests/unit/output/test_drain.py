@@ -231,13 +231,17 @@ def test_a_small_limit_holds_while_little_is_written(tmp_path: Path, stdio: Stdi
         assert size_of_log(tmp_path) < 4 * 2**20
 
 
-def test_a_new_limit_holds_at_once(tmp_path: Path, stdio: Stdio) -> None:
+@pytest.mark.parametrize("whose", ["unit", "platform"])
+def test_a_new_limit_holds_at_once(tmp_path: Path, stdio: Stdio, whose: str) -> None:
     drain = drain_of(tmp_path)
     write(stdio.stdout, (b"x" * 1023 + b"\n") * 24 * 1024)
     drain_all(drain)
     drain.retain(NOW)
     assert size_of_log(tmp_path) > 24 * 2**20
-    drain.logs = Logs(keep_bytes=2 * 2**20)
+    if whose == "unit":
+        drain.logs = Logs(keep_bytes=2 * 2**20)
+    else:
+        drain.bytes_max = 2 * 2**20
     drain.retain(NOW)
     assert size_of_log(tmp_path) < 10 * 2**20  # the newest segment is as large as it was allowed to be
     write(stdio.stdout, (b"x" * 1023 + b"\n") * 4 * 1024)

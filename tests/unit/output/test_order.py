@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import os
 import random
+import sys
+from itertools import count
 from pathlib import Path
 from threading import Thread
+
+import pytest
 
 from headworks.host.output.drain import Drain
 from headworks.host.output.files import folder_of, prepare
@@ -160,3 +164,33 @@ def test_lines_keep_their_order_while_the_program_writes(tmp_path: Path) -> None
     drain(tmp_path)
     assert stdio.stdout.stat().st_size
     assert [int(line.data) for line in read_logs(tmp_path)] == list(range(count))
+
+
+@pytest.mark.parametrize("first", [0, 1], ids=["stdout", "stderr"])
+@pytest.mark.parametrize("waiting", [False, True], ids=["nothing waits", "a line waits"])
+def test_lines_keep_their_order_at_whatever_moment_of_a_step_they_come(
+    tmp_path: Path, first: int, waiting: bool
+) -> None:
+    """They come after the first system call of the step, then after the second one, and so on."""
+    for moment in count():
+        home = tmp_path / str(moment)
+        write(home, [(0, b"a\n"), (1, b"b\n")])
+        found = drain(home)
+        write(home, [(first, b"c\n")] * waiting)
+        calls = count()
+
+        def meanwhile(_, event, function, home=home, moment=moment, calls=calls):
+            if event == "c_return" and function.__module__ == "posix" and next(calls) == moment:
+                write(home, [(first, b"d\n"), (1 - first, b"e\n"), (first, b"f\n")])
+
+        sys.setprofile(meanwhile)
+        try:
+            found.step(NOW + 1000)
+        finally:
+            sys.setprofile(None)
+            found.close()
+        if next(calls) <= moment:
+            break
+        drain(home)
+        assert b"".join(line.data for line in read_logs(home)) == (b"abcdef" if waiting else b"abdef"), moment
+    assert moment > 4

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -175,3 +176,20 @@ def test_statistics_can_be_asked_while_units_begin(output: Output) -> None:
         gc.callbacks.remove(begin)
         for name in output._drains.keys() - known.keys():
             del output._drains[name]
+
+
+def test_steady_output_that_no_one_follows_does_not_wake_the_thread_for_each_line(
+    output: Output, tmp_path: Path
+) -> None:
+    status = Path(f"/proc/self/task/{output._thread.native_id}/status")
+
+    def wakes() -> int:
+        return int(status.read_text().partition("\nvoluntary_ctxt_switches:")[2].split()[0])
+
+    stdio, count = output.prepare(f"{WEB}#1"), 1000
+    before, begun = wakes(), time.monotonic()
+    for _ in range(count):
+        write(stdio.stdout, b"line\n")
+        time.sleep(0.001)
+    assert wakes() - before < 100 + 200 * (time.monotonic() - begun)
+    wait_for(lambda: len(list(read_logs(tmp_path))) == count)

@@ -73,7 +73,7 @@ class Drain:
         self._next_offset = 0  # of the journal, when it was closed or looked at last
         self._read: dict[str, int] | None = None  # by name of the raw file
         self._given_back: dict[str, int] = {}
-        self._retained = (-math.inf, 0, self._keep())  # when old lines were removed last, `bytes` then, the limits
+        self._retained = (-math.inf, 0, logs, math.inf)  # the last `retain`: its time, the next `bytes`, the limits
         self._unfinished: dict[str, tuple[int, float]] = {}  # size of a file that ends in half a line, and since when
         self._orders: dict[str, Order] = {}  # by name of the file of stdout
         self._files: tuple[int, list[RawFile]] = (0, [])  # and when their folder had changed last
@@ -90,17 +90,17 @@ class Drain:
         for _, group in groupby(files, attrgetter("number")):
             run = [Raw(file, os.open(file.path, os.O_RDWR | os.O_CLOEXEC)) for file in group]
             try:
-                sizes = [os.fstat(raw.fd).st_size for raw in run]
-                lines += self._move_run(run, sizes, now, wanted)
+                states = [os.fstat(raw.fd) for raw in reversed(run)][::-1]  # stdout first: see `_move_run`
+                lines += self._move_run(run, states, now, wanted)
                 for file, fd in run:
-                    self._give_back(fd, file.path.name)
+                    self._give_back(fd, file.name)
             finally:
                 for raw in run:
                     os.close(raw.fd)
-            for (file, _), size in zip(run, sizes, strict=True):
-                left = size - read.get(file.path.name, 0)
+            for (file, _), state in zip(run, states, strict=True):
+                left = state.st_size - read.get(file.name, 0)
                 backlog += left
-                if file.path.name in self._unfinished:
+                if file.name in self._unfinished:
                     waits.append(UNFINISHED_S)
                 elif left:
                     more = True
@@ -114,26 +114,29 @@ class Drain:
         is_new = self._read is None and not self.ended and not has_raw_bytes(self.folder)
         return is_new and not os.path.exists(f"{self.folder}/log")
 
-    def _move_run(self, run: list[Raw], sizes: list[int], now: float, wanted: bool) -> list[Line]:
-        """Move a piece of what one run wrote: of both streams together when both have something new."""
+    def _move_run(self, run: list[Raw], states: list[os.stat_result], now: float, wanted: bool) -> list[Line]:
+        """Move a piece of what one run wrote: of both streams together when both have something new. `states` were
+        taken from the last file to the first.
+        """
         read = self._read or {}
         fresh = []
-        for raw, size in zip(run, sizes, strict=True):
-            if size < read.get(raw.file.path.name, 0):  # a program opened /dev/stdout again and so emptied it
-                read[raw.file.path.name] = 0
-            if size > read.get(raw.file.path.name, 0):
+        for raw, state in zip(run, states, strict=True):
+            if state.st_size < read.get(raw.file.name, 0):  # a program opened /dev/stdout again and so emptied it
+                read[raw.file.name] = 0
+            if state.st_size > read.get(raw.file.name, 0):
                 fresh.append(raw)
-        if len(run) > 1 and len(fresh) == 1:  # what the other file got meanwhile may have been written before this
-            (one,) = fresh
-            if all(raw is one or os.fstat(raw.fd).st_size <= read.get(raw.file.path.name, 0) for raw in run):
-                return self._move(one, now, wanted, sizes[run.index(one)])
+        if len(fresh) == 1:
+            place = run.index(fresh[0])
+            earlier = run[place + 1 :]  # what these got since their state was taken may have been written before this
+            if not earlier or all(os.fstat(raw.fd).st_size <= read.get(raw.file.name, 0) for raw in earlier):
+                return self._move(fresh[0], states[place], now, wanted)
             fresh = list(run)
         lines: list[Line] = []
         if len(fresh) > 1:
             fresh.sort(key=lambda raw: raw.file.stream, reverse=True)
             fresh, lines = self._move_both(fresh, now, wanted)
         for raw in fresh:
-            lines += self._move(raw, now, wanted)
+            lines += self._move(raw, os.fstat(raw.fd), now, wanted)
         return lines
 
     def new_run(self, number: int) -> None:
@@ -156,23 +159,24 @@ class Drain:
         """Whether every line of this run, which has ended, is in the journal."""
         read = self._read or {}
         return all(
-            file.path.stat().st_size <= read.get(file.path.name, 0)
+            file.path.stat().st_size <= read.get(file.name, 0)
             for file in raw_files(self.folder)
             if file.number == number
         )
 
     # --- one file --------------------------------------------------------------------------------------------------
 
-    def _move(self, raw: Raw, now: float, wanted: bool, end: float = math.inf) -> list[Line]:
-        """Take what can be taken from one file up to `end`; lines only when wanted."""
+    def _move(self, raw: Raw, state: os.stat_result, now: float, wanted: bool) -> list[Line]:
+        """Take what can be taken of what one file held in this state; lines only when wanted."""
         assert self._read is not None
         file, fd = raw
-        state = os.fstat(fd)
-        position = self._read.get(file.path.name, 0)
+        position = self._read.get(file.name, 0)
         line = Line(f"{self.instance}#{file.number}", file.stream, min(now, state.st_mtime), b"")
         if state.st_size - position > self._unread_max:
             return self._drop(fd, file, line, state.st_size - self._unread_max * 3 // 4)[: int(wanted)]
-        data = read_to_hole(fd, position, int(min(PART_BYTES_MAX, end - position)))
+        data = read_to_hole(fd, position, max(0, min(PART_BYTES_MAX, state.st_size - position)))
+        if not data:  # the file was emptied just now
+            return []
         if data[:1] == b"\0" and (begin := end_of_gap(fd, position, data)) > position:
             return self._drop(fd, file, line, begin)[: int(wanted)]
         piece = cut(data)
@@ -180,8 +184,8 @@ class Drain:
             piece = self._half_line(file, data, state.st_size, now)
             if not piece.values:
                 return []
-        self._unfinished.pop(file.path.name, None)
-        offset = self._write(file, line._replace(continued=piece.continued), piece)
+        self._unfinished.pop(file.name, None)
+        offset = self._write(file, line._replace(continued=True) if piece.continued else line, piece)
         self.lines += len(piece.values)
         self.bytes += piece.size
         if not wanted:
@@ -199,10 +203,10 @@ class Drain:
         states = [os.fstat(raw.fd) for raw in run]
         windows = []
         for raw, state in zip(run, states, strict=True):
-            start = self._read.get(raw.file.path.name, 0)
+            start = self._read.get(raw.file.name, 0)
             data = read_to_hole(raw.fd, start, min(PART_BYTES_MAX, state.st_size - start))
             windows.append(Window(start, data, state.st_size > start + len(data)))
-        order = self._orders.setdefault(run[0].file.path.name, Order(run[0].file.path))
+        order = self._orders.setdefault(run[0].file.name, Order(run[0].file.path))
         changes = order.changes(*[window.start for window in windows])  # read last: so all that concern these bytes
         too_much = any(s.st_size - w.start > self._unread_max for s, w in zip(states, windows, strict=True))
         if changes == [END] or too_much or any(window.data[:1] == b"\0" for window in windows):  # perhaps a hole
@@ -210,7 +214,7 @@ class Drain:
         found = arrange((windows[0], windows[1]), changes, LINES_MAX)
         lines = self._timed(run, found.lines, min(now, max(state.st_mtime for state in states)))
         if lines:
-            names = [raw.file.path.name for raw in run]
+            names = [raw.file.name for raw in run]
             ends = [window.start + size for window, size in zip(windows, found.sizes, strict=True)]
             read = {**self._read, **dict(zip(names, ends, strict=True))}
             offset = self._open().append_packed(pack_mixed(lines, read), durable=False)
@@ -221,7 +225,7 @@ class Drain:
         halves = []
         for raw, state, window, size in zip(run, states, windows, found.sizes, strict=True):
             if size == len(window.data) or b"\n" in window.data[size:] or (size and window.more):
-                self._unfinished.pop(raw.file.path.name, None)
+                self._unfinished.pop(raw.file.name, None)
             elif (
                 os.fstat(raw.fd).st_size == state.st_size
             ):  # else its end may have come, and has its place among others
@@ -242,16 +246,16 @@ class Drain:
         """
         if file.number in self.ended:
             return Piece([data], len(data), False)
-        seen, since = self._unfinished.get(file.path.name, (-1, now))
+        seen, since = self._unfinished.get(file.name, (-1, now))
         if seen == size and not 0 <= now - since < UNFINISHED_S:
             return Piece([data], len(data), True)
-        self._unfinished[file.path.name] = (size, since if seen == size else now)
+        self._unfinished[file.name] = (size, since if seen == size else now)
         return Piece([], 0, False)
 
     def _write(self, file: RawFile, line: Line, piece: Piece) -> int:
         """Lines and the new position in one batch; the offset of the first line."""
         assert self._read is not None
-        name = file.path.name
+        name = file.name
         read = {**self._read, name: self._read.get(name, 0) + piece.size}
         offset = self._open().append_packed(pack_lines(line, piece.values, read), durable=False)
         self._read[name] = read[name]
@@ -261,7 +265,7 @@ class Drain:
         """Give up everything before the first line that begins at or after `floor`, and leave a marker."""
         assert self._read is not None
         target = floor + os.pread(fd, PART_BYTES_MAX, floor).find(b"\n") + 1
-        size = target - self._read.get(file.path.name, 0)
+        size = target - self._read.get(file.name, 0)
         marker = line._replace(dropped=size, data=text_of_drop(size))
         offset = self._write(file, marker, Piece([marker.data], size, False))
         self.dropped_bytes += size
@@ -277,10 +281,10 @@ class Drain:
         file.path.unlink(missing_ok=True)
         if file.stream == STDOUT:
             order_path(file.path).unlink(missing_ok=True)
-            self._orders.pop(file.path.name, None)
+            self._orders.pop(file.name, None)
         self._files = (0, [])
         for known in (self._read or {}, self._given_back, self._unfinished):
-            known.pop(file.path.name, None)
+            known.pop(file.name, None)
 
     # --- the journal -----------------------------------------------------------------------------------------------
 
@@ -291,7 +295,7 @@ class Drain:
                 last = reader.last_batch()
                 self._next_offset = reader.next_offset()
             known = decode_read(unpack(last.data)[-1]) if last else {}
-            self._read = {file.path.name: known.get(file.path.name, 0) for file in files}
+            self._read = {file.name: known.get(file.name, 0) for file in files}
         return self._read
 
     def _open(self) -> Journal:
@@ -324,10 +328,10 @@ class Drain:
 
     def retain(self, now: float) -> None:
         """Remove what is too old or too much; does nothing when it was done a moment ago with the same limits."""
-        since, at_bytes, limits = self._retained
-        grown = self.bytes - at_bytes > self._segment_bytes()
-        if grown or limits != self._keep() or not 0 <= now - since < RETAIN_EVERY_S:
-            self._retained = (now, self.bytes, self._keep())
+        since, until_bytes, logs, bytes_max = self._retained
+        changed = logs is not self.logs or bytes_max != self.bytes_max
+        if changed or self.bytes > until_bytes or not 0 <= now - since < RETAIN_EVERY_S:
+            self._retained = (now, self.bytes + self._segment_bytes(), self.logs, self.bytes_max)
             if (self.folder / "log").exists():
                 journal = self._open()
                 journal.keep = self._keep()

@@ -43,6 +43,7 @@ class RawFile(NamedTuple):
     path: Path
     number: int  # of the run
     stream: str
+    name: str  # the last part of the path
 
 
 @lru_cache(maxsize=20_000)
@@ -108,7 +109,8 @@ def _names_in(folder: str) -> list[str]:
 def raw_files(folder: Path) -> list[RawFile]:
     """The raw files in an instance's folder, those of older runs first."""
     stdio = f"{folder}/stdio"
-    return [RawFile(Path(stdio, name), number, SUFFIXES[name[-4:]]) for number, name in sorted(_raw_names(stdio))]
+    found = sorted(_raw_names(stdio))
+    return [RawFile(Path(stdio, name), number, SUFFIXES[name[-4:]], name) for number, name in found]
 
 
 def run_numbers(folder: Path) -> set[int]:

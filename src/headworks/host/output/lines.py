@@ -84,7 +84,7 @@ def pack_lines(first: Line, values: list[bytes], read: Mapping[str, int]) -> Pac
     marks: Headers = (("more", b""),) if first.continued else ()
     if first.dropped:
         marks = (("dropped", b"%d" % first.dropped),)
-    last = like._replace(value=values[-1], headers=(*like.headers, *marks, ("read", encode_read(read))))
+    last = Record(like.key, values[-1], (*like.headers, *marks, ("read", encode_read(read))), like.timestamp_ms)
     return pack_alike(values[:-1], like, last)
 
 
@@ -100,7 +100,7 @@ def pack_mixed(lines: Sequence[Line], read: Mapping[str, int]) -> PackedRecords:
 
 def encode_read(read: Mapping[str, int]) -> bytes:
     """`name:byte name:byte`; names are those of `files.py` and have neither blank nor colon."""
-    return " ".join(f"{name}:{position}" for name, position in read.items()).encode()
+    return " ".join([f"{name}:{position}" for name, position in read.items()]).encode()
 
 
 def decode_read(record: Record) -> dict[str, int]:

@@ -55,6 +55,8 @@ QUIET_EVERY_S = 0.2  # … and so often while it is not
 BURST_S = 0.01  # after so much work without a pause comes a pause as long as the work
 PAUSE_S_MAX = 0.05
 QUIET_PAUSE = 4  # … and so many times as long when nothing is urgent
+STEADY_ROUNDS, STEADY_PAUSE_S = 8, 0.02  # after so many rounds without such a pause, instances share a round
+GATHER_S = 0.05  # … which follows so long after the last one
 FIRST_LOOK_S = 0.2  # new output is noticed at once; what was there before can wait until a thousand starts are over
 RETRY_S = 1.0  # after a failure, and between looks at folders that cannot be watched
 OPEN_MIN, OPEN_MAX = 64, 2000  # journals held open, as far as the limit of open files allows
@@ -222,26 +224,39 @@ class Output:
     # --- the thread ------------------------------------------------------------------------------------------------
 
     def _run(self) -> None:
-        poll = select.poll()
+        poll, orders = select.poll(), select.poll()
+        orders.register(self._wake_read, select.POLLIN)
         poll.register(self._inotify.fd, select.POLLIN)
         poll.register(self._wake_read, select.POLLIN)
-        busy_since = time.monotonic()
+        busy_since, rounds = time.monotonic(), 0
         while not self._closing:
             busy_s = time.monotonic() - busy_since
             if self._queue and busy_s > BURST_S:
                 urgent = self._behind or self._waiting
                 time.sleep(min(busy_s if urgent else busy_s * QUIET_PAUSE, PAUSE_S_MAX))
                 busy_since = time.monotonic()
+            if not self._queue and rounds >= STEADY_ROUNDS and not self._followed and not self._waiting:
+                orders.poll(GATHER_S * 1000)
+            idle_since = time.monotonic()
+            ready = dict(poll.poll(0 if self._queue else self._idle_ms()))
             if not self._queue:
-                poll.poll(self._idle_ms())
                 busy_since = time.monotonic()
-            self._take_orders()
-            self._take_notices()
+                rounds = rounds + 1 if busy_since - idle_since < STEADY_PAUSE_S else 0
+            if self._wake_read in ready:
+                self._take_orders()
+            if self._inotify.fd in ready:
+                self._take_notices()
             self._take_due(time.monotonic())
-            if self._queue and not self._closing:
-                instance = next(iter(self._queue))
-                del self._queue[instance]
-                self._visit(instance)
+            self._visit_until(busy_since + BURST_S)
+
+    def _visit_until(self, until: float) -> None:
+        """Look at those that wait now, each once, until this time or until an order comes."""
+        for _ in range(0 if self._closing else len(self._queue)):
+            instance = next(iter(self._queue))
+            del self._queue[instance]
+            self._visit(instance)
+            if self._orders or time.monotonic() > until:
+                return
 
     def _idle_ms(self) -> int | None:
         first = self._later.first()
@@ -254,10 +269,7 @@ class Output:
                 os.write(self._wake_write, b"\0")
 
     def _take_orders(self) -> None:
-        try:
-            os.read(self._wake_read, 65536)
-        except BlockingIOError:
-            return
+        os.read(self._wake_read, 65536)
         while self._orders:
             self._orders.popleft()()
 

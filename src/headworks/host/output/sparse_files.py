@@ -42,7 +42,10 @@ def data_from(fd: int, position: int) -> int:
 
 def read_to_hole(fd: int, position: int, size_max: int) -> bytes:
     """What is in a file from `position` on up to the next hole; one zero when that begins here."""
-    return os.pread(fd, min(size_max, max(1, os.lseek(fd, position, os.SEEK_HOLE) - position)), position)
+    data = os.pread(fd, size_max, position)
+    if b"\0" not in data:  # as in nearly all output
+        return data
+    return data[: max(1, os.lseek(fd, position, os.SEEK_HOLE) - position)]
 
 
 def end_of_gap(fd: int, position: int, data: bytes) -> int:

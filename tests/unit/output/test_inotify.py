@@ -1,0 +1,20 @@
+"""Notices of writes in folders."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+from headworks.host.inotify import Inotify
+
+
+def test_one_read_gives_all_notices_however_long_their_names_are(tmp_path: Path) -> None:
+    folders = [tmp_path / str(number) for number in range(600)]
+    with closing(Inotify()) as inotify:
+        numbers = set()
+        for folder in folders:
+            folder.mkdir()
+            numbers.add(inotify.watch(folder))
+            (folder / ("n" * 255)).touch()
+        assert inotify.read() == numbers
+        assert inotify.read() == set()
