@@ -114,8 +114,9 @@ class Collector:
                     pair.hung_up[stream] |= bool(event & select.EPOLLHUP)
                     due.add(pair)
             looked_at = due | self._stuck
-            self._hear_marks()
-            due = {pair for pair in looked_at if self._try(pair)}
+            due = self._look(looked_at)
+            if due and crowd_rest_s(looked_at) > REST_S_MAX:  # one of hundreds wrote just then: not all again for that
+                due = self._look(due)
             if not due:
                 least_s = STEADY_REST_S if looks >= STEADY_LOOKS else 0.0
                 most_s = max(REST_S_MAX, crowd_rest_s(looked_at) if self._boot_lives else 0.0)  # see `main`
@@ -124,6 +125,11 @@ class Collector:
             elif since := min(pair.unsure_since for pair in due):
                 time.sleep(min(max(SHORT_REST_S, time.monotonic() - since), REST_S_MAX))
         return False
+
+    def _look(self, pairs: set[Pair]) -> set[Pair]:
+        """Move what these have brought; which of them need another look at once."""
+        self._hear_marks()
+        return {pair for pair in pairs if self._try(pair)}
 
     def _rest(self, rest_s: float) -> None:
         """Let more come together, but answer boot: a start may wait for its FIFOs."""
