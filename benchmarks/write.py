@@ -28,7 +28,7 @@ def placed(page: str, name: str, command: str, printed: str) -> str:
 
 
 def main() -> None:
-    """Run, then write; a script that fails changes nothing."""
+    """Run, then write; a script that fails or only shows its help changes nothing."""
     names = sorted(path.stem for path in HERE.glob("*.py") if "argparse" in path.read_text())
     if len(sys.argv) < 2 or sys.argv[1] not in names:
         sys.exit(f"usage: python benchmarks/write.py {{{','.join(names)}}} [its options]")
@@ -37,7 +37,7 @@ def main() -> None:
         [sys.executable, HERE / f"{name}.py", *options], stdout=subprocess.PIPE, text=True, check=False
     )
     print(done.stdout)
-    if done.returncode:
+    if done.returncode or {"-h", "--help"} & set(options):
         sys.exit(done.returncode)
     command = " ".join(["python", f"benchmarks/{name}.py", *options])
     PAGE.write_text(placed(PAGE.read_text(), name, command, done.stdout))
