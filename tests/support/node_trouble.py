@@ -14,6 +14,7 @@ from functools import partial
 
 import psutil
 
+from headworks.host.boot_process import hello
 from support import exclusive, node_checker
 from support.cables import Cables
 from support.cli import Site
@@ -88,10 +89,12 @@ class Trouble:
         boot.wait()
 
     def kill_system(self, node: Site) -> None:
-        _process(node, "boot")
+        """Only beside a boot that answers: Linux kills one that was stopped beyond a lease, and one must live on."""
+        wait_for(lambda: hello(node.home), f"boot of {node.home} to answer")
         _process(node, "system").kill()
 
     def stop_boot(self, node: Site) -> None:
+        _process(node, "system")  # that starts the next one, if Linux kills this one for its leases
         self._stop(node, _process(node, "boot"))
 
     def stop_system(self, node: Site) -> None:
@@ -287,8 +290,13 @@ class ServerTrouble(AllTrouble):
 
 
 def _process(node: Site, name: str) -> psutil.Process:
-    """It may just be started again."""
-    return wait_for(lambda: psutil.Process(node.pid(name)), f"{name} of {node.home}")
+    """It may just be started again, while its pid file still names a zombie."""
+
+    def living() -> psutil.Process | None:
+        process = psutil.Process(node.pid(name))
+        return None if process.status() == psutil.STATUS_ZOMBIE else process
+
+    return wait_for(living, f"{name} of {node.home}")
 
 
 def _signal(processes: Iterable[psutil.Process], number: int) -> None:

@@ -84,7 +84,7 @@ def check(trouble: Trouble, series: list[Callable[[int], None]]) -> None:
     except AssertionError:
         for node in trouble.nodes:
             print(*node.hw("ps")[1:], *node.hw("node", "ls")[1:], sep="")
-            print(*(log.read_text()[-3000:] for log in node.home.glob("runtime/system/log")))
+            print(*(log.read_text()[-3000:] for log in node.home.glob("runtime/*/log") if log.is_file()))
         raise
     finally:
         trouble.end()
