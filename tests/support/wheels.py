@@ -17,6 +17,7 @@ from packaging.requirements import Requirement
 
 from support.tidy import ROOT
 
+PURE_WHEEL = "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
 OLDEST_PATCH = f"{sys.version_info.major}.{sys.version_info.minor}.0"  # that of Debian may need more packages than ours
 
 
@@ -56,14 +57,23 @@ def _add(requirements: Iterable[str], found: dict[str, Distribution], extras: It
 
 def _pack(package: Distribution, folder: Path) -> None:
     """pip accepts any name that fits this Python; what the wheel says of itself counts."""
-    lines = (package.read_text("WHEEL") or "").splitlines()
+    described = package.read_text("WHEEL")
+    lines = (described or PURE_WHEEL).splitlines()
     tag = next(tag for line in lines if line.startswith("Tag:") and (tag := line.split()[1]).startswith(("py3", "cp")))
-    name = f"{package.metadata['Name'].replace('-', '_')}-{package.version}-{tag}.whl"
-    with zipfile.ZipFile(folder / name, "w") as wheel:
+    name = f"{package.metadata['Name'].replace('-', '_')}-{package.version}"
+    with zipfile.ZipFile(folder / f"{name}-{tag}.whl", "w") as wheel:
+        if described is None:  # the pip of Debian 12 installs a package that has no wheel with its setup.py
+            fields = [f"Name: {package.metadata['Name']}", f"Version: {package.version}"]
+            fields += [f"Requires-Dist: {required}" for required in package.requires or ()]
+            wheel.writestr(f"{name}.dist-info/METADATA", "\n".join(["Metadata-Version: 2.1", *fields, ""]))
+            wheel.writestr(f"{name}.dist-info/WHEEL", PURE_WHEEL)
+            wheel.writestr(f"{name}.dist-info/RECORD", "")
         for file in package.files or ():
             if (
                 ".." not in file.parts
                 and "__pycache__" not in file.parts
+                and not file.parts[0].endswith(".egg-info")
+                and Path(str(file.locate())).exists()  # such a package lists the files of its sources
                 and file.name not in ("INSTALLER", "REQUESTED")
             ):
                 wheel.write(str(file.locate()), str(file))
