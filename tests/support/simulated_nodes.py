@@ -345,7 +345,7 @@ class SimulatedSystem:
         me = UnitHolder(node.name, f"{node.name}:{node.starts}")
         self.leases = UnitLeases(me, Store(node.link), self)
         self.leases.on_moved = self._apply_share
-        self._leased = LeasedStarts(self.leases.permit)
+        self._leased = LeasedStarts(self.leases.permit, self._has_begun)
         self._tasks: set[asyncio.Future[Any]] = set()
         self._begin(run(self, self.state))
         self._begin(self.leases.follow())
@@ -479,6 +479,10 @@ class SimulatedSystem:
             await self._leased.start(effect.run, partial(self._ask_boot, state, effect))
         else:
             await self._ask_boot(state, effect, None)
+
+    async def _has_begun(self, run: str) -> bool:
+        await asyncio.sleep(0.001)
+        return run in self.node.remembered
 
     async def _ask_boot(self, state: State, effect: a.Spawn, permit: StartPermit | None) -> None:
         boots, run = self.node.boots, state.instances[effect.instance].run

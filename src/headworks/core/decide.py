@@ -53,11 +53,12 @@ def pending_effects(state: State, names: Collection[str]) -> Iterator[Effect]:
 
     No list of open effects exists that could be lost: a run without a pid has to be spawned, a run whose stop is
     decided has to be ended. After a crash of the system process the same state gives the same effects with the same
-    ids, and each is carried out once.
+    ids, and each is carried out once. A run whose end boot is about to tell needs neither: boot may have forgotten it
+    when a slow request arrives, and would start it again.
     """
     for name in names:
         instance = state.instances.get(name)
-        if instance is None or instance.run is None:
+        if instance is None or instance.run is None or instance.run.is_over:
             continue
         run = instance.run
         if run.pid is None:

@@ -91,7 +91,7 @@ def _boot_seen(draft: Draft, event: e.BootSeen, now: Now) -> None:
         elif run.id in event.ended:
             put_instance(draft, instance, run=msgspec.structs.replace(run, is_over=True))
         elif (
-            run.pid is not None or run.stop_at is not None or run.platform_start != event.platform_start
+            run.pid is not None or run.stop_at is not None or run.is_over or run.platform_start != event.platform_start
         ):  # also one that was about to start when the machine lost power: it may have run
             if run.platform_start == event.restored_start and run.stop_at is None:
                 _stop_restored(draft, instance, run, now)

@@ -58,6 +58,17 @@ def test_a_run_that_was_withheld_is_a_start_that_waits(is_stopped: bool) -> None
         assert spawned(step(turn.state, [e.UnitLeased("a/w", 8)], now(1004))) == ["a/w#2"]
 
 
+@pytest.mark.parametrize("told", [e.RunEnded("a/t#1", Exit(code=0), 1.0), e.BootSeen(1, {})])
+def test_a_run_whose_end_boot_remembers_is_not_asked_for_again(told: e.Event) -> None:
+    """Also not if the next boot knows nothing of it, as on a full disk."""
+    state = step(node(TASK), [e.UnitLeased("a/t", 1, "n1:0")], now(1001)).state
+    asked = step(state, [], now(1010))
+    seen = step(asked.state, [e.BootSeen(1, {}, ("a/t#1",))], now(1011))
+    ended = step(seen.state, [told], now(1012))
+    assert spawned(asked) == ["a/t#1"] and not spawned(seen) and not spawned(ended)
+    assert ended.state.instances["a/t"].run is None
+
+
 def test_a_run_whose_lease_was_over_has_not_failed_and_starts_with_the_next_lease() -> None:
     state = step(node(WRITER), [e.UnitLeased("a/w", 7)], now(1001)).state
     state = step(state, [e.RunStarted("a/w#1", 5, 1001.0)], now(1001)).state

@@ -157,6 +157,10 @@ class BootConnection:
         except Error:
             return None
 
+    async def has_begun(self, run: str) -> bool:
+        """Whether boot has started a run, which may have ended since. Raises `Unavailable` while boot is away."""
+        return any(one["run"] == run for one in (await self.boot.call("list"))["runs"])
+
     async def gone(self, state: State) -> frozenset[str]:
         """Runs that live in this state, but have ended according to boot; none while boot is away."""
         if (alive := await self.alive()) is None:

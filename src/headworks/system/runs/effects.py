@@ -71,7 +71,7 @@ class EffectRunner:
         self._spec: PlatformSpec | None = None  # for which unwanted sockets were closed
         controller.on_commit.append(self._on_commit)
         self.permit: Callable[[str], Awaitable[StartPermit]]  # set by `start_permits.py`
-        self._leased = LeasedStarts(self._may_start)
+        self._leased = LeasedStarts(self._may_start, boot_connection.has_begun)
         self._permits: dict[str, StartPermit] = {}
         boot_connection.stops.command_of = self._stop_command
         boot_connection.on_seen += [self._renew, self._listeners.boot_seen]

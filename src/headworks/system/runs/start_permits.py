@@ -25,24 +25,34 @@ NO_NODE = "this home is not a node of its platform any more"
 class LeasedStarts:
     """Starts runs that need a lease, one after the other for each instance. After a new connection to boot a start is
     asked for again, perhaps while the first one still waits for the shared store. Both must come to the same: what was
-    put back is another run by now, and must not start any more.
+    put back is another run by now, and must not start any more. And what boot has started must not be put back, though
+    its answer was lost and the lease is over by now: its planned time would be run again.
+
+    `has_begun` asks boot whether it knows a run, and raises `Unavailable` while boot is away.
     """
 
-    def __init__(self, permit: Callable[[str], Awaitable[StartPermit]]) -> None:
-        self._permit = permit
+    def __init__(
+        self, permit: Callable[[str], Awaitable[StartPermit]], has_begun: Callable[[str], Awaitable[bool]]
+    ) -> None:
+        self._permit, self._has_begun = permit, has_begun
         self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)  # by instance
         self._put_back: dict[str, str] = {}  # by instance: its last run that was put back
+        self._permitted: dict[str, str] = {}  # by instance: its last run that may have reached boot
 
     async def start(self, run: str, begin: Callable[[StartPermit], Awaitable[None]]) -> None:
         """Call `begin` if the run may start."""
-        async with self._turns[instance_of(run)]:
-            if self._put_back.get(instance_of(run)) == run:
+        instance = instance_of(run)
+        async with self._turns[instance]:
+            if self._put_back.get(instance) == run:
                 return
+            if self._permitted.get(instance) == run and await self._has_begun(run):
+                return  # boot's events tell the loop
             try:
                 permit = await self._permit(run)
             except Unavailable:
                 self.put_back(run)
                 return
+            self._permitted[instance] = run
             await begin(permit)
 
     def put_back(self, run: str) -> None:

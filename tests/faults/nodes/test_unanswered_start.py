@@ -1,0 +1,60 @@
+"""Boot dies between a start and its answer, and then the node loses the lease: the run has begun all the same."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import signal
+
+from headworks.home import Layout
+from headworks.host.boot_process import start_boot
+from support import exclusive
+from support.cli import Site
+from support.machines import machines
+from support.waiting import wait_for
+
+APP = """
+version: 1
+app: shop
+release: "1"
+env: {{BEATS: {beats}}}
+tasks:
+  count:
+    command: [python3, -IS, beats.py, "0"]
+    node: any
+    trigger: {{every: 1s, missed: all, overlap: buffer_all}}
+"""
+
+
+def die_at(node: Site, point: str) -> None:
+    """The next boot of the node dies there."""
+    path = node.home / Layout.BOOT_SETTINGS
+    path.write_text(json.dumps({**json.loads(path.read_text()), "die_at": point}))
+
+
+def test_its_planned_time_is_not_run_again() -> None:
+    with machines("first", "edge") as (first, edge):
+        beats, app = first.root / "beats", first.root / "shop"
+        app.mkdir()
+        (app / "beats.py").write_text(exclusive.PROGRAM)
+        (app / "app.yaml").write_text(APP.format(beats=beats))
+        first.hw("node", "drain", "first").good()
+        die_at(edge, "after_record shop/count#1")
+        os.kill(edge.pid("boot"), signal.SIGKILL)
+        start_boot(edge.home)
+        die_at(edge, "")
+        store = first.pid("system")
+
+        with (edge.home / Layout.BOOT_STARTING).open() as starting:
+            fcntl.flock(starting, fcntl.LOCK_EX)  # the next boot has to wait
+            first.hw("deploy", str(app)).good()
+            wait_for(lambda: exclusive.lives(beats), "the first run")
+            os.kill(store, signal.SIGSTOP)
+            try:
+                wait_for(lambda: "shop/count" in edge.hw("events", "--kind", "LeaseLost").out, "the end of the lease")
+            finally:
+                os.kill(store, signal.SIGCONT)
+
+        wait_for(lambda: len(exclusive.lives(beats)) > 2, "the next runs")
+        assert not exclusive.repeated(exclusive.lives(beats), "count")
