@@ -21,25 +21,31 @@ from typing import Self
 
 OUT = Path("build/tests")  # in the project
 END_GRACE_S = 30
+FAILURE_LINES, LINE_LENGTH = 8, 300  # what is repeated of each failure after the last stage
 NO_TESTS = 5  # exit code of pytest when it found none to run
 
 
 @dataclass(slots=True)
 class Result:
-    """What came of a stage. `problems`: reasons to fail beside failed tests. `unproven`: files with tests that did not
-    pass.
+    """What came of a stage. `failures`: of each failed test its name and the end of its report. `problems`: reasons to
+    fail beside failed tests. `unproven`: files with tests that did not pass.
     """
 
     passed: int = 0
-    failed: int = 0
+    failures: list[str] = field(default_factory=list)
     skipped: list[str] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
     unproven: set[str] = field(default_factory=set)
 
+    @property
+    def failed(self) -> int:
+        """How many tests have failed."""
+        return len(self.failures)
+
     def add(self, part: Result) -> None:
         """Add what came of a part."""
         self.passed += part.passed
-        self.failed += part.failed
+        self.failures += part.failures
         self.skipped += part.skipped
         self.problems += part.problems
         self.unproven |= part.unproven
@@ -142,12 +148,19 @@ def read(report: Path) -> Result:
             words = (case.get("classname") or case.get("name") or "").split(".")
             result.unproven |= {"/".join(words[: last + 1]) + ".py" for last in range(len(words))}
         if outcomes & {"failure", "error"}:
-            result.failed += 1
+            result.failures.append(_failure(case))
         elif "skipped" in outcomes:
             result.skipped.append(f"{case.get('classname')}.{case.get('name')}")
         else:
             result.passed += 1
     return result
+
+
+def _failure(case: ET.Element) -> str:
+    """The name of a failed test, pytest's message, and where it was raised."""
+    found = next(child for child in case if child.tag in {"failure", "error"})
+    lines = [*found.get("message", "").splitlines()[:FAILURE_LINES], *(found.text or "").splitlines()[-1:]]
+    return "\n    ".join([f"{case.get('classname')}.{case.get('name')}", *(line[:LINE_LENGTH] for line in lines)])
 
 
 def end_left_behind(mark: str) -> list[str]:

@@ -103,6 +103,7 @@ NIGHTLY = {
     "PROGRAM_STARTS": "all",
 }
 NIGHTLY_PATIENCE = 60
+FAILURES_SHOWN = 20
 SEEDS_A_DAY = 100_000
 
 
@@ -132,6 +133,8 @@ def summary(total: Result) -> int:
         total.problems += [
             f"skipped without being named in tests/skips.txt: {name}" for name in unexpected(total.skipped)
         ]
+    for failure in total.failures[:FAILURES_SHOWN]:  # their own output may be thousands of lines above
+        print(f"FAILURE {failure}")
     for problem in total.problems:
         print(f"PROBLEM {problem}")
     print(total, flush=True)

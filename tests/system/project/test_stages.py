@@ -76,12 +76,21 @@ def test_tests_can_send_ctrl_c_also_in_the_background(stages: ModuleType) -> Non
 def test_fails_when_a_test_fails_or_its_setup_does(stages: ModuleType, capfd: pytest.CaptureFixture[str]) -> None:
     write(
         stages,
-        "def test_a(): assert 0\n"
-        "@pytest.fixture\ndef broken(): assert 0\n"
+        "def test_a(): assert 0, 'too few'\n"
+        "@pytest.fixture\ndef broken(): raise OSError('no room')\n"
         "def test_b(broken): pass\ndef test_c(): pass\n",
     )
     assert stages.main([]) == 1
-    assert last_line(capfd) == "1 passed, 2 failed, 0 skipped"
+    assert capfd.readouterr().out.splitlines()[-8:] == [
+        "FAILURE tests.wire.test_it.test_a",
+        "    AssertionError: too few",
+        "    assert 0",
+        "    tests/wire/test_it.py:2: AssertionError",
+        "FAILURE tests.wire.test_it.test_b",
+        '    failed on setup with "OSError: no room"',
+        "    tests/wire/test_it.py:4: OSError",
+        "1 passed, 2 failed, 0 skipped",
+    ]
 
 
 def test_fails_when_a_stage_runs_no_test(stages: ModuleType) -> None:
