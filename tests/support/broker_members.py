@@ -88,12 +88,12 @@ class Play:
     def wait(self, ms: int) -> None:
         """Let time pass, and call `tick` when the group wants it."""
         end_ms = self.now_ms + ms
-        while (due_ms := self.group.due_ms(self.now_ms)) is not None and due_ms <= end_ms:
-            before = self.now_ms, self.group.due_ms(self.now_ms)
+        while (due_ms := self.group.due_ms()) is not None and due_ms <= end_ms:
+            before = self.now_ms, self.group.due_ms()
             self.now_ms = max(self.now_ms, due_ms)
             self.group.tick(self.now_ms)
             self.collect()
-            following = self.group.due_ms(self.now_ms)
+            following = self.group.due_ms()
             assert following is None or following > self.now_ms, f"it would ring for ever: {before}"
         self.now_ms = end_ms
 

@@ -145,7 +145,7 @@ def test_the_last_one_leaves() -> None:
     assert play.group.delete() == error_codes.NON_EMPTY_GROUP
     assert play.leave(one.member) == error_codes.NONE
     assert play.leave(one.member) == error_codes.UNKNOWN_MEMBER
-    assert (play.group.state, play.group.due_ms(play.now_ms)) == (GroupState.EMPTY, None)
+    assert (play.group.state, play.group.due_ms()) == (GroupState.EMPTY, None)
     assert play.group.delete() == error_codes.NONE
 
 

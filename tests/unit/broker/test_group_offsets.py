@@ -7,6 +7,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from headworks.streams.broker.group_coordinator import GroupCoordinator
 from headworks.streams.broker.pending_request import handlers_of
 from headworks.streams.broker.server.event_loop import EventLoop, Timer
@@ -45,11 +47,21 @@ class _Client:
         return {(topic.name, one.number): one.offset for topic in found.topics for one in topic.partitions}
 
     def join(self, session_ms: int, member: str = "") -> Any:
-        protocol = JoinGroup.Request.Protocol(name="range", metadata=b"")
-        request = JoinGroup.Request(
-            group="g", session_timeout_ms=session_ms, member=member, protocol_type="consumer", protocols=[protocol]
+        return self.ask(JoinGroup, _join_request(session_ms, member))
+
+    def join_later(self, answer: Callable[[Any], None]) -> None:
+        """Join as old clients do, without asking for an id first. The answer comes when the group begins."""
+        pending: Any = SimpleNamespace(
+            request=_join_request(30_000), version=3, client="c", connection=self._connection, answer=answer
         )
-        return self.ask(JoinGroup, request)
+        self._methods[JoinGroup](pending)
+
+
+def _join_request(session_ms: int, member: str = "") -> JoinGroup.Request:
+    protocol = JoinGroup.Request.Protocol(name="range", metadata=b"")
+    return JoinGroup.Request(
+        group="g", session_timeout_ms=session_ms, member=member, protocol_type="consumer", protocols=[protocol]
+    )
 
 
 def test_a_commit_that_is_on_its_way_to_the_disk_does_not_outlive_its_topic(tmp_path: Path) -> None:
@@ -105,4 +117,28 @@ def test_a_new_group_does_not_lose_its_timer_to_a_deleted_one_of_its_name(tmp_pa
         loop.ring(500)
         loop.ring(1000)
         assert client.join(1000, second.member).error == error_codes.UNKNOWN_MEMBER, "its time was over"
+    loop.close()
+
+
+class _RunningClock(_Clock):
+    """Each reading takes a millisecond."""
+
+    def now_ms(self) -> int:  # type: ignore[override]
+        self.now += 1
+        return self.now - 1
+
+
+@pytest.mark.parametrize("late_ms", range(8))
+def test_a_new_group_begins_though_its_wait_ends_between_two_readings_of_the_clock(
+    tmp_path: Path, late_ms: int
+) -> None:
+    """The second member moves the end of the wait a little behind the timer of the first."""
+    loop, answers = _RunningClock(), list[Any]()
+    with Log.open(tmp_path) as log:
+        groups = GroupCoordinator(log, loop)
+        for _ in range(2):
+            _Client(groups).join_later(answers.append)
+        loop.ring(loop.planned[0][0] + late_ms)
+        loop.ring(1000)
+        assert [one.generation for one in answers] == [1, 1]
     loop.close()

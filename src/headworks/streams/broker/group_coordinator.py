@@ -234,7 +234,7 @@ class GroupCoordinator:
 
     def _arm(self, group: ConsumerGroup) -> None:
         """Wake the group when it wants to. A timer that rings too early does no harm."""
-        due_ms = group.due_ms(self._loop.now_ms())
+        due_ms = group.due_ms()
         set_ms, timer = self._timers.get(group.name, (None, None))
         if due_ms is None or (set_ms is not None and set_ms <= due_ms):
             return

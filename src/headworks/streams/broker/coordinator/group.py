@@ -103,7 +103,7 @@ class ConsumerGroup(Struct):
     changed: bool = False
     empty_since_ms: int = 0
     _answers: list[tuple[Any, Any]] = field(default_factory=list)
-    _gather_from_ms: int = 0
+    _gather_from_ms: int = 0  # until then a new group waits for more members; 0 once it has seen that time pass
     _gather_until_ms: int = 0
 
     def take_answers(self) -> list[tuple[Any, Any]]:
@@ -280,7 +280,7 @@ class ConsumerGroup(Struct):
         if self.state is not GroupState.PREPARING:
             patience_ms = max(member.rebalance_ms for member in self.members.values())
             self._gather_until_ms = now_ms + patience_ms
-            self._gather_from_ms = now_ms + self.settle_ms if self.state is GroupState.EMPTY else now_ms
+            self._gather_from_ms = now_ms + self.settle_ms if self.state is GroupState.EMPTY else 0
         elif new and now_ms < self._gather_from_ms:
             self._gather_from_ms = min(now_ms + self.settle_ms, self._gather_until_ms)
         self._happened(GroupEvent.CHANGED)
@@ -290,6 +290,7 @@ class ConsumerGroup(Struct):
         """Begin the next generation if all members are there, or if time is over."""
         if self.state is not GroupState.PREPARING or now_ms < self._gather_from_ms:
             return
+        self._gather_from_ms = 0
         complete = not self.awaited and all(
             member.joining is not None or member.gone for member in self.members.values()
         )
@@ -482,12 +483,12 @@ class ConsumerGroup(Struct):
                 self._remove(member, now_ms)
         self._gather(now_ms)
 
-    def due_ms(self, now_ms: int) -> int | None:
-        """When `tick` has something to do; None = never."""
+    def due_ms(self) -> int | None:
+        """When `tick` has something to do, which may be past already; None = never."""
         times = [*self.expected.values()]
         times += [member.deadline_ms for member in self.members.values() if member.joining is member.syncing is None]
         if self.state in {GroupState.PREPARING, GroupState.COMPLETING}:
             times.append(self._gather_until_ms)
-        if self.state is GroupState.PREPARING and self._gather_from_ms > now_ms:
+        if self.state is GroupState.PREPARING and self._gather_from_ms:
             times.append(self._gather_from_ms)
         return min(times, default=None)
