@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Iterator
+from functools import partial
 
 import pytest
 
@@ -22,6 +23,7 @@ CHUNKS = 2
 ANY = NodeChoice()
 BUSY_S, QUIET_S = 90.0, 60.0
 GONE_S = 6.0  # then the leader moves what a node has
+KINDS = "system", "boot", "answer", "freeze", "off", "link", "link", "store", "lose", "full", "move", "move"
 ALL = Every(every_s=5.0, missed="all", overlap="buffer_all")
 UNITS = {
     unit.full_name: unit
@@ -72,7 +74,7 @@ class Trouble:
             self._something()
         self.world.deaths = 0.0
         for name, node in self.world.nodes.items():
-            node.link.loses, node.is_full = 0.0, False
+            node.link.loses, node.is_full, node.after_start = 0.0, False, None
             self.world.reconnect(name)
             node.power_on()
         await asyncio.sleep(QUIET_S)
@@ -81,21 +83,21 @@ class Trouble:
     def _something(self) -> None:
         rng, name = self.random, self.random.choice(self.world.names)
         node = self.world.nodes[name]
-        what = rng.choice(("system", "boot", "freeze", "off", "link", "link", "store", "lose", "full", "move", "move"))
+        what = rng.choice(KINDS)
         if what == "system":
             node.kill_system(rng.choice((None, None, 8.0)))
         elif what == "boot":
-            node.kill_boot()
+            node.kill_boot(rng.choice((0.0, 1.0)))
+        elif what == "answer":
+            node.after_start = partial(self._lose_answer, name)
         elif what == "freeze":
             node.freeze_boot(rng.choice((0.5, 4.0, 12.0)))
         elif what == "off":
             node.power_off()
             self.world.later(rng.choice((2.0, 12.0)), node.power_on)
         elif what in ("link", "store"):
-            names = [name] if what == "link" else list(self.world.names)
-            for each in names:
-                self.world.nodes[each].link.is_down = True
-                self.world.later(rng.choice((0.3, 4.0, 15.0)), lambda each=each: self.world.reconnect(each))
+            for each in [name] if what == "link" else self.world.names:
+                self._cut(each)
         elif what == "full":
             node.is_full = True
             self.world.later(rng.choice((1.5, 4.0, 9.0, 20.0)), lambda: setattr(node, "is_full", False))
@@ -103,6 +105,17 @@ class Trouble:
             node.link.loses = rng.choice((0.0, 0.3))
         else:
             self.world.move(rng.choice(list(UNITS)), name)
+
+    def _cut(self, name: str) -> None:
+        self.world.nodes[name].link.is_down = True
+        self.world.later(self.random.choice((0.3, 4.0, 15.0)), partial(self.world.reconnect, name))
+
+    def _lose_answer(self, name: str) -> None:
+        """Boot has just started a run, and the system process does not learn of it."""
+        node = self.world.nodes[name]
+        self.random.choice((node.kill_system, partial(node.kill_boot, 1.0), partial(node.kill_boot, 7.0)))()
+        if self.random.random() < 0.5:
+            self._cut(name)
 
     async def _lead(self) -> None:
         """Move units away from nodes that are gone, or have given them up."""

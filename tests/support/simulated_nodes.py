@@ -205,7 +205,9 @@ class SimulatedNode:
         self.share: dict[str, Here] = {}
         self.system: SimulatedSystem | None = None
         self.is_frozen = False
+        self.is_away = False  # boot has died, and the next one does not answer yet
         self.is_full = False  # its disk
+        self.after_start: Callable[[], None] | None = None  # happens once, between a start and its answer
 
     # --- lives and deaths
 
@@ -236,16 +238,20 @@ class SimulatedNode:
             self._over(process, Exit(signal="KILL"), tell=False)
         self.remembered = {}
 
-    def kill_boot(self) -> None:
+    def kill_boot(self, away_s: float = 0.0) -> None:
         """kill -9 of boot: Linux kills what has a lease, the next boot adopts the others and knows all ends."""
-        self.is_frozen, self.boots = False, self.boots + 1
+        self.is_frozen, self.is_away, self.boots = False, True, self.boots + 1
         for process in self.remembered.values():
             if process.until:
                 self._over(process, Exit(known=False), tell=False)
         if self.system is not None:
-            self.system.begun.clear()
-            self.system.mail(e.BootLost(), self.seen())
-            self.system.mail(*self.ends())
+            self.system.mail(e.BootLost())
+        self.world.later(away_s, lambda boots=self.boots: boots == self.boots and self._boot_answers())
+
+    def _boot_answers(self) -> None:
+        self.is_away = False
+        if self.system is not None:
+            self.system.connect()
 
     def freeze_boot(self, for_s: float) -> None:
         """SIGSTOP, and SIGCONT later."""
@@ -283,6 +289,9 @@ class SimulatedNode:
             if lasts_s < 1e6:
                 self.world.later(lasts_s, lambda: self._over(known, Exit(code=code)))
             self._watch_lease(known)
+            if (happen := self.after_start) is not None:
+                self.after_start = None
+                happen()
         self._tell(e.RunStarted(run_id, 100, known.started_at + self.ahead_s))
 
     def end(self, run_id: str, signal: str | None) -> None:
@@ -325,7 +334,7 @@ class SimulatedNode:
         return e.RunEnded(process.run, process.exit, ran_s, lease_is_over=process.lease_is_over)
 
     def _tell(self, *events: e.Event) -> None:
-        if self.system is not None:
+        if self.system is not None and not self.is_away:
             self.system.mail(*events)
 
 
@@ -335,9 +344,8 @@ class SimulatedSystem:
     def __init__(self, node: SimulatedNode) -> None:
         self.node, self.world = node, node.world
         self.state: State = with_derived(codec.decode_state(sorted(node.disk.items())))
-        self._events: list[e.Event] = [node.seen(), *node.ends()]
+        self._events: list[e.Event] = []
         self._arrived = asyncio.Event()
-        self._arrived.set()
         self.begun: set[str] = set()
         self.stuck = asyncio.Event()
         self._was_blind = False
@@ -347,6 +355,7 @@ class SimulatedSystem:
         self.leases.on_moved = self._apply_share
         self._leased = LeasedStarts(self.leases.permit, self._has_begun)
         self._tasks: set[asyncio.Future[Any]] = set()
+        self.connect()
         self._begin(run(self, self.state))
         self._begin(self.leases.follow())
         self._awaited = self._join()
@@ -363,6 +372,17 @@ class SimulatedSystem:
         for work in (members.stay_alive(), members.follow(NODES), members.follow(ALIVE), awaited.follow()):
             self._begin(work)
         return awaited
+
+    def connect(self) -> None:
+        """As `system/boot/connection.py`: the ends that boot remembers come a moment after its list."""
+
+        async def hear_ends() -> None:
+            await asyncio.sleep(self.node.random.uniform(0.0, 0.02))
+            self.mail(*self.node.ends())
+
+        self.begun.clear()
+        self.mail(self.node.seen())
+        self._begin(hear_ends())
 
     def kill(self) -> None:
         for task in list(self._tasks):
@@ -475,13 +495,22 @@ class SimulatedSystem:
         unit = state.unit(effect.instance)
         if unit is None:
             self.mail(e.RunEnded(effect.run, Exit(cause="spawn", detail="it is not in the configuration any more")))
-        elif unit.leased:
-            await self._leased.start(effect.run, partial(self._ask_boot, state, effect))
-        else:
-            await self._ask_boot(state, effect, None)
+            return
+        try:
+            if unit.leased:
+                await self._leased.start(effect.run, partial(self._ask_boot, state, effect))
+            else:
+                await self._ask_boot(state, effect, None)
+        except Unavailable:
+            self.begun.discard(effect.id)
+
+    def _check_boot(self, boots: int) -> None:
+        if self.node.is_away or self.node.boots != boots:
+            raise Unavailable("the connection to boot is lost")
 
     async def _has_begun(self, run: str) -> bool:
         await asyncio.sleep(0.001)
+        self._check_boot(self.node.boots)
         return run in self.node.remembered
 
     async def _ask_boot(self, state: State, effect: a.Spawn, permit: StartPermit | None) -> None:
@@ -489,13 +518,13 @@ class SimulatedSystem:
         await asyncio.sleep(self.node.random.uniform(0.0, 0.01))
         while self.node.is_frozen and self.node.boots == boots:
             await asyncio.sleep(0.05)
-        if self.node.boots != boots:
-            return  # the connection is lost, and the loop asks the next boot
+        self._check_boot(boots)
         if permit is not None and 0 < permit.until <= self.world.now:
             self._leased.put_back(effect.run)
             self.mail(e.StartWithheld(effect.run, "its lease was over before it could start"))
             return
         self.node.spawn(effect.run, run, permit, is_blind=self._was_blind)
+        self._check_boot(boots)
 
 
 @dataclass
