@@ -38,10 +38,17 @@ class Life(NamedTuple):
     last: float
 
 
-def lives(file: Path) -> list[Life]:
-    """All runs, in the order in which they began."""
+def lines(file: Path, start: int = 0) -> list[str]:
+    """What was written since the file had this size, without a last line that is just being written."""
+    with file.open("rb") as opened:
+        opened.seek(start)
+        return opened.read().decode().split("\n")[:-1]
+
+
+def lives(file: Path, start: int = 0) -> list[Life]:
+    """All runs, in the order in which they began; or what they have written since the file had this size."""
     found: dict[tuple[str, ...], list[float]] = defaultdict(list)
-    for line in file.read_text().split("\n")[:-1]:  # the last one may just be written
+    for line in lines(file, start):
         *what, at = line.split()
         found[tuple(what)].append(float(at))
     runs = (Life(*what[:4], int(what[4]), min(at), max(at)) for what, at in found.items())  # type: ignore[misc]

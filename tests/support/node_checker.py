@@ -122,8 +122,8 @@ def deploy(machine: Site, root: Path, app: str = "shop", release: str = "1") -> 
     machine.hw("deploy", str(folder)).good()
 
 
-def notes(root: Path) -> list[Note]:
-    lines = (line.split() for line in (root / "notes").read_text().split("\n")[:-1])
+def notes(root: Path, start: int = 0) -> list[Note]:
+    lines = map(str.split, exclusive.lines(root / "notes", start))
     return [Note(kind, unit, home, key, float(began), float(at)) for kind, unit, home, key, began, at in lines]
 
 
@@ -132,13 +132,14 @@ def until_all_run(root: Path, nodes: Sequence[Site]) -> None:
     On a busy machine tasks need long for the times that have piled up, so only a standstill counts as a failure.
     """
     since, planned = now(), datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    beaten, noted = ((root / name).stat().st_size for name in ("beats", "notes"))  # the files only grow
 
     def reached(before: dict[str, str]) -> dict[str, str]:
         """The planned time that each task has reached."""
-        recent = [one for one in exclusive.lives(root / "beats") if one.last > since]
+        recent = [one for one in exclusive.lives(root / "beats", beaten) if one.last > since]
         times = {one.unit: one.nominal_at for one in recent}
         living = {unit for unit, at in times.items() if unit in WRITERS or at > min(planned, before.get(unit, ""))}
-        storing = {one.home for one in notes(root) if one.began > since and one.key.startswith("/shared")}
+        storing = {one.home for one in notes(root, noted) if one.began > since and one.key.startswith("/shared")}
         missing = {*WRITERS, *TASKS, *(str(node.home) for node in nodes)} - living - storing
         assert not missing, missing
         return {unit: times[unit] for unit in TASKS}
