@@ -19,6 +19,7 @@ from headworks.streams.address import first_port
 
 FIRST, PORTS = 10_000, 10_000
 OF_DOCS = (18_480, 18_481)  # examples of the manual listen there
+UNSAFE = 10_080  # the only one of these to which browsers refuse to connect
 _asked = count(os.getpid() * 40)
 
 
@@ -28,7 +29,7 @@ def free_port() -> int:
     """
     for _ in range(PORTS):
         port = FIRST + next(_asked) % PORTS
-        if port not in OF_DOCS and _reserve(port):
+        if port not in (*OF_DOCS, UNSAFE) and _reserve(port):
             return port
     raise AssertionError("there is no free port")
 
