@@ -101,6 +101,7 @@ NIGHTLY = {
     "FOREIGN_TESTS_S": "7200",
     "CONSOLE_BEHIND_NGINX": "1",
     "PROGRAM_STARTS": "all",
+    "PYTEST_TIMEOUT": "14400",  # for each test that names no limit of its own: many outgrow that of every day
 }
 NIGHTLY_PATIENCE = 60
 FAILURES_SHOWN = 20

@@ -57,7 +57,7 @@ def test_an_exclusive_service_that_ends_on_a_full_disk_comes_back_on_another_nod
 
 
 @pytest.mark.nightly
-@pytest.mark.timeout(3600)
+@pytest.mark.timeout(3600 + 20 * ROUNDS)
 @pytest.mark.parametrize("store", ["first", "postgresql"])
 def test_the_same_with_all_other_faults_and_restored_backups(store: str) -> None:
     with ExitStack() as closing:

@@ -175,6 +175,14 @@ def test_a_small_night_runs_the_same_tests_in_the_sizes_of_every_day(
     assert stages.main(["wire", "--nightly"]) == 1
 
 
+def test_a_test_may_take_longer_at_night(stages: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("PYTEST_TIMEOUT", raising=False)
+    with (stages.ROOT / "pytest.ini").open("a") as settings:
+        settings.write("timeout = 0.2\n")
+    write(stages, "def test_a(): time.sleep(1)\n")
+    assert [stages.main(["wire"]), stages.main(["wire", "--nightly"])] == [1, 0]
+
+
 def test_fails_in_ci_when_fewer_tests_run_than_must(stages: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
     write(stages, "def test_a(): pass\ndef test_known(): pytest.skip('x')\n")
     few, enough = stages.Stage("wire", 1, tests_min=2), stages.Stage("wire", 1, tests_min=1)
