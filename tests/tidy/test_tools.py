@@ -24,6 +24,7 @@ def must_pass(done: subprocess.CompletedProcess[str]) -> None:
         pytest.fail("\n".join([*lines[:LINES_MAX], *lines[LINES_MAX:][-1:]]), pytrace=False)
 
 
+@pytest.mark.long
 def test_types() -> None:
     must_pass(run("mypy"))
 
