@@ -22,6 +22,7 @@ WRITER = "headworks.schema-registry"
 AGAIN_S = 0.2
 WAIT_MS = 1000
 LOOK_S = 0.01
+UNKNOWN_ERROR = "kafka_-1"  # Apache Kafka may answer so to a commit while another registry takes over
 
 
 class StoredRegistry:
@@ -73,12 +74,10 @@ class StoredRegistry:
             while True:
                 try:
                     return self._try_to_write(change)
-                except Unavailable:  # whether it was stored is seen when the client asks again
+                except Error as error:  # another registry took over, the broker has forgotten the id, or it is away
                     self._give_up()
-                    raise
-                except Error:  # another registry took over, or the broker has forgotten the id
-                    self._give_up()
-                    if time.monotonic() > until:
+                    is_away = isinstance(error, Unavailable) and error.code != UNKNOWN_ERROR
+                    if is_away or time.monotonic() > until:  # whether it was stored is seen when the client asks again
                         raise
                 time.sleep(random.uniform(0, AGAIN_S))  # so that one of them gets done
 

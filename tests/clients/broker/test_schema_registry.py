@@ -9,6 +9,7 @@ import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -29,6 +30,7 @@ from headworks.errors import Refused
 from headworks.schema_registry.server import RegistryServer
 from headworks.schema_registry.topic import StoredRegistry
 from headworks.streams.client.connect import connect
+from support.broker_server import Running
 from support.ports import free_port
 
 AVRO = {"type": "record", "name": "order", "fields": [{"name": "pieces", "type": "int"}]}
@@ -241,6 +243,29 @@ def test_two_registries_give_no_id_twice(address: str) -> None:
         ids = list(pool.map(register, range(12)))
         assert sorted(ids) == list(range(1, 13))
         assert one.ask("GET", "/subjects") == other.ask("GET", "/subjects")
+
+
+FAILS_ONCE = """
+from headworks.streams.broker.coordinator.transaction import Transaction
+def end(*_, real=Transaction.end, **__):
+    Transaction.end = real
+    return -1, False
+Transaction.end = end
+"""
+
+
+def test_a_commit_that_a_cluster_answers_with_an_unknown_error_is_made_again(short_path: Path) -> None:
+    """As Apache Kafka seldom does when two registries write. For librdkafka that transaction has failed."""
+    (short_path / "sitecustomize.py").write_text(FAILS_ONCE)
+    broker = Running(short_path, env={"PYTHONPATH": str(short_path)})
+    broker.start()
+    try:
+        with registered(f"kafka://{broker.address}", "_failed") as registry:
+            assert registry.ask("POST", "/subjects/a/versions", {"schema": '"int"'}) == (200, {"id": 1})
+            assert registry.ask("GET", "/subjects/a/versions") == (200, [1])
+    finally:
+        broker.end()
+    assert "Error in sitecustomize" not in broker.errors()
 
 
 def test_nonsense_gets_an_answer(broker: Any) -> None:

@@ -202,16 +202,21 @@ class ClusterTransactions(ClusterProducer):
         After a node has died, librdkafka sometimes waits for ever in spite of that. Then this producer is given up.
         """
 
-        def step() -> None:
+        def step() -> Error | None:
+            """The result is an error that no repetition can mend: the transaction has failed."""
             try:
                 self._is_stuck = self._is_stuck or not returns(partial(work, timeout_s), timeout_s + OVERDUE_S)
             except KafkaException as error:
                 known: KafkaError = error.args[0]
                 if known.retriable():
                     raise Unavailable(self._reports.away or f"cannot {what}: {known.str()}") from error
+                if known.txn_requires_abort():
+                    return self._ours(known, what)
                 raise self._ours(known, what) from error
+            return None
 
-        self._client.persist(step)
+        if (failure := self._client.persist(step)) is not None:
+            raise failure
         if self._is_stuck:
             raise Unavailable(f"cannot {what}: no answer in time", code="broker_away")
 
