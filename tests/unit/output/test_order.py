@@ -194,3 +194,34 @@ def test_lines_keep_their_order_at_whatever_moment_of_a_step_they_come(
         drain(home)
         assert b"".join(line.data for line in read_logs(home)) == (b"abcdef" if waiting else b"abdef"), moment
     assert moment > 4
+
+
+def half_moved(home: Path, first: int) -> Path:
+    """The collector has recorded the order of three lines, and moved one stream. Returned is the file of the other."""
+    write(home, [(0, b"a\n"), (1, b"b\n")])
+    drain(home)
+    write(home, [(first, b"c\n"), (1 - first, b"d\n"), (first, b"e\n")], step_s=0.0)
+    stdio = prepare(home, f"{NAME}#1")
+    other = (stdio.stdout, stdio.stderr)[1 - first]
+    os.truncate(other, 2)
+    return other
+
+
+@pytest.mark.parametrize("first", [0, 1], ids=["stdout", "stderr"])
+def test_lines_wait_for_the_stream_that_the_collector_moves_second(tmp_path: Path, first: int) -> None:
+    other = half_moved(tmp_path, first)
+    found = Drain(folder_of(tmp_path, NAME), NAME, Logs())
+    for _ in range(3):
+        step = found.step(NOW)
+        assert step.more or step.wait_s
+    found.close()
+    with other.open("ab") as file:
+        file.write(b"d\n")
+    drain(tmp_path)
+    assert b"".join(line.data for line in read_logs(tmp_path)) == b"abcde"
+
+
+def test_lines_do_not_wait_for_ever_for_bytes_that_a_full_disk_has_lost(tmp_path: Path) -> None:
+    half_moved(tmp_path, 0)
+    drain(tmp_path)
+    assert b"".join(line.data for line in read_logs(tmp_path)) == b"abce"

@@ -34,7 +34,7 @@ from headworks.host.output.lines import (
     text_of_drop,
 )
 from headworks.host.output.sparse_files import end_of_gap, punch, read_to_hole
-from headworks.host.output.stream_order import END, Order, Window, arrange, order_path
+from headworks.host.output.stream_order import END, Order, Window, arrange, last_change, order_path
 from headworks.model.specs import Logs
 from headworks.streams.log.journal import Journal, Keep
 from headworks.streams.log.journal_reader import JournalReader
@@ -43,6 +43,7 @@ from headworks.streams.log.record_batch import unpack
 PUNCH_BYTES = 8 * 1024 * 1024  # read bytes are punched out in pieces of this size
 RETAIN_EVERY_S = 3600.0
 UNFINISHED_S = 1.0  # an incomplete line is stored after this time without a new byte
+MOVE_S_MAX = 1.0  # bytes that do not come so long after their order was recorded are lost, as on a full disk
 SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX = 1024 * 1024, 16 * 1024 * 1024
 
 
@@ -90,7 +91,7 @@ class Drain:
         for _, group in groupby(files, attrgetter("number")):
             run = [Raw(file, os.open(file.path, os.O_RDWR | os.O_CLOEXEC)) for file in group]
             try:
-                states = [os.fstat(raw.fd) for raw in reversed(run)][::-1]  # stdout first: see `_move_run`
+                states = [os.fstat(raw.fd) for raw in run]
                 lines += self._move_run(run, states, now, wanted)
                 for file, fd in run:
                     self._give_back(fd, file.name)
@@ -115,9 +116,7 @@ class Drain:
         return is_new and not os.path.exists(f"{self.folder}/log")
 
     def _move_run(self, run: list[Raw], states: list[os.stat_result], now: float, wanted: bool) -> list[Line]:
-        """Move a piece of what one run wrote: of both streams together when both have something new. `states` were
-        taken from the last file to the first.
-        """
+        """Move a piece of what one run wrote: of both streams together when both have something new."""
         read = self._read or {}
         fresh = []
         for raw, state in zip(run, states, strict=True):
@@ -127,8 +126,7 @@ class Drain:
                 fresh.append(raw)
         if len(fresh) == 1:
             place = run.index(fresh[0])
-            earlier = run[place + 1 :]  # what these got since their state was taken may have been written before this
-            if not earlier or all(os.fstat(raw.fd).st_size <= read.get(raw.file.name, 0) for raw in earlier):
+            if len(run) == 1 or not self._has_earlier_bytes(run, run[1 - place], now):
                 return self._move(fresh[0], states[place], now, wanted)
             fresh = list(run)
         lines: list[Line] = []
@@ -138,6 +136,16 @@ class Drain:
         for raw in fresh:
             lines += self._move(raw, os.fstat(raw.fd), now, wanted)
         return lines
+
+    def _has_earlier_bytes(self, run: list[Raw], quiet: Raw, now: float) -> bool:
+        """Whether the stream that showed nothing new has bytes among those of the other one: they came since its
+        state was taken, or the collector is about to move them.
+        """
+        last = last_change(next(raw.file.path for raw in run if raw.file.stream == STDOUT))
+        position = (self._read or {}).get(quiet.file.name, 0)
+        if not last or (last.out if quiet.file.stream == STDOUT else last.err) <= position:
+            return False
+        return abs(now - last.at) < MOVE_S_MAX or os.fstat(quiet.fd).st_size > position
 
     def new_run(self, number: int) -> None:
         """A new run writes output from now on."""

@@ -59,6 +59,19 @@ def order_path(stdout: Path) -> Path:
     return Path(f"{stdout}{SUFFIX}")
 
 
+def last_change(stdout: Path) -> Change | None:
+    """The collector records a change before it moves the bytes around it: they may not be in their files yet."""
+    try:
+        fd = os.open(f"{stdout}{SUFFIX}", os.O_RDONLY | os.O_CLOEXEC)
+    except FileNotFoundError:
+        return None
+    try:
+        count = os.fstat(fd).st_size // RECORD.size
+        return Change(*RECORD.unpack(os.pread(fd, RECORD.size, (count - 1) * RECORD.size))) if count else None
+    finally:
+        os.close(fd)
+
+
 def arrange(windows: tuple[Window, Window], changes: Iterable[Change], lines_max: int) -> Arranged:
     """The whole lines of both streams, as far as their order is known."""
     lines: list[tuple[int, bytes, float]] = []
