@@ -38,6 +38,7 @@ REST_SHARE = 3  # after the work comes a rest so many times as long
 REST_S_MAX = 0.03  # unless many programs write: `crowd_rest_s`
 STEADY_LOOKS, STEADY_REST_S = 8, 0.01  # after so many looks without a pause, the rest is at least so long
 SHORT_REST_S = 0.00005  # while an order is not certain yet
+BEHIND_S_MAX = 0.3  # after a lost mark each write takes that of the next one, while the program makes no long pause
 READ_BYTES = 1 << 16  # a larger buffer would be new memory each time
 RETRY_S, GIVE_UP_S = 0.1, 1.0  # on a full disk
 DESCRIPTORS_MAX = 1 << 17  # where the machine allows as many
@@ -143,8 +144,7 @@ class Collector:
         if not standby.lives() and standby.start(BOOT, self._pairs.values()):
             return True
         if not standby.agrees:
-            standby.count_anew()
-            self._hear_marks()
+            standby.count_anew(self._hear_marks)
         return False
 
     def _read_boot(self) -> None:
@@ -285,12 +285,15 @@ class Collector:
         now = time.monotonic()
         seen = packets and (len(pair.order.marks), *map(len, packets))
         if not (seen and pair.unsure_since and seen == pair.seen):
+            pair.earlier_quiet_s = pair.earlier_quiet_s + pair.quiet_s if pair.unsure_since else 0.0
             pair.seen, pair.unsure_since = seen, now
+        pair.quiet_s = now - pair.unsure_since
         if not packets:
             return []
         if pair.fresh:
             pair.order.drop_old_marks(packets)
-        turns = pair.order.turns(packets, MARK_S_MAX if pair.fresh else now - pair.unsure_since)
+        lacks_marks = pair.fresh or (pair.quiet_s > 0 and pair.earlier_quiet_s > BEHIND_S_MAX)
+        turns = pair.order.turns(packets, MARK_S_MAX if lacks_marks else pair.quiet_s)
         pair.fresh = False
         if sum(size for _, size in turns) == sum(map(len, packets[OUT] + packets[ERR])):
             pair.unsure_since = 0.0
@@ -300,8 +303,11 @@ class Collector:
         """The packets that wait, which stay in their FIFOs. None: the program wrote since marks were heard last."""
         count = len(pair.order.marks)
         sizes = [pair.copy(OUT, self._copies[OUT][1]), pair.copy(ERR, self._copies[ERR][1])]
+        ended = [stream for stream in (OUT, ERR) if all(sizes) and not pair.has_writer(stream)]
         self._hear_marks()
         if len(pair.order.marks) == count:
+            for stream in ended:
+                pair.order.drop_hang_up(stream)
             return self._packets(OUT, sizes[OUT]), self._packets(ERR, sizes[ERR])
         for stream in (OUT, ERR):
             while sizes[stream] > 0:

@@ -16,7 +16,7 @@ import select
 import signal
 import time
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 from hwboot import linux
@@ -29,6 +29,7 @@ RETRY_S = 1.0  # between two standbys, when they are killed
 QUICK_S, QUICK_DEATHS_MAX = 0.05, 10  # after so many in a row boot has to start the collector, which waits longer
 COUNTS = 1  # the place of one of these numbers: the first descriptors are no FIFOs
 DIFFERENT, AGREED, NOTHING_USED = 0, 1, 2
+FD, USED, SETTLED = 0, 1, 2  # places in `_noting`
 
 
 class Standby:
@@ -37,9 +38,9 @@ class Standby:
     def __init__(self, marks: Marks, descriptors_max: int) -> None:
         signal.pthread_sigmask(signal.SIG_BLOCK, {WAKE})
         self._marks = marks
-        numbers = memoryview(mmap.mmap(-1, 2 * 8 * descriptors_max)).cast("q")
-        self._used = numbers[:descriptors_max]  # so many marks of each descriptor
-        self._settled = numbers[descriptors_max:]  # so many bytes of each stream
+        self._used = _shared(descriptors_max)  # so many marks of each descriptor
+        self._settled = _shared(descriptors_max)  # so many bytes of each stream
+        self._noting = _shared(3)  # both numbers of a descriptor, while they change
         self._pid = self._waiting = self._quick_deaths = 0
         self._started_at = 0.0
         self._left: list[int] = []
@@ -87,10 +88,12 @@ class Standby:
         """Whether both processes count the same marks."""
         return self._used[COUNTS] == AGREED or not self._pid
 
-    def count_anew(self) -> None:
+    def count_anew(self, hear_marks: Callable[[], None]) -> None:
         """Both begin when they read `START`."""
-        self._used[COUNTS] = DIFFERENT
         self._marks.restart()
+        hear_marks()
+        if not self.agrees:  # too many signals wait, and the collector goes on without that one
+            self._used[COUNTS] = DIFFERENT
 
     def begin_count(self, pairs: Iterable[Pair]) -> None:
         """The collector has read `START`."""
@@ -101,11 +104,24 @@ class Standby:
         self._used[COUNTS] = AGREED
 
     def note(self, pair: Pair) -> None:
-        """The order of what is moved next is on disk: the last step before it is moved."""
+        """The order of what is moved next is on disk: the last step before it is moved.
+
+        The two numbers of a stream change together, or a kill would leave lines without their marks. So they are
+        written ahead, and the standby finishes the change.
+        """
         for stream, fd in pair.ends():
-            self._used[fd] += pair.order.used[stream]
-            self._settled[fd] = pair.settled[stream]
+            if pair.order.used[stream] or self._settled[fd] != pair.settled[stream]:
+                self._noting[USED] = self._used[fd] + pair.order.used[stream]
+                self._noting[SETTLED] = pair.settled[stream]
+                self._noting[FD] = fd
+                self._finish_note()
         pair.order.used = [0, 0]
+
+    def _finish_note(self) -> None:
+        if fd := self._noting[FD]:
+            self._used[fd] = self._noting[USED]
+            self._settled[fd] = self._noting[SETTLED]
+            self._noting[FD] = 0
 
     def drop(self, pair: Pair, fd: int) -> None:
         """The collector closes one of its descriptors, which may get a new meaning."""
@@ -131,6 +147,8 @@ class Standby:
         kept = 0
         while not dead:
             dead = os.getppid() != collector  # first, so that nothing follows what is read now
+            if dead:
+                self._finish_note()
             self._read()
             if dead or len(self._left) >= 2 * kept:  # a resting collector leaves thousands: do not sift them each time
                 self._drop_used()
@@ -207,6 +225,11 @@ class Standby:
         """The marks that the dead collector has not used, as descriptors."""
         left, self._left = self._left, []
         return left if self._complete else []
+
+
+def _shared(count: int) -> memoryview:
+    """So many numbers, which a forked process sees too."""
+    return memoryview(mmap.mmap(-1, 8 * count)).cast("q")
 
 
 def _hung_up(fd: int) -> bool:

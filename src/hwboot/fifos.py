@@ -16,6 +16,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import select
 import struct
 import time
 from collections.abc import Collection, Iterator, Mapping
@@ -77,6 +78,7 @@ class Pair:
         self.order = WriteOrder(self.pages)
         self.unsure_since = 0.0  # something waits, but its order is not certain yet
         self.seen: tuple[int, ...] | None = None  # since then: how many marks and packets
+        self.quiet_s = self.earlier_quiet_s = 0.0  # how long that stayed so, and all before it since the last full move
         self.fresh = self.simple = False
         self.had_room = True  # at the last look its FIFOs were at most half full
         self.stuck_since = 0.0  # bytes wait for room on the disk
@@ -149,6 +151,12 @@ class Pair:
         if self.fds[stream] < 0:
             return 0
         return int.from_bytes(fcntl.ioctl(self.fds[stream], FIONREAD, bytes(4)), "little")
+
+    def has_writer(self, stream: int) -> bool:
+        """At this moment; `hung_up` is what epoll said before the look."""
+        poll = select.poll()
+        poll.register(self.fds[stream], 0)
+        return not poll.poll(0)
 
     def copy(self, stream: int, pipe: int) -> int:
         """Copy what is in a FIFO into a pipe; how many bytes these are.

@@ -13,7 +13,7 @@ between a look and the move there may be another such mark, and it is known afte
 A write that ends with a whole page looks like the beginning of a longer one: `write_packets` finds the probable ends.
 
 Other marks have no write of their own since a program has opened its stream again: then Linux joins several writes into
-one packet, and each mark takes a line of it.
+one packet, and each mark takes a line of it. And the end of a FIFO's last writer makes a mark: `drop_hang_up`.
 """
 
 from __future__ import annotations
@@ -47,6 +47,7 @@ class WriteOrder:
         self._taken = [0, 0]  # packets at the last look
         self._first = [True, True]  # nothing was taken yet
         self._late = [False, False]  # a write may have been taken without its mark, which still comes
+        self._ended = [False, False]  # the mark of the hang-up is dropped
 
     def turns(self, packets: Packets, waited_s: float = 0.0) -> Turns:
         """What to move next, in order. `packets` are all that wait, and `marks` those of the same moment. The result is
@@ -99,6 +100,13 @@ class WriteOrder:
                 self.used[stream] += 1
             else:
                 self.marks.append(stream)
+
+    def drop_hang_up(self, stream: int) -> None:
+        """This FIFO has no writer left: forget its last mark, which says so and stands for no write."""
+        if stream in self.marks and not self._ended[stream]:
+            del self.marks[-1 - self.marks[::-1].index(stream)]
+            self.used[stream] += 1
+            self._ended[stream] = True
 
     def drop_marks(self) -> None:
         for stream in (OUT, ERR):

@@ -322,6 +322,23 @@ def test_without_boot_programs_write_on_and_the_next_one_finds_everything(node: 
     assert collector(node) != first
 
 
+@pytest.mark.parametrize("streams", ["1121", "2212", "111221211"])
+def test_without_boot_the_last_lines_of_a_program_keep_their_order(node: Node, streams: str) -> None:
+    """Linux signals the end of a FIFO's last writer like a write."""
+    start(node)
+    first, go = collector(node), Path(node.home, "go")
+    echoes = "; ".join(f"echo {number} >&{stream}" for number, stream in enumerate(streams))
+    pid = spawn(node, "main/last#1", "/bin/sh", "-c", f"until [ -e {go} ]; do sleep 0.02; done; {echoes}")
+    node.kill_boot()
+    os.kill(first, signal.SIGSTOP)
+    go.touch()
+    wait_for(lambda: not alive(pid), "the end of the program")
+    os.kill(first, signal.SIGCONT)
+    wait_for(lambda: not alive(first), "the collector to end after the last program")
+    node.start()
+    assert texts(node, "main/last#1") == [str(number) for number in range(len(streams))]
+
+
 def test_a_new_boot_keeps_the_order_of_what_waits(node: Node) -> None:
     """Its collector takes the place of the one that the killed boot has left."""
     start(node)
