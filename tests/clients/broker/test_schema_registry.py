@@ -246,9 +246,11 @@ def test_two_registries_give_no_id_twice(address: str) -> None:
 
 
 FAILS_ONCE = """
+from pathlib import Path
 from headworks.streams.broker.coordinator.transaction import Transaction
 def end(*_, real=Transaction.end, **__):
     Transaction.end = real
+    Path(__file__).with_name("has-failed").touch()
     return -1, False
 Transaction.end = end
 """
@@ -265,7 +267,7 @@ def test_a_commit_that_a_cluster_answers_with_an_unknown_error_is_made_again(sho
             assert registry.ask("GET", "/subjects/a/versions") == (200, [1])
     finally:
         broker.end()
-    assert "Error in sitecustomize" not in broker.errors()
+    assert (short_path / "has-failed").exists(), broker.errors()
 
 
 def test_nonsense_gets_an_answer(broker: Any) -> None:
