@@ -36,6 +36,7 @@ from tables import Found, Row, table
 FEW = 20
 KILLS = 3
 SETTLE_S = 3.0
+SCAN_S = 20.0  # so long after a start Headworks has checked the journals of a thousand units for damage
 BIRTHS_S_MAX, BIRTH_S_MAX = 60.0, 0.05  # for all, and more for each
 
 IDLE = 'exec -a "$MARK" sleep 86400'
@@ -152,10 +153,17 @@ def _taking(peer: Peer, count: int, lines_per_s: int, options: argparse.Namespac
     with running(peer, count, TALK.replace("PAUSE", str(1 / lines_per_s))) as (place, _births, _):
         time.sleep(SETTLE_S)
         daemons = peer.daemons(place)
-        before = machine.cost(daemons)
-        time.sleep(options.idle)
-        used = (machine.cost(daemons).cpu_s - before.cpu_s) / options.idle * 100
-        return {"lines" if lines_per_s == 1 else "loud": used}
+        first = _processor_percent(daemons, options.idle)
+        if lines_per_s == 1:
+            return {"lines": first}
+        time.sleep(SCAN_S * count / 1000)
+        return {"loud_first": first, "loud": _processor_percent(daemons, options.idle)}
+
+
+def _processor_percent(pids: set[int], seconds: float) -> float:
+    before = machine.cost(pids)
+    time.sleep(seconds)
+    return (machine.cost(pids).cpu_s - before.cpu_s) / seconds * 100
 
 
 MEASURES: dict[str, Measure] = {"one": one, "many": many, "few": few, "talking": talking, "loud": loud}
@@ -171,6 +179,7 @@ ROWS = (
     Row("doubled", "kill -9 the supervisor and restart it, 20 units → processes", "{:.0f}", FEW),
     Row("lines", "processor for {half} children × 1 line/s", "{:.1f} %"),
     Row("loud", "processor for {units} children × 10 lines/s", "{:.1f} %", 25),
+    Row("loud_first", "… in the first seconds after their start", "{:.1f} %"),
     Row("list", "list of 20 units", "{:.0f} ms", 150),
 )
 

@@ -5,15 +5,15 @@ other. When boot is killed the collector goes on until the last program has ende
 its place.
 
 A program waits while its FIFO is full. So that one is made larger, and is read again at once. The others are read
-after a rest that is three times as long as the work: a thousand talkative programs then cost about a quarter of one
-processor, unless one of them nearly fills its FIFO. While there is always something to move, several lines share a
-look. Read next: `fifos` (how bytes are moved), `write_order` (in which order), `collector_standby` (what happens when
-this process is killed), `extra_collector` (and when it cannot have so many open files).
+after a short rest, so that several lines share a look. Read next: `fifos` (how bytes are moved), `write_order` (in
+which order), `look_queue` (when hundreds of programs write all the time), `collector_standby` (what happens when this
+process is killed), `extra_collector` (and when it cannot have so many open files).
 """
 
 from __future__ import annotations
 
 import fcntl
+import math
 import os
 import resource
 import select
@@ -28,15 +28,17 @@ sys.path[0] = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))  # the
 from hwboot import proc  # noqa: E402
 from hwboot.collector_standby import Standby  # noqa: E402
 from hwboot.extra_collector import ExtraCollector  # noqa: E402
-from hwboot.fifos import PIPE_BYTES_MAX, SUFFIXES, TARGET, Pair, crowd_rest_s, names  # noqa: E402
+from hwboot.fifos import ENDED, PIPE_BYTES_MAX, SUFFIXES, TARGET, Pair, names  # noqa: E402
+from hwboot.look_queue import LookQueue  # noqa: E402
 from hwboot.write_order import ERR, MARK_S_MAX, NONE, OUT  # noqa: E402
 from hwboot.write_packets import PACKET_BYTES_MAX  # noqa: E402
 from hwboot.write_signals import START, Marks  # noqa: E402
 
 BOOT = 0  # the descriptor on which boot speaks
 REST_SHARE = 3  # after the work comes a rest so many times as long
-REST_S_MAX = 0.03  # unless many programs write: `crowd_rest_s`
+REST_S_MAX = 0.03
 STEADY_LOOKS, STEADY_REST_S = 8, 0.01  # after so many looks without a pause, the rest is at least so long
+LOOKS_PER_S, WAIT_S_MAX = 1000, 1.0  # for steady writers
 SHORT_REST_S = 0.00005  # while an order is not certain yet
 BEHIND_S_MAX = 0.3  # after a lost mark each write takes that of the next one, while the program makes no long pause
 READ_BYTES = 1 << 16  # a larger buffer would be new memory each time
@@ -61,6 +63,7 @@ class Collector:
         self._boot_lives = True
         self._said = b""
         self._stuck: set[Pair] = set()
+        self._queue = LookQueue(LOOKS_PER_S, WAIT_S_MAX)
 
     def _enlarge_copies(self) -> int:
         """What fits into a copy now. Linux refuses large pipes to a user who has very many."""
@@ -101,31 +104,41 @@ class Collector:
         while self._boot_lives or self._pairs or self._further:
             if self._standby and self._tend(self._standby):
                 return True
-            ready = self._poll.poll(0 if due else RETRY_S if self._stuck else None)
+            ready = self._poll.poll(0 if due else self._idle_s())
             began_at = time.monotonic()
             looks = looks + 1 if began_at - rested_at < STEADY_REST_S else 0
-            for fd, event in ready:
-                if fd == BOOT:
-                    self._read_boot()
-                elif self._further and fd == self._further.fileno():
-                    self._hear_further(self._further)
-                elif fd in self._streams:
-                    pair, stream = self._streams[fd]
-                    pair.silent[stream] = False
-                    pair.hung_up[stream] |= bool(event & select.EPOLLHUP)
-                    due.add(pair)
-            looked_at = due | self._stuck
-            due = self._look(looked_at)
-            if due and crowd_rest_s(looked_at) > REST_S_MAX:  # one of hundreds wrote just then: not all again for that
-                due = self._look(due)
+            due = self._look(due | self._stuck | self._due(ready, began_at))
             if not due:
-                least_s = STEADY_REST_S if looks >= STEADY_LOOKS else 0.0
-                most_s = max(REST_S_MAX, crowd_rest_s(looked_at) if self._boot_lives else 0.0)  # see `main`
-                self._rest(min(max(least_s, REST_SHARE * (time.monotonic() - began_at)), most_s))
+                least_s = max(STEADY_REST_S, self._queue.wait_s) if looks >= STEADY_LOOKS else 0.0
+                self._rest(min(max(least_s, REST_SHARE * (time.monotonic() - began_at)), REST_S_MAX))
                 rested_at = time.monotonic()
             elif since := min(pair.unsure_since for pair in due):
                 time.sleep(min(max(SHORT_REST_S, time.monotonic() - since), REST_S_MAX))
         return False
+
+    def _idle_s(self) -> float | None:
+        """How long to wait for a write."""
+        idle_s = min(self._queue.first() - time.monotonic(), RETRY_S if self._stuck else math.inf)
+        return max(0.0, idle_s) if idle_s < math.inf else None
+
+    def _due(self, ready: list[tuple[int, int]], now: float) -> set[Pair]:
+        """Which pairs to look at after these events of epoll."""
+        due: set[Pair] = set()
+        self._hear_marks()
+        for fd, event in ready:
+            if fd in self._streams:
+                pair, stream = self._streams[fd]
+                pair.silent[stream] = False
+                if event & select.EPOLLHUP:
+                    pair.hung_up[stream] = True
+                if pair.is_urgent() or not self._queue.postpone(pair.name, now):
+                    due.add(pair)
+            elif fd == BOOT:
+                due.update(self._read_boot())
+            elif self._further and fd == self._further.fileno():
+                self._hear_further(self._further)
+        until = now if self._boot_lives else math.inf  # none waits when the next collector may come: see `main`
+        return due.union(self._pairs[name] for name in self._queue.take(until))
 
     def _look(self, pairs: set[Pair]) -> set[Pair]:
         """Move what these have brought; which of them need another look at once."""
@@ -147,7 +160,8 @@ class Collector:
             standby.count_anew(self._hear_marks)
         return False
 
-    def _read_boot(self) -> None:
+    def _read_boot(self) -> list[Pair]:
+        """Open the new pairs. Returned are those of runs that have ended: boot waits for their last lines."""
         said = b""
         with suppress(ConnectionError):
             said = os.read(BOOT, 65536)
@@ -158,9 +172,15 @@ class Collector:
                 os.close(os.open(f"/proc/self/fd/{fd}", os.O_WRONLY | os.O_NONBLOCK))
             if self._further:
                 self._further.leave()
-        *names, self._said = (self._said + said).split(b"\n")
-        ours = []
-        for name in map(bytes.decode, names):
+        *lines, self._said = (self._said + said).split(b"\n")
+        ours, ended = [], []
+        for name in map(bytes.decode, lines):
+            if name.startswith(ENDED):
+                if pair := self._pairs.get(name.removeprefix(ENDED)):
+                    ended.append(pair)
+                elif self._further:
+                    self._further.announce(name)
+                continue
             if name not in self._begun_with and len(self._streams) + len(SUFFIXES) > self._streams_max:
                 (self._further or self._start_further([])).announce(name)
                 continue
@@ -168,6 +188,7 @@ class Collector:
                 self._add(name)
             ours.append(name)
         self.send(*ours)
+        return ended
 
     def _start_further(self, names: list[str]) -> ExtraCollector:
         if self._standby:
@@ -213,14 +234,16 @@ class Collector:
 
     def _move(self, pair: Pair) -> bool:
         """Move what a program has written; whether to look again at once."""
+        self._queue.looked(pair.name, time.monotonic())
         if any(pair.hung_up) and not any(map(pair.waiting, (OUT, ERR))):
             self._stuck.discard(pair)
             self._close(pair)
             return False
         pair.begin()
+        marks = len(pair.order.marks)
         turns = self._turns(pair) if pair.move() else []
         pair.record_order(turns)
-        pair.note_room(turns)
+        pair.note_room(turns, marks)
         if self._standby:
             self._standby.note(pair)
         waited = bool(turns) and pair.order.waits_for != NONE
@@ -335,6 +358,7 @@ class Collector:
                 pair.close(stream)
         if max(pair.fds) < 0:
             del self._pairs[pair.name]
+            self._queue.forget(pair.name)
 
 
 def descriptors_max() -> int:

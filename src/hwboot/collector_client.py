@@ -4,6 +4,7 @@ Boot starts it, starts it again when it dies, and tells it of new FIFOs. Boot ne
 socket between them carries lines:
 
     boot → collector    <name>         there is a new pair of FIFOs
+                        ended <name>   its run has ended: move its last lines now
     collector → boot    up <pid>       it begins; or it was killed, and its standby continues as this process
                         <name>         this pair is open here
                         the end        it has ended: no other process has this socket
@@ -20,6 +21,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
+from hwboot.fifos import ENDED
 from hwboot.loop import Loop, log
 from hwboot.run_states import wait_before_restart_s
 from hwboot.spawn import start_own
@@ -88,6 +90,10 @@ class CollectorClient:
         """There are new pairs."""
         self._unsaid += b"".join(name.encode() + b"\n" for name in names)
         self._talk()
+
+    def hurry(self, name: str) -> None:
+        """The end of a run waits for what is in this pair."""
+        self.announce([ENDED + name])
 
     def _talk(self) -> None:
         if not self._socket:

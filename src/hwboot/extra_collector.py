@@ -33,7 +33,7 @@ class ExtraCollector:
         return self._socket.fileno()
 
     def announce(self, name: str) -> None:
-        """There is a new pair for it."""
+        """Pass on what boot says about a pair that is not ours."""
         self._socket.sendall(name.encode() + b"\n")
 
     def receive(self) -> list[str] | None:

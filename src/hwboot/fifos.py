@@ -19,7 +19,8 @@ import os
 import select
 import struct
 import time
-from collections.abc import Collection, Iterator, Mapping
+from array import array
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from operator import lt
 
@@ -29,17 +30,25 @@ from hwboot.write_packets import PACKET_BYTES_MAX
 
 SUFFIXES = (".out", ".err")
 TARGET, ORDER = ".to", ".order"
+ENDED = "ended "  # before the name of a pair, from boot to the collector
 RECORD = struct.Struct("dQQ")
 BLOCK_BYTES = 4096  # of a disk
 PIPE_BYTES_MAX = 1 << 20  # what Linux allows without privileges
 FIONREAD = 0x541B
 NOT_BEGUN = -1
-PAIR_REST_S, CROWD_REST_S_MAX = 0.0004, 0.4
+FULL_SHARE = 0.75  # of a FIFO: then it is read at once, so that its program need not wait
 
 
 def blocks(size: int) -> int:
     """Up to the next block of the disk."""
     return -(-size // BLOCK_BYTES) * BLOCK_BYTES
+
+
+def waiting_bytes(fifo: int) -> int:
+    """How many bytes are in the FIFO with this descriptor."""
+    count = array("i", [0])  # with `bytes`, Python would raise and catch an exception first
+    fcntl.ioctl(fifo, FIONREAD, count)
+    return count[0]
 
 
 def names(folder: int) -> list[str]:
@@ -80,7 +89,7 @@ class Pair:
         self.seen: tuple[int, ...] | None = None  # since then: how many marks and packets
         self.quiet_s = self.earlier_quiet_s = 0.0  # how long that stayed so, and all before it since the last full move
         self.fresh = self.simple = False
-        self.had_room = True  # at the last look its FIFOs were at most half full
+        self._marks_max = 0.0  # so many writes like those of the last look nearly fill a FIFO
         self.stuck_since = 0.0  # bytes wait for room on the disk
         self.silent = [False, False]  # it was empty at the last look, and epoll has not named it since
         self.hung_up = [False, False]  # it has no writer left
@@ -137,10 +146,15 @@ class Pair:
                 finally:
                     os.close(order)
 
-    def note_room(self, turns: list[tuple[int, int]]) -> None:
-        """How full the FIFOs are with these bytes."""
-        half_bytes = max(self.pages) * PACKET_BYTES_MAX // 2
-        self.had_room = self.order.had_room and sum([size for _, size in turns]) <= half_bytes
+    def note_room(self, turns: list[tuple[int, int]], marks: int) -> None:
+        """How full the FIFOs are with these bytes, which came with so many marks."""
+        if turns:
+            share = sum([size for _, size in turns]) / (max(self.pages) * PACKET_BYTES_MAX)
+            self._marks_max = marks * FULL_SHARE / max(share, self.order.share_taken)
+
+    def is_urgent(self) -> bool:
+        """Whether a later look could make the program wait, or lose the order of its lines."""
+        return len(self.order.marks) >= self._marks_max or self.fresh or True in self.hung_up
 
     def _is_recorded(self) -> bool:
         """An earlier collector was killed just after it had written this down."""
@@ -150,7 +164,7 @@ class Pair:
         """How many bytes are in a FIFO."""
         if self.fds[stream] < 0:
             return 0
-        return int.from_bytes(fcntl.ioctl(self.fds[stream], FIONREAD, bytes(4)), "little")
+        return waiting_bytes(self.fds[stream])
 
     def has_writer(self, stream: int) -> bool:
         """At this moment; `hung_up` is what epoll said before the look."""
@@ -237,10 +251,3 @@ class Pair:
                 os.truncate(path, blocks(self._sizes[stream]))
         os.close(self.fds[stream])
         self.fds[stream] = NONE
-
-
-def crowd_rest_s(moved: Collection[Pair]) -> float:
-    """How long the collector may rest after a look at these. A look at hundreds takes long, and needs a long rest;
-    but not when a program would fill its FIFO meanwhile.
-    """
-    return min(len(moved) * PAIR_REST_S, CROWD_REST_S_MAX) if all(pair.had_room for pair in moved) else 0.0

@@ -25,18 +25,16 @@ from contextlib import suppress
 
 from hwboot.collector_client import CollectorClient
 from hwboot.fifo_descriptors import FifoDescriptors
-from hwboot.fifos import FIONREAD, SUFFIXES, TARGET
+from hwboot.fifos import SUFFIXES, TARGET, waiting_bytes
 from hwboot.home_path import GONE
 from hwboot.loop import Loop
 from hwboot.run_records import remove
 from hwboot.run_states import SYSTEM, Run
 from hwboot.type_hints import Any
-from hwboot.write_packets import PACKET_BYTES_MAX
 
 STREAMS = ("stdout", "stderr")
 UP_TO_HOME = "../../../"
 SPARES, SPARES_MAX = 8, 32  # so many are ready; when they run out, many more will be needed
-PIPE_BYTES = 16 * PACKET_BYTES_MAX  # of an ordinary FIFO
 OPEN_S_MAX = 0.25  # so long a start waits for a busy collector, which may miss the order of the first lines otherwise
 TAKE_S_MAX = 10.0  # so long the end of a run waits for its last output, when the collector is stuck or has to start
 LOOK_S, LOOK_S_MAX = 0.0005, 0.05
@@ -172,7 +170,10 @@ class Pipes:
         """Whether everything that an ended run has written is in its files, or was waited for long enough."""
         if not self._collecting.works or not any(map(_waiting, set(run.spec["pipes"].values()))):
             return True
-        return time.monotonic() - self._late.setdefault(run.name, time.monotonic()) > TAKE_S_MAX
+        if run.name not in self._late:
+            self._late[run.name] = time.monotonic()
+            self._collecting.hurry(_name(run))
+        return time.monotonic() - self._late[run.name] > TAKE_S_MAX
 
     def wait_s(self, run: Run) -> float:
         """When to ask `taken` again: soon at first."""
@@ -201,7 +202,7 @@ def _waiting(path: str) -> bool:
     with suppress(OSError):
         fifo = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
         try:
-            return any(fcntl.ioctl(fifo, FIONREAD, bytes(4)))
+            return waiting_bytes(fifo) > 0
         finally:
             os.close(fifo)
     return False

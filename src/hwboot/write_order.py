@@ -86,9 +86,9 @@ class WriteOrder:
         return is_alone and len(packets[stream]) == count and (count < room or count == room == 1)
 
     @property
-    def had_room(self) -> bool:
-        """Whether both FIFOs had at most half as many packets at the last look as they can hold."""
-        return 2 * self._taken[OUT] <= self._pages[OUT] and 2 * self._taken[ERR] <= self._pages[ERR]
+    def share_taken(self) -> float:
+        """Which part of the fuller FIFO the packets of the last look took."""
+        return max(self._taken[OUT] / (self._pages[OUT] or 1), self._taken[ERR] / (self._pages[ERR] or 1))
 
     def drop_old_marks(self, packets: Packets) -> None:
         """Forget the marks of what an earlier collector has moved. What waits was written last."""

@@ -240,7 +240,7 @@ until (-e $ARGV[0]) { $n++; print { $n % 9 == 5 ? STDERR : STDOUT } "$n\n"; sele
 
 
 def test_many_programs_that_seldom_use_standard_error_keep_their_order_through_a_kill(node: Node) -> None:
-    """So many that the collector rests, while its standby is woken again and again with marks that are not used yet."""
+    """So many that they take turns, while the standby is woken again and again with marks that are not used yet."""
     start(node)
     end, runs = Path(node.home, "end"), [f"main/talk.{number}#1" for number in range(1, 151)]
     for run in runs:

@@ -1,27 +1,35 @@
-"""The loop of the collector, in this process and without signals of writes: what it moves, and how long it rests."""
+"""The loop of the collector, in this process and without signals: what it moves, when, and how long it rests."""
 
 from __future__ import annotations
 
+import fcntl
 import os
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from hwboot import collector
-from hwboot.fifos import ERR, OUT, PAIR_REST_S, SUFFIXES, TARGET
+from hwboot.fifos import ERR, OUT, SUFFIXES, TARGET
+from hwboot.look_queue import STEADY_LOOKS, LookQueue
 
 
-class NoMarks:
+class ListedMarks:
     """Signals would reach pytest."""
 
+    def __init__(self) -> None:
+        self.fds: list[int] = []
+
     def ask(self, fd: int) -> None:
-        """None will come."""
+        """`Stepped.write` makes them."""
 
     def read(self) -> tuple[list[int], bool]:
-        return [], False
+        fds, self.fds = self.fds, []
+        return fds, False
 
 
 class Stepped(collector.Collector):
@@ -30,13 +38,22 @@ class Stepped(collector.Collector):
     def __init__(self, path: Path, runs: int, closing: ExitStack) -> None:
         self.path, self.names, self.rests = path, [str(number) for number in range(runs)], list[float]()
         self.writers = {}
+        own, self.boot = map(closing.enter_context, socket.socketpair())  # boot lives, and says what a test sends
+        closing.enter_context(pytest.MonkeyPatch.context()).setattr(collector, "BOOT", own.fileno())
         for name in self.names:
             for stream, suffix in enumerate(SUFFIXES):
                 os.mkfifo(path / f"{name}{suffix}")
                 (path / f"{name}{suffix}{TARGET}").symlink_to(f"log{name}{suffix}")
                 self.writers[name, stream] = closing.enter_context((path / f"{name}{suffix}").open("r+b", buffering=0))
-        super().__init__(os.open(path, os.O_PATH | os.O_DIRECTORY), -1, NoMarks())  # type: ignore[arg-type]
+                fcntl.fcntl(self.writers[name, stream], fcntl.F_SETFL, os.O_DIRECT)
+        super().__init__(os.open(path, os.O_PATH | os.O_DIRECTORY), -1, ListedMarks())  # type: ignore[arg-type]
         closing.callback(self._close_all)
+
+    def write(self, name: str) -> None:
+        """A line on stdout, with its mark if the collector has opened the FIFO."""
+        self.writers[name, OUT].write(b"line\n")
+        if name in self._pairs:
+            self._marks.fds.append(self._pairs[name].fds[OUT])
 
     def take(self, *steps: Callable[[], object]) -> None:
         self._steps = iter(steps)
@@ -54,11 +71,8 @@ class Stepped(collector.Collector):
 
 
 @pytest.fixture
-def closing(monkeypatch: pytest.MonkeyPatch) -> Iterator[ExitStack]:
-    """Beside a boot that lives and says nothing."""
+def closing() -> Iterator[ExitStack]:
     with ExitStack() as stack:
-        own, _ = map(stack.enter_context, socket.socketpair())
-        monkeypatch.setattr(collector, "BOOT", own.fileno())
         yield stack
 
 
@@ -69,13 +83,72 @@ def test_a_silent_stream_is_read_again_when_epoll_names_it(tmp_path: Path, closi
     assert [(tmp_path / f"log0{suffix}").read_bytes() for suffix in SUFFIXES] == [b"one\n", b"two\n"]
 
 
-@pytest.mark.parametrize(("runs", "rest_s"), [(2, collector.REST_S_MAX), (100, 100 * PAIR_REST_S)])
-def test_a_look_at_many_programs_allows_a_longer_rest(
-    tmp_path: Path, closing: ExitStack, monkeypatch: pytest.MonkeyPatch, runs: int, rest_s: float
+def test_the_rest_after_a_long_look_is_limited(
+    tmp_path: Path, closing: ExitStack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(collector, "REST_SHARE", 1e9)  # as if each look took long
-    stepped = Stepped(tmp_path, runs, closing)
+    monkeypatch.setattr(collector, "REST_SHARE", 1e9)
+    stepped = Stepped(tmp_path, 100, closing)
     for name in stepped.names:
-        stepped.writers[name, OUT].write(b"line\n")
+        stepped.write(name)
     stepped.take()
-    assert stepped.rests == [pytest.approx(rest_s)]
+    assert stepped.rests == [collector.REST_S_MAX]
+
+
+@pytest.fixture
+def crowd(tmp_path: Path, closing: ExitStack, monkeypatch: pytest.MonkeyPatch) -> Stepped:
+    """Three programs, of which a steady writer would wait for an hour behind others."""
+    monkeypatch.setattr(collector, "WAIT_S_MAX", 3600.0)
+    monkeypatch.setattr(LookQueue, "wait_s", 3600.0)
+    return Stepped(tmp_path, 3, closing)
+
+
+def lines_moved(crowd: Stepped, *steps: Callable[[], object]) -> int:
+    """Of the program "0", once it is a steady writer that has written one more line. "1" wakes the collector."""
+    crowd.write("1")
+
+    def waking(step: Callable[[], object]) -> Callable[[], object]:
+        return lambda: (step(), crowd.boot.fileno() < 0 or crowd.boot.sendall(b"ended 1\n"))
+
+    crowd.take(*[partial(crowd.write, "0")] * (STEADY_LOOKS + 1), *map(waking, steps))
+    return (crowd.path / "log0.out").read_bytes().count(b"\n") - STEADY_LOOKS
+
+
+def test_a_steady_writer_waits_for_its_turn_and_a_seldom_one_does_not(crowd: Stepped) -> None:
+    assert lines_moved(crowd, partial(crowd.write, "2")) == 0
+    assert (crowd.path / "log2.out").read_bytes() == b"line\n"
+
+
+def test_a_turn_comes_without_another_write(crowd: Stepped, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(LookQueue, "wait_s", 0.2)
+    crowd.write("1")
+    crowd.take(*[partial(crowd.write, "0")] * (STEADY_LOOKS + 1), lambda: None)
+    assert (crowd.path / "log0.out").read_bytes() == b"line\n" * (STEADY_LOOKS + 1)
+
+
+@pytest.mark.parametrize(("more", "moved"), [(10, 0), (11, 12)])
+def test_a_steady_writer_is_read_before_its_fifo_is_full(crowd: Stepped, more: int, moved: int) -> None:
+    assert lines_moved(crowd, lambda: [crowd.write("0") for _ in range(more)]) == moved
+
+
+def test_the_last_lines_of_an_ended_run_do_not_wait(crowd: Stepped) -> None:
+    assert lines_moved(crowd, lambda: crowd.boot.sendall(b"ended unknown\nended 0\n")) == 1
+
+
+def test_no_line_waits_once_boot_is_dead(crowd: Stepped) -> None:
+    assert lines_moved(crowd, crowd.boot.close) == 1
+
+
+def test_no_line_waits_in_a_fifo_without_a_writer(crowd: Stepped) -> None:
+    assert lines_moved(crowd, crowd.writers["0", OUT].close) == 1
+
+
+def test_the_queue_forgets_a_closed_pair(crowd: Stepped) -> None:
+    lines_moved(crowd, lambda: [crowd.writers["0", stream].close() for stream in (OUT, ERR)])
+    assert crowd._queue.looked_at("0") < 0 < crowd._queue.looked_at("1")
+
+
+def test_an_extra_collector_hears_of_the_end_of_its_runs(crowd: Stepped) -> None:
+    heard = []
+    crowd._further = SimpleNamespace(announce=heard.append)
+    lines_moved(crowd, lambda: crowd.boot.sendall(b"ended other\nended 0\n"))
+    assert heard == ["ended other"]

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hwboot.fifos import BLOCK_BYTES, ERR, OUT, RECORD, Pair, crowd_rest_s
+from hwboot.fifos import BLOCK_BYTES, ERR, OUT, RECORD, Pair
 from hwboot.write_packets import PACKET_BYTES_MAX
 
 
@@ -104,16 +104,30 @@ def test_output_goes_on_behind_a_hole_with_a_new_line(home: Home) -> None:
     assert pair.waiting(ERR) == 0
 
 
-@pytest.mark.parametrize(("writes", "pages", "rest_s"), [(1, 0, 0.4), (8, 0, 0.4), (9, 0, 0), (0, 8, 0.4), (0, 9, 0)])
-def test_many_programs_get_a_long_rest_unless_one_nearly_fills_its_fifo(
-    home: Home, writes: int, pages: int, rest_s: float
+@pytest.mark.parametrize(
+    ("packets", "writes", "urgent_from"),
+    [
+        ([b"line\n"] * 4, 4, 12),
+        ([bytes(PACKET_BYTES_MAX)] * 4, 1, 3),
+        ([b"line\n" * 5], 5, 60),
+        ([bytes(8 * PACKET_BYTES_MAX)], 8, 12),
+    ],
+    ids=["lines", "large writes", "joined lines", "joined pages"],
+)
+def test_a_pair_is_urgent_when_writes_like_the_last_ones_nearly_fill_a_fifo(
+    home: Home, packets: list[bytes], writes: int, urgent_from: int
 ) -> None:
-    """A FIFO holds 16 writes; one with both streams holds 16 pages, however they are written."""
-    quiet, pair = home.collector(), home.collector()
+    """A FIFO holds 16 packets."""
+    pair = home.collector()
+    assert pair.is_urgent()
     pair.order.marks = [OUT] * writes
-    pair.note_room(pair.order.turns(([b"line\n"] * writes, [])) if writes else [(OUT, pages * PACKET_BYTES_MAX)])
-    assert crowd_rest_s([*[quiet] * 2000, pair]) == rest_s
-    assert crowd_rest_s([quiet] * 100) == pytest.approx(0.04)
+    pair.note_room(pair.order.turns((packets, [])), writes)
+    pair.order.marks = [OUT] * (urgent_from - 1)
+    assert not pair.is_urgent()
+    pair.order.marks.append(OUT)
+    assert pair.is_urgent()
+    pair.order.marks, pair.fresh = [], True
+    assert pair.is_urgent()
 
 
 @pytest.mark.parametrize("sign", ["event", "mark", "lost marks"])

@@ -6,7 +6,7 @@ import gc
 import os
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -17,6 +17,7 @@ from headworks.host.output.files import folder_of, raw_files
 from headworks.host.output.output import Line, Output
 from headworks.host.output.reader import LogQuery, read_logs
 from headworks.model.specs import Logs
+from hwboot.look_queue import STEADY_LOOKS, LookQueue
 from support.waiting import TIMEOUT_S, wait_for
 
 WEB = "main/web.1"
@@ -193,3 +194,70 @@ def test_steady_output_that_no_one_follows_does_not_wake_the_thread_for_each_lin
         time.sleep(0.001)
     assert wakes() - before < 100 + 200 * (time.monotonic() - begun)
     wait_for(lambda: len(list(read_logs(tmp_path))) == count)
+
+
+@pytest.fixture
+def steady(output: Output, monkeypatch: pytest.MonkeyPatch) -> Callable[[bytes], Path]:
+    """Makes WEB a steady writer of this line, with an hour to wait behind others."""
+    monkeypatch.setattr(LookQueue, "wait_s", 3600.0)
+    monkeypatch.setattr(output._steady, "_wait_s_max", 3600.0)
+
+    def make(line: bytes) -> Path:
+        output.configure(WEB, Logs(backlog_bytes=2**20))
+        stdout = output.prepare(f"{WEB}#1").stdout
+        with monkeypatch.context() as patched:
+            patched.setattr(LookQueue, "wait_s", 0.0)
+            for count in range(1, STEADY_LOOKS + 2):
+                write(stdout, line)
+                wait_for(lambda count=count: lines_of(output, WEB) == count)
+        return stdout
+
+    return make
+
+
+def lines_of(output: Output, instance: str) -> int:
+    return output.statistics().get(instance, {}).get("lines", 0)
+
+
+def test_a_steady_writer_waits_for_its_turn_until_its_run_ends(output: Output, steady: Callable[[bytes], Path]) -> None:
+    write(steady(b"line\n"), b"line\n")
+    other = output.prepare("main/db#1").stdout
+    for count in (1, 2, 3):
+        write(other, b"seldom\n")
+        wait_for(lambda count=count: lines_of(output, "main/db") == count)
+    assert lines_of(output, WEB) == STEADY_LOOKS + 1
+    output.ended(f"{WEB}#1").result(TIMEOUT_S)
+    assert lines_of(output, WEB) == STEADY_LOOKS + 2
+
+
+def test_a_steady_writer_does_not_wait_once_it_is_followed(
+    output: Output, seen: Seen, steady: Callable[[bytes], Path]
+) -> None:
+    stdout = steady(b"line\n")
+    output.follow(WEB)
+    output.ended("main/db#1").result(TIMEOUT_S)  # orders are taken in turn
+    write(stdout, b"now\n")
+    wait_for(lambda: seen.texts() == [b"now"])
+
+
+def test_a_steady_writer_does_not_wait_when_it_could_fill_its_backlog(
+    output: Output, steady: Callable[[bytes], Path]
+) -> None:
+    write(steady(b"x" * 40_000 + b"\n"), b"line\n")
+    wait_for(lambda: lines_of(output, WEB) == STEADY_LOOKS + 2)
+
+
+def test_the_turn_of_a_steady_writer_comes_without_another_write(
+    output: Output, steady: Callable[[bytes], Path], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stdout = steady(b"line\n")
+    monkeypatch.setattr(LookQueue, "wait_s", 0.3)
+    write(stdout, b"line\n")
+    wait_for(lambda: lines_of(output, WEB) == STEADY_LOOKS + 2)
+
+
+def test_a_forgotten_instance_loses_its_turn(output: Output, steady: Callable[[bytes], Path]) -> None:
+    steady(b"line\n")
+    output.ended(f"{WEB}#1").result(TIMEOUT_S)
+    assert output.forget(WEB).result(TIMEOUT_S)
+    assert output._steady.looked_at(WEB) < 0

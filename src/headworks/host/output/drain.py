@@ -44,6 +44,7 @@ PUNCH_BYTES = 8 * 1024 * 1024  # read bytes are punched out in pieces of this si
 RETAIN_EVERY_S = 3600.0
 UNFINISHED_S = 1.0  # an incomplete line is stored after this time without a new byte
 MOVE_S_MAX = 1.0  # bytes that do not come so long after their order was recorded are lost, as on a full disk
+LITTLE_SHARE = 32  # a step moves little when the backlog can hold so many times as much
 SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX = 1024 * 1024, 16 * 1024 * 1024
 
 
@@ -70,6 +71,7 @@ class Drain:
         self.ended: set[int] = set()  # numbers of runs that write no more, while their files are there
         self.bytes_max = self.unread_max = math.inf  # less than `logs` allows, for the disk limit of the platform
         self.lines = self.bytes = self.dropped_bytes = self.backlog_bytes = 0
+        self.writes_little = True  # at the last step: a later next step would cost no output
         self._journal: Journal | None = None
         self._next_offset = 0  # of the journal, when it was closed or looked at last
         self._read: dict[str, int] | None = None  # by name of the raw file
@@ -87,7 +89,7 @@ class Drain:
         read = self._positions(files)
         newest = max((file.number for file in files), default=0)
         lines: list[Line] = []
-        backlog, more, waits = 0, False, list[float]()
+        backlog, more, waits, before = 0, False, list[float](), self.bytes + self.dropped_bytes
         for _, group in groupby(files, attrgetter("number")):
             run = [Raw(file, os.open(file.path, os.O_RDWR | os.O_CLOEXEC)) for file in group]
             try:
@@ -108,6 +110,7 @@ class Drain:
                 elif file.number in self.ended and file.number < newest:
                     self._remove(file)
         self.backlog_bytes = backlog
+        self.writes_little = (self.bytes + self.dropped_bytes - before + backlog) * LITTLE_SHARE <= self._unread_max
         return Step(lines, more, min(waits, default=None))
 
     def _is_untouched(self) -> bool:

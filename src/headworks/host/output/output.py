@@ -20,7 +20,7 @@ process, also when no system runs. All methods may be called from any thread; on
 Fairness: instances with unread output wait in a queue (round robin), and each turn moves a limited amount. The thread
 works at most half of the time, so a flood of lines blocks neither other instances nor the system loop. Output beyond
 the backlog limit is dropped and counted (`drain.py`). Without a flood, and while no reader waits, it works a fifth of
-the time: then a thousand busy instances are read less often, but more lines at a time, which costs much less.
+the time. Hundreds of instances that write a little all the time take turns (`hwboot/look_queue.py`).
 """
 
 from __future__ import annotations
@@ -47,11 +47,13 @@ from headworks.host.output.lines import Line
 from headworks.model.copy_on_write import TimerQueue
 from headworks.model.specs import Logs
 from headworks.names import instance_of, run_number
+from hwboot.look_queue import LookQueue
 
 __all__ = ["Line", "Output", "Stdio"]
 
 EVERY_S = 0.02  # an instance that writes all the time is looked at so often while it is followed
 QUIET_EVERY_S = 0.2  # … and so often while it is not
+LOOKS_PER_S, WAIT_S_MAX = 400, 2.5  # for all of those together
 BURST_S = 0.01  # after so much work without a pause comes a pause as long as the work
 PAUSE_S_MAX = 0.05
 QUIET_PAUSE = 4  # … and so many times as long when nothing is urgent
@@ -81,7 +83,7 @@ class Output:
         self._unwatched: set[str] = set()
         self._queue: dict[str, None] = {}  # instances to look at now, in order
         self._later = TimerQueue()  # instances to look at, and when (monotonic)
-        self._looked_at: dict[str, float] = {}
+        self._steady = LookQueue(LOOKS_PER_S, WAIT_S_MAX)
         self._open: dict[str, None] = {}  # instances with an open journal, the least used first
         self._waiting: dict[str, dict[str, Future[None]]] = {}  # for the end of an instance's runs
         self._contested: dict[str, float] = {}  # since when another process holds an instance's journal
@@ -140,8 +142,9 @@ class Output:
                 drain.close()
                 del self._drains[instance]
             self._later.drop(instance)
+            self._steady.forget(instance)
             self._unwatched.discard(instance)
-            for known in (self._queue, self._open, self._looked_at, self._contested, self._trouble):
+            for known in (self._queue, self._open, self._contested, self._trouble):
                 known.pop(instance, None)
             for number in [number for number, watched in self._watched.items() if watched == instance]:
                 del self._watched[number]
@@ -259,8 +262,9 @@ class Output:
                 return
 
     def _idle_ms(self) -> int | None:
-        first = self._later.first()
-        return None if first is None else max(0, round((first - time.monotonic()) * 1000) + 1)
+        later = self._later.first()
+        first = min(math.inf if later is None else later, self._steady.first())
+        return None if first == math.inf else max(0, round((first - time.monotonic()) * 1000) + 1)
 
     def _order(self, order: Callable[[], object]) -> None:
         self._orders.append(order)
@@ -277,11 +281,20 @@ class Output:
         now = time.monotonic()
         for number in self._inotify.read():
             for instance in list(self._drains) if number == -1 else [self._watched.get(number, "")]:
-                if instance:
-                    every_s = EVERY_S if instance in self._followed else QUIET_EVERY_S
-                    self._schedule(instance, max(now, self._looked_at.get(instance, 0.0) + every_s))
+                if instance and not (self._can_wait(instance) and self._steady.postpone(instance, now)):
+                    self._schedule_next(instance, now)
+
+    def _can_wait(self, instance: str) -> bool:
+        return instance not in self._followed and self._drains[instance].writes_little
+
+    def _schedule_next(self, instance: str, now: float) -> None:
+        """Look at an instance that has written, but not too often."""
+        every_s = EVERY_S if instance in self._followed else QUIET_EVERY_S
+        self._schedule(instance, max(now, self._steady.looked_at(instance) + every_s))
 
     def _take_due(self, now: float) -> None:
+        for instance in self._steady.take(now):
+            self._schedule_next(instance, now)
         self._queue.update(dict.fromkeys(self._later.take(now)))
 
     def _schedule(self, instance: str, at: float = 0.0) -> None:
@@ -311,7 +324,7 @@ class Output:
 
     def _visit(self, instance: str) -> None:
         drain, now = self._drains[instance], time.monotonic()
-        self._looked_at[instance] = now
+        self._steady.looked(instance, now)
         try:
             step = drain.step(time.time(), wanted=instance in self._followed)
             drain.retain(time.time())
