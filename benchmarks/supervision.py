@@ -100,7 +100,7 @@ def one(peer: Peer, _options: argparse.Namespace) -> dict[str, float]:
 def many(peer: Peer, options: argparse.Namespace) -> dict[str, float]:
     """With all the units: how fast they start, what watching them costs, how soon a killed one is back."""
     with running(peer, options.units) as (place, births, start_s):
-        time.sleep(SETTLE_S)
+        time.sleep(SETTLE_S * 2)  # five seconds after its start, Headworks looks once for damaged journals
         daemons = peer.daemons(place)
         memory_mb = machine.memory_mb(daemons)
         before = machine.cost(daemons)
