@@ -64,6 +64,7 @@ class Collector:
         self._said = b""
         self._stuck: set[Pair] = set()
         self._queue = LookQueue(LOOKS_PER_S, WAIT_S_MAX)
+        self._written: set[int] = set()  # descriptors with new marks: epoll does not tell of a write that has to wait
 
     def _enlarge_copies(self) -> int:
         """What fits into a copy now. Linux refuses large pipes to a user who has very many."""
@@ -131,14 +132,23 @@ class Collector:
                 pair.silent[stream] = False
                 if event & select.EPOLLHUP:
                     pair.hung_up[stream] = True
-                if pair.is_urgent() or not self._queue.postpone(pair.name, now):
+                if self._queue.postpone(pair.name, now):
+                    self._written.add(fd)
+                else:
                     due.add(pair)
             elif fd == BOOT:
                 due.update(self._read_boot())
             elif self._further and fd == self._further.fileno():
                 self._hear_further(self._further)
         until = now if self._boot_lives else math.inf  # none waits when the next collector may come: see `main`
-        return due.union(self._pairs[name] for name in self._queue.take(until))
+        due.update(self._pairs[name] for name in self._queue.take(until))
+        return due.union(self._urgent())
+
+    def _urgent(self) -> list[Pair]:
+        """Those that have written while they wait for their turn, and cannot wait longer."""
+        written, self._written = self._written, set()
+        streams = filter(None, map(self._streams.get, written))
+        return [pair for pair, stream in streams if pair.name in self._queue and pair.is_urgent(stream)]
 
     def _look(self, pairs: set[Pair]) -> set[Pair]:
         """Move what these have brought; which of them need another look at once."""
@@ -243,7 +253,7 @@ class Collector:
         marks = len(pair.order.marks)
         turns = self._turns(pair) if pair.move() else []
         pair.record_order(turns)
-        pair.note_room(turns, marks)
+        pair.note_room(marks)
         if self._standby:
             self._standby.note(pair)
         waited = bool(turns) and pair.order.waits_for != NONE
@@ -282,6 +292,7 @@ class Collector:
         if not fds and not lost:
             return
         self._take(fds)
+        self._written.update(self._streams if lost else fds)
         for pair in self._pairs.values() if lost else ():
             pair.fresh = True
         if self._standby:

@@ -146,15 +146,18 @@ class Pair:
                 finally:
                     os.close(order)
 
-    def note_room(self, turns: list[tuple[int, int]], marks: int) -> None:
-        """How full the FIFOs are with these bytes, which came with so many marks."""
-        if turns:
-            share = sum([size for _, size in turns]) / (max(self.pages) * PACKET_BYTES_MAX)
-            self._marks_max = marks * FULL_SHARE / max(share, self.order.share_taken)
+    def note_room(self, marks: int) -> None:
+        """The packets of the last look came with so many marks."""
+        if share := self.order.share_taken:
+            self._marks_max = marks * FULL_SHARE / share
 
-    def is_urgent(self) -> bool:
-        """Whether a later look could make the program wait, or lose the order of its lines."""
-        return len(self.order.marks) >= self._marks_max or self.fresh or True in self.hung_up
+    def is_urgent(self, stream: int) -> bool:
+        """Whether a later look could make the program wait, or lose the order of its lines. A write takes a page of
+        the FIFO, and more only for its whole pages: so the marks and the bytes together say whether it can be full.
+        """
+        if len(self.order.marks) >= self._marks_max or self.fresh or self.hung_up[stream]:
+            return True
+        return self.waiting(stream) >= self.pages[stream] * PACKET_BYTES_MAX * (1 - FULL_SHARE)
 
     def _is_recorded(self) -> bool:
         """An earlier collector was killed just after it had written this down."""

@@ -29,6 +29,10 @@ class LookQueue:
         """How long the next steady writer will wait."""
         return min(len(self._due_at) / self._looks_per_s, self._wait_s_max)
 
+    def __contains__(self, name: str) -> bool:
+        """Whether this program waits for its turn."""
+        return name in self._due_at
+
     def postpone(self, name: str, now: float) -> bool:
         """This program has written. True: `take` will name it. False: it need not wait."""
         if name in self._due_at:

@@ -23,13 +23,14 @@ class ListedMarks:
 
     def __init__(self) -> None:
         self.fds: list[int] = []
+        self.lost = False
 
     def ask(self, fd: int) -> None:
         """`Stepped.write` makes them."""
 
     def read(self) -> tuple[list[int], bool]:
-        fds, self.fds = self.fds, []
-        return fds, False
+        found, self.fds, self.lost = (self.fds, self.lost), [], False
+        return found
 
 
 class Stepped(collector.Collector):
@@ -49,9 +50,9 @@ class Stepped(collector.Collector):
         super().__init__(os.open(path, os.O_PATH | os.O_DIRECTORY), -1, ListedMarks())  # type: ignore[arg-type]
         closing.callback(self._close_all)
 
-    def write(self, name: str) -> None:
+    def write(self, name: str, line: bytes = b"line\n") -> None:
         """A line on stdout, with its mark if the collector has opened the FIFO."""
-        self.writers[name, OUT].write(b"line\n")
+        self.writers[name, OUT].write(line)
         if name in self._pairs:
             self._marks.fds.append(self._pairs[name].fds[OUT])
 
@@ -128,6 +129,23 @@ def test_a_turn_comes_without_another_write(crowd: Stepped, monkeypatch: pytest.
 @pytest.mark.parametrize(("more", "moved"), [(10, 0), (11, 12)])
 def test_a_steady_writer_is_read_before_its_fifo_is_full(crowd: Stepped, more: int, moved: int) -> None:
     assert lines_moved(crowd, lambda: [crowd.write("0") for _ in range(more)]) == moved
+
+
+@pytest.mark.parametrize(("size", "moved"), [(16_000, 0), (16_384, 2)])
+def test_a_large_write_is_read_at_once_although_epoll_does_not_tell_of_it(
+    crowd: Stepped, size: int, moved: int
+) -> None:
+    """As when the write has to wait for room."""
+
+    def write() -> None:
+        crowd._poll.modify(crowd._pairs["0"].fds[OUT], 0)
+        crowd.write("0", b"x" * size + b"\n")
+
+    assert lines_moved(crowd, write) == moved
+
+
+def test_no_line_waits_when_marks_are_lost(crowd: Stepped) -> None:
+    assert lines_moved(crowd, lambda: setattr(crowd._marks, "lost", True)) == 1
 
 
 def test_the_last_lines_of_an_ended_run_do_not_wait(crowd: Stepped) -> None:

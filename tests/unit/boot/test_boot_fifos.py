@@ -106,28 +106,24 @@ def test_output_goes_on_behind_a_hole_with_a_new_line(home: Home) -> None:
 
 @pytest.mark.parametrize(
     ("packets", "writes", "urgent_from"),
-    [
-        ([b"line\n"] * 4, 4, 12),
-        ([bytes(PACKET_BYTES_MAX)] * 4, 1, 3),
-        ([b"line\n" * 5], 5, 60),
-        ([bytes(8 * PACKET_BYTES_MAX)], 8, 12),
-    ],
-    ids=["lines", "large writes", "joined lines", "joined pages"],
+    [([b"line\n"] * 4, 4, 12), ([bytes(PACKET_BYTES_MAX)] * 4, 1, 3), ([b"line\n" * 5], 5, 60)],
+    ids=["lines", "large writes", "joined lines"],
 )
 def test_a_pair_is_urgent_when_writes_like_the_last_ones_nearly_fill_a_fifo(
     home: Home, packets: list[bytes], writes: int, urgent_from: int
 ) -> None:
     """A FIFO holds 16 packets."""
     pair = home.collector()
-    assert pair.is_urgent()
+    assert pair.is_urgent(OUT)
     pair.order.marks = [OUT] * writes
-    pair.note_room(pair.order.turns((packets, [])), writes)
+    assert pair.order.turns((packets, []))
+    pair.note_room(writes)
     pair.order.marks = [OUT] * (urgent_from - 1)
-    assert not pair.is_urgent()
+    assert not pair.is_urgent(OUT)
     pair.order.marks.append(OUT)
-    assert pair.is_urgent()
+    assert pair.is_urgent(OUT)
     pair.order.marks, pair.fresh = [], True
-    assert pair.is_urgent()
+    assert pair.is_urgent(OUT)
 
 
 @pytest.mark.parametrize("sign", ["event", "mark", "lost marks"])
