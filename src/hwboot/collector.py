@@ -178,8 +178,10 @@ class Collector:
         if not said:
             self._boot_lives = False
             self._poll.unregister(BOOT)
-            for fd in self._streams:  # Linux tells of the last writer's end only where there was one since we opened it
-                os.close(os.open(f"/proc/self/fd/{fd}", os.O_WRONLY | os.O_NONBLOCK))
+            # Linux tells of the last writer's end only where there was one since we opened the FIFO.
+            for fd, (pair, stream) in self._streams.items():
+                if pair.has_writer(stream):  # else it has told already, and a second mark would count as a write
+                    os.close(os.open(f"/proc/self/fd/{fd}", os.O_WRONLY | os.O_NONBLOCK))
             if self._further:
                 self._further.leave()
         *lines, self._said = (self._said + said).split(b"\n")

@@ -322,13 +322,18 @@ def test_without_boot_programs_write_on_and_the_next_one_finds_everything(node: 
     assert collector(node) != first
 
 
+@pytest.mark.parametrize("stopped_first", [False, True])
 @pytest.mark.parametrize("streams", ["1121", "2212", "111221211"])
-def test_without_boot_the_last_lines_of_a_program_keep_their_order(node: Node, streams: str) -> None:
+def test_without_boot_the_last_lines_of_a_program_keep_their_order(
+    node: Node, streams: str, stopped_first: bool
+) -> None:
     """Linux signals the end of a FIFO's last writer like a write."""
     start(node)
     first, go = collector(node), Path(node.home, "go")
     echoes = "; ".join(f"echo {number} >&{stream}" for number, stream in enumerate(streams))
     pid = spawn(node, "main/last#1", "/bin/sh", "-c", f"until [ -e {go} ]; do sleep 0.02; done; {echoes}")
+    if stopped_first:  # it learns of boot's death only after the end of the program
+        os.kill(first, signal.SIGSTOP)
     node.kill_boot()
     os.kill(first, signal.SIGSTOP)
     go.touch()
