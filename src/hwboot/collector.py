@@ -188,8 +188,8 @@ class Collector:
         ours, ended = [], []
         for name in map(bytes.decode, lines):
             if name.startswith(ENDED):
-                if pair := self._pairs.get(name.removeprefix(ENDED)):
-                    ended.append(pair)
+                if known := self._pairs.get(name.removeprefix(ENDED)):
+                    ended.append(known)
                 elif self._further:
                     self._further.announce(name)
                 continue
