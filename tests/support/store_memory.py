@@ -17,6 +17,8 @@ from collections.abc import AsyncGenerator, Iterable
 from typing import TypeAlias
 
 from headworks.store.errors import Compacted, HistoryLost, LeaseNotFound, NotSent, TooLarge
+from headworks.store.movable import Movable
+from headworks.store.move_state import STATE
 from headworks.store.types import (
     Batch,
     Delete,
@@ -225,3 +227,10 @@ class Memory:
                     await changed.wait()
             except TimeoutError:
                 pass
+
+
+class Deaf(Movable):
+    """Its watches tell nothing of a move."""
+
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+        return super().watch("/nothing" if prefix == STATE else prefix, since)

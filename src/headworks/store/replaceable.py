@@ -21,7 +21,7 @@ from typing import TypeVar
 
 from headworks.errors import Error, Unavailable
 from headworks.store.engine import Engine
-from headworks.store.errors import Moved, Moving, NotSent, Unknown
+from headworks.store.errors import LeaseNotFound, Moved, Moving, NotSent, Unknown
 from headworks.store.types import (
     Batch,
     GetResult,
@@ -47,7 +47,7 @@ class Replaceable:
     """See `engine.Engine`."""
 
     def __init__(self) -> None:
-        self.has_moved = asyncio.Event()  # set when the engine has said so
+        self.has_moved = asyncio.Event()  # set when an error of the engine says so, or may mean it
         self._engine: Engine | None = None
         self._error: Error | None = None  # why there is none
         self._changed = asyncio.Event()  # there is a new one after each change
@@ -81,7 +81,11 @@ class Replaceable:
         return await self._do(lambda engine, left_s: engine.txn(txn, left_s), timeout_s)
 
     async def lease(self, ask: Grant | KeepAlive | Revoke) -> GrantedLease:
-        return await self._do(lambda engine, _: engine.lease(ask))
+        try:
+            return await self._do(lambda engine, _: engine.lease(ask))
+        except LeaseNotFound:  # a move ends all leases, and `Movable` reports one there and back only once
+            self.has_moved.set()
+            raise
 
     async def compact(self, rev: int) -> None:
         await self._do(lambda engine, _: engine.compact(rev))

@@ -25,11 +25,11 @@ from headworks.store.follower import StoreFollower
 from headworks.store.kept_lease import boottime
 from headworks.store.movable import Movable
 from headworks.store.move import Journey
-from headworks.store.move_state import STATE, Place
+from headworks.store.move_state import Place
 from headworks.store.types import Batch, Limits, Token
 from support.sizes import seeds, size
 from support.store import asynchronous
-from support.store_memory import LIMITS, Memory
+from support.store_memory import LIMITS, Deaf, Memory
 
 WORLDS = size("STORE_MOVES", 24)
 AT_ONCE = 24  # more would take each other the processor, and leases would end
@@ -65,16 +65,6 @@ class Mortal:
         return self._engine.watch(prefix, since)
 
 
-class Deaf(Movable):
-    """Its watches tell nothing of a move."""
-
-    def __init__(self, engine: Movable) -> None:
-        super().__init__(engine._engine)
-
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
-        return super().watch("/nothing" if prefix == STATE else prefix, since)
-
-
 class World:
     """Nodes, and the engines at which their store can be."""
 
@@ -92,8 +82,7 @@ class World:
 
     async def _open(self, place: Place) -> Engine:
         await asyncio.sleep(self.random.uniform(0, 0.02))
-        engine = Movable(self.raw(place.address))
-        return Deaf(engine) if self.random.random() < 0.7 else engine
+        return (Deaf if self.random.random() < 0.7 else Movable)(self.raw(place.address))
 
     async def write(self, node: StoreFollower, name: str) -> None:
         """Each value is written once; what came of it is known, or not."""

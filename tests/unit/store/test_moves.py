@@ -10,12 +10,14 @@ from headworks.errors import Conflict, Refused, Unavailable
 from headworks.store import Store
 from headworks.store.below import Below
 from headworks.store.engine import Engine
+from headworks.store.errors import LeaseNotFound
 from headworks.store.follower import StoreFollower
 from headworks.store.movable import Movable
 from headworks.store.move import Journey, move, rename
 from headworks.store.move_state import Origin, Place, Seal, StoreState, next_step
+from headworks.store.types import Grant, KeepAlive
 from support.store import asynchronous
-from support.store_memory import Memory
+from support.store_memory import Deaf, Memory
 
 HERE, OLD, NEW = Place(2, "b"), Place(1, "a"), Place(3, "c")
 
@@ -65,6 +67,28 @@ async def test_a_store_that_has_another_address_is_not_copied() -> None:
     await rename(Below(server, "/plant"), Place(3, "gone"))
     with pytest.raises(Unavailable, match="cannot reach gone"):
         await follower.arrived(Place(3), 0.5)
+    running.cancel()
+
+
+@asynchronous
+async def test_a_renewal_tells_a_node_that_the_store_has_left_and_come_back() -> None:
+    """The engine says that only once: later requests succeed, since the address is the same."""
+    home, away, back = Memory(), Memory(), Place(2)
+
+    async def at(_: Place) -> Engine:
+        return Deaf(Below(home, "/plant"))
+
+    follower = StoreFollower(Place(), at)
+    running = asyncio.create_task(follower.run())
+    await follower.arrived(Place(), 10)
+    granted = await follower.engine.lease(Grant(60))
+    await asyncio.sleep(0.1)  # the follower looks once more when its watch has begun
+    await move(Movable(Below(home, "/plant")), away, Journey("1", Place(), OLD))
+    await move(Movable(away), Below(home, "/plant"), Journey("2", OLD, back))
+    with pytest.raises(LeaseNotFound):
+        await follower.engine.lease(KeepAlive(granted.lease))
+    await follower.arrived(back, 10)
+    assert follower.place == back
     running.cancel()
 
 
