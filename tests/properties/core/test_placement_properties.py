@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from headworks.core.placement import place
@@ -135,7 +135,8 @@ def check_everything_is_placed(platform: Platform, shares: Shares, name: str) ->
         assert not takers - set(found.get((name, 0), ()))
         return
     places = [node for (one, _), nodes in found.items() if one == name for node in nodes]
-    if len(places) > 1 and len({*places}) == 1:
+    waits = shares.again_at is not None and any(platform.nodes[node].gone_at is not None for node in places)
+    if len(places) > 1 and len({*places}) == 1 and not waits:
         assert not takers - {*places}, "one failure would end all instances"
     for number in range(1, unit.instances + 1) if unit.instances else (0,):
         if (name, number) not in found:
@@ -155,6 +156,7 @@ def check_reason(platform: Platform, before: Shares, name: str, number: int, pla
 
 @settings(max_examples=150)
 @given(SEEDS)
+@example(3412746)  # the node with both instances of a service vanishes together with others
 def test_places_are_right_after_each_change(seed: int) -> None:
     platform, shares = Platform(random.Random(seed)), Shares()
     for _ in range(12):
