@@ -33,6 +33,12 @@ def tell(text):
 """
 
 
+def next_boot_dies_at(home: Path | str, point: str) -> None:
+    """With an empty `point` it lives."""
+    path = Path(home, "runtime/boot/settings.json")
+    path.write_text(json.dumps({**json.loads(path.read_text()), "die_at": point}))
+
+
 class Node:
     """One home and its boot."""
 
@@ -41,8 +47,7 @@ class Node:
 
     def install(self, system_argv: list[str] | None = None, die_at: str = "", **system: Any) -> None:
         boot_process.install_boot(self.home, system_argv or SLEEPER, {"PATH": os.environ["PATH"]}, **system)
-        path = Path(self.home, "runtime/boot/settings.json")
-        path.write_text(json.dumps({**json.loads(path.read_text()), "die_at": die_at}))
+        next_boot_dies_at(self.home, die_at)
 
     def start(self, system_argv: list[str] | None = None, die_at: str = "", **system: Any) -> dict[str, Any]:
         self.install(system_argv, die_at, **system)

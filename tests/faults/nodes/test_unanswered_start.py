@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import fcntl
-import json
 import os
 import signal
 
 from headworks.home import Layout
 from headworks.host.boot_process import start_boot
 from support import exclusive
-from support.cli import Site
+from support.boot import next_boot_dies_at
 from support.machines import machines
 from support.waiting import wait_for
 
@@ -27,12 +26,6 @@ tasks:
 """
 
 
-def die_at(node: Site, point: str) -> None:
-    """The next boot of the node dies there."""
-    path = node.home / Layout.BOOT_SETTINGS
-    path.write_text(json.dumps({**json.loads(path.read_text()), "die_at": point}))
-
-
 def test_its_planned_time_is_not_run_again() -> None:
     with machines("first", "edge") as (first, edge):
         beats, app = first.root / "beats", first.root / "shop"
@@ -40,10 +33,10 @@ def test_its_planned_time_is_not_run_again() -> None:
         (app / "beats.py").write_text(exclusive.PROGRAM)
         (app / "app.yaml").write_text(APP.format(beats=beats))
         first.hw("node", "drain", "first").good()
-        die_at(edge, "after_record shop/count#1")
+        next_boot_dies_at(edge.home, "after_record shop/count#1")
         os.kill(edge.pid("boot"), signal.SIGKILL)
         start_boot(edge.home)
-        die_at(edge, "")
+        next_boot_dies_at(edge.home, "")
         store = first.pid("system")
 
         with (edge.home / Layout.BOOT_STARTING).open() as starting:

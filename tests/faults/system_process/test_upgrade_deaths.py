@@ -27,6 +27,7 @@ from headworks.model.keys import deployment_key
 from headworks.model.releases import Release, Upgrade
 from headworks.model.specs import PlatformSpec, Probe, Ready, Restart, Stop, UnitSpec
 from headworks.model.triggers import Manual, OnStart
+from support.boot import next_boot_dies_at
 from support.platform import Platform, running
 from support.ports import own_folder
 from support.processes import with_environment
@@ -243,8 +244,7 @@ def _wait_for_end(pid: int, what: str) -> None:
 
 def _die_at(shop: Shop, point: str) -> None:
     """A new boot, which dies at this point."""
-    path = shop.home / "runtime/boot/settings.json"
-    path.write_text(json.dumps({**json.loads(path.read_text()), "die_at": point}))
+    next_boot_dies_at(shop.home, point)
     if point:
         os.kill(shop.platform.boot_pid(), signal.SIGKILL)
     start_boot(shop.home)
