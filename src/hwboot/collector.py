@@ -158,7 +158,7 @@ class Collector:
     def _rest(self, rest_s: float) -> None:
         """Let more come together, but answer boot: a start may wait for its FIFOs."""
         if self._boot_lives:
-            select.select([BOOT], [], [], rest_s)
+            select.select([BOOT], [], [], rest_s)  # noqa: TID251 (a low descriptor)
         else:
             time.sleep(rest_s)
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 import fcntl
 import os
 import pty
-import select
 import struct
 import termios
 import time
 from collections.abc import Sequence
 from typing import Any
 
+from headworks import polling
 from support.cli import HW, Site
 
 WAIT_S = 90.0
@@ -77,7 +77,7 @@ class Terminal:
         return termios.tcgetattr(self._fd)
 
     def _read(self) -> bool:
-        if select.select([self._fd], [], [], 0.2)[0]:
+        if polling.is_readable(self._fd, 0.2):
             try:
                 data = os.read(self._fd, 65536)
             except OSError:

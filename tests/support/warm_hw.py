@@ -15,7 +15,6 @@ import importlib
 import json
 import os
 import pkgutil
-import select
 import signal
 import socket
 import subprocess
@@ -27,6 +26,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from headworks import polling
 from headworks.cli.entry_point import end_quickly
 from headworks.cli.main import run
 
@@ -89,7 +89,7 @@ def _exchange(control: socket.socket, request: bytes, deadline: float) -> tuple[
     code = b""
     try:
         while left:
-            ready = select.select(left, [], [], max(0.0, deadline - time.monotonic()))[0]
+            ready = polling.ready(left, timeout_s=deadline - time.monotonic())
             if not ready:
                 raise TimeoutError
             for number in ready:

@@ -8,7 +8,6 @@ would. It uses a signal that has no other meaning here and is ignored by default
 from __future__ import annotations
 
 import os
-import select
 import signal
 import stat
 import sys
@@ -17,6 +16,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from headworks import polling
 from headworks.cli.exit_codes import OutputClosed
 
 AGAIN_S = 0.1  # a signal that comes just before a system call does not interrupt it: then the next one does
@@ -34,7 +34,7 @@ def until_output_closes() -> Iterator[None]:
             raise OutputClosed
 
     def watch(stdout: int) -> None:
-        _hangs_up(stdout, None)
+        polling.is_hung_up(stdout, None)
         while inside:
             signal.pthread_kill(main, signal.SIGURG)
             time.sleep(AGAIN_S)
@@ -51,14 +51,8 @@ def until_output_closes() -> Iterator[None]:
 def check_output() -> None:
     """The same at one moment, for what must not be interrupted at others."""
     stdout = _pipe()
-    if stdout is not None and _hangs_up(stdout, 0):
+    if stdout is not None and polling.is_hung_up(stdout):
         raise OutputClosed
-
-
-def _hangs_up(stdout: int, timeout_ms: int | None) -> bool:
-    poll = select.poll()
-    poll.register(stdout, 0)  # that is always told
-    return bool(poll.poll(timeout_ms))
 
 
 def _pipe() -> int | None:

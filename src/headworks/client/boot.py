@@ -6,10 +6,10 @@ Read next: `host/boot_client_blocking.py`.
 from __future__ import annotations
 
 import os
-import select
 import time
 from pathlib import Path
 
+from headworks import polling
 from headworks.client.calls import connect
 from headworks.errors import Unavailable
 from headworks.home import Layout
@@ -46,7 +46,7 @@ def wait_gone(pid: int, timeout_s: float) -> bool:
     except (OSError, AttributeError):  # a machine without process descriptors
         return _wait_unseen(pid, timeout_s)
     try:
-        return bool(select.select([descriptor], [], [], timeout_s)[0])
+        return polling.is_readable(descriptor, timeout_s)
     finally:
         os.close(descriptor)
 

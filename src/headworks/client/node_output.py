@@ -24,7 +24,7 @@ from queue import SimpleQueue
 from threading import Thread
 from typing import Any, NamedTuple
 
-from headworks import http_client
+from headworks import http_client, polling
 from headworks.errors import Error, NotFound, Unavailable, from_dict
 from headworks.host.output.lines import Line
 from headworks.host.output.reader import Follower
@@ -93,7 +93,7 @@ class NodeOutput:
                     return
                 yield from some
             try:
-                if not self._socket.pending() and not select.select([self._socket], [], [], SILENT_S)[0]:
+                if not self._socket.pending() and not polling.is_readable(self._socket, SILENT_S):
                     self.check_alive()
                 else:
                     self._receive()

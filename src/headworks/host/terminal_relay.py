@@ -65,7 +65,8 @@ def relay(master: int) -> None:
     os.set_blocking(0, False)  # in an upgrade another run reads the same FIFO, and may be faster
     typed, column, inputs = b"", 0, [0]
     while True:
-        readable, writable, _ = select.select([master, *([] if typed else inputs)], [master] if typed else [], [])
+        reading, writing = ([master], [master]) if typed else ([master, *inputs], [])
+        readable, writable, _ = select.select(reading, writing, [])  # noqa: TID251 (this process has few files)
         if 0 in readable:
             with suppress(BlockingIOError):
                 typed, column = with_long_lines_whole(master, os.read(0, PART_BYTES), column)

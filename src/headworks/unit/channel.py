@@ -13,7 +13,6 @@ from __future__ import annotations
 import atexit
 import json
 import os
-import select
 import socket
 import threading
 import time
@@ -23,6 +22,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from headworks import polling
 from headworks.errors import Denied, Error, Refused, Unavailable, from_dict
 from headworks.http_client import read_head, request_head
 from headworks.sockets import connect
@@ -228,10 +228,7 @@ class Channel:
 
     def _receive(self, line: socket.socket, frames: FrameParser, wait_s: float | None) -> list[tuple[int, bytes]]:
         """What has come; waits until there is something to hear or to say."""
-        poll = select.poll()  # select() could not watch the descriptors of a program that has many
-        poll.register(self._wake_fd, select.POLLIN)
-        poll.register(line, select.POLLIN)
-        if line.fileno() not in [fd for fd, _ in poll.poll(None if wait_s is None else wait_s * 1000)]:
+        if line.fileno() not in polling.ready([self._wake_fd, line], timeout_s=wait_s):
             return []
         data = line.recv(1 << 16)
         if not data:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import select
 import socket
 import subprocess
 import sys
@@ -15,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks import errors
+from headworks import errors, polling
 from support.boot import Node
 from support.waiting import wait_for
 
@@ -99,7 +98,7 @@ def test_a_client_that_never_reads_is_bounded(node: Node) -> None:
             try:
                 sent += deaf.send(asked)
             except BlockingIOError:
-                if not select.select([], [deaf], [], 1)[1]:
+                if not polling.ready(write=[deaf], timeout_s=1):
                     break
         assert sent < 200 << 20
         with open(f"/proc/{pid}/status") as status:

@@ -50,11 +50,11 @@ def test_terminals_that_cannot_draw() -> None:
 
 
 def test_an_inbox_wakes_its_reader_until_it_is_empty() -> None:
-    import select
+    from headworks import polling
 
     inbox = Inbox[int]()
     for number in range(100_000):  # more than a pipe holds
         inbox.put(number)
-    assert select.select([inbox], [], [], 0)[0]
+    assert polling.is_readable(inbox)
     assert len(inbox.take()) == 100_000
-    assert not select.select([inbox], [], [], 0)[0]
+    assert not polling.is_readable(inbox)

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import os
 import re
-import select
 import time
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
+from headworks import polling
 from headworks.cli.node_logs import follower_of
 from headworks.cli.text import last_state, one_line, without_controls
 from headworks.cli.top.changes import NEW, OLDER, OLDEST, News, OutputRead, start_thread
@@ -110,11 +110,11 @@ class OutputReader:
                 self._read_part(wanted, *self._parts.pop(0))
             self._rest(max(REST_S, took_s / SHARE))
             if self._wanted is wanted and not self._parts and not self._is_closed:
-                select.select([self._waker.fileno(), follower.fileno()], [], [], LOOK_S)
+                polling.ready([self._waker, follower], timeout_s=LOOK_S)
 
     def _rest(self, wait_s: float) -> None:
         """Wait, unless the user wants something."""
-        if select.select([self._waker], [], [], wait_s)[0]:
+        if polling.is_readable(self._waker, wait_s):
             self._waker.clear()
 
     def _read_part(self, wanted: WantedOutput, place: str, offset: int) -> None:

@@ -10,13 +10,13 @@ from __future__ import annotations
 import fcntl
 import os
 import re
-import select
 import struct
 import sys
 import termios
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
+from headworks import polling
 from headworks.cli.top.inbox import Waker
 from headworks.cli.top.keys import next_key
 
@@ -84,7 +84,7 @@ class Screen:
             try:
                 data = data[os.write(self._out, data) :]
             except BlockingIOError:  # a program before this one has left it so
-                select.select([], [self._out], [])
+                polling.ready(write=[self._out], timeout_s=None)
 
     def next_key(self) -> str | None:
         """The next key that was typed, perhaps without a name; None when there is none. Raises EOFError when the
@@ -93,12 +93,12 @@ class Screen:
         while True:
             if self._typed:
                 key, size = next_key(self._typed)
-                if not size and not self._is_typed(ESCAPE_S):
+                if not size and not polling.is_readable(self._in, ESCAPE_S):
                     key, size = next_key(self._typed, is_all=True)
                 if size:
                     self._typed = self._typed[size:]
                     return key
-            elif not self._is_typed(0):
+            elif not polling.is_readable(self._in):
                 return None
             try:
                 data = os.read(self._in, 1)
@@ -108,12 +108,9 @@ class Screen:
                 raise EOFError
             self._typed += data
 
-    def _is_typed(self, wait_s: float) -> bool:
-        return bool(select.select([self._in], [], [], wait_s)[0])
-
     def wait(self, other: Waker, timeout_s: float) -> None:
         """Return when a key was typed or `other` can be read, at the latest after this time."""
-        select.select([self._in, other], [], [], max(0.0, timeout_s))
+        polling.ready([self._in, other], timeout_s=timeout_s)
 
 
 def differences(before: Sequence[str], after: Sequence[str]) -> str:

@@ -18,7 +18,6 @@ import heapq
 import math
 import os
 import re
-import select
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -29,6 +28,7 @@ from pathlib import Path
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from headworks import polling
 from headworks.errors import NotFound
 from headworks.host.inotify import Inotify
 from headworks.host.output.files import (
@@ -417,9 +417,7 @@ class Follower:
         """Return when there may be new lines, at the latest after `timeout_s` or a second."""
         if self._behind:
             return
-        poll = select.poll()
-        poll.register(self._inotify.fd, select.POLLIN)
-        poll.poll(min(timeout_s, LOOK_EVERY_S) * 1000)
+        polling.is_readable(self._inotify.fd, min(timeout_s, LOOK_EVERY_S))
 
     def fileno(self) -> int:
         """For `select`: readable when there may be new lines."""

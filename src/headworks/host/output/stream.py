@@ -12,7 +12,6 @@ The process ends when its standard input does, or when its output is no longer r
 from __future__ import annotations
 
 import re
-import select
 import sys
 import time
 from collections.abc import Iterable, Iterator
@@ -21,6 +20,7 @@ from pathlib import Path
 
 import msgspec
 
+from headworks import polling
 from headworks.errors import Corrupt
 from headworks.host.output.levels import LevelPattern
 from headworks.host.output.lines import Line
@@ -132,7 +132,7 @@ def main() -> None:
                 out.writelines(ready(lines) if lines else [frame([])])
                 out.flush()
                 sent_at = time.monotonic()
-            if select.select([sys.stdin], [], [], 0)[0]:
+            if polling.is_readable(sys.stdin):
                 return
             follower.wait(1.0)
 

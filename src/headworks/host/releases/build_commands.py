@@ -11,7 +11,6 @@ from __future__ import annotations
 import errno
 import os
 import pwd
-import select
 import signal
 import subprocess
 import time
@@ -21,6 +20,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from headworks import polling
 from headworks.errors import Error, Refused
 from headworks.host import processes
 
@@ -118,7 +118,7 @@ def _follow(process: subprocess.Popen[bytes], deadline: float | None, show: Call
     assert process.stdout is not None
     fd, lines, last_at = process.stdout.fileno(), _Lines(show), None
     while True:
-        ready, _, _ = select.select([fd], [], [], 0 if last_at else POLL_S)
+        ready = polling.is_readable(fd, 0 if last_at else POLL_S)
         data = os.read(fd, LINE_BYTES_MAX) if ready else b""
         lines.add(data)
         now = time.monotonic()

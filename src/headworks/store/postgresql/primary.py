@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import select
 import socket
 from collections.abc import Sequence
 from contextlib import suppress
@@ -20,6 +19,7 @@ import psycopg
 from psycopg import errors
 from psycopg.conninfo import conninfo_attempts_async, timeout_from_conninfo
 
+from headworks import polling
 from headworks.store.postgresql.requests import Row
 
 READ_ONLY = "SELECT current_setting('transaction_read_only')"
@@ -80,9 +80,7 @@ class ServerConnection(psycopg.AsyncConnection[Row]):
 
     def is_stale(self) -> bool:
         """Whether the server has said something unasked: most likely that it ends the connection."""
-        poll = select.poll()
-        poll.register(self.fileno(), select.POLLIN)
-        return bool(poll.poll(0))
+        return polling.is_readable(self)
 
 
 class Primary:

@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import select
 import ssl
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -49,6 +48,7 @@ from kazoo.retry import KazooRetry
 from kazoo.security import OPEN_ACL_UNSAFE, Permissions
 from msgspec import Struct
 
+from headworks import polling
 from headworks.errors import Denied, Error, Refused, Unavailable
 from headworks.store.tls import reason_of
 from headworks.store.zookeeper.address import ZookeeperAddress
@@ -173,12 +173,7 @@ class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
         self, read: Sequence[Any], write: Sequence[Any], _: object, timeout: float | None = None
     ) -> tuple[list[Any], list[Any], list[Any]]:
         """As `select.select`, for any number of open files, and with fewer system calls than kazoo's own."""
-        poll = select.poll()
-        for one in read:
-            poll.register(one, select.POLLIN)
-        for one in write:
-            poll.register(one, select.POLLOUT)
-        ready = {number for number, _ in poll.poll(None if timeout is None else timeout * 1000)}
+        ready = polling.ready(read, write, timeout_s=timeout)
         return [one for one in read if one.fileno() in ready], [one for one in write if one.fileno() in ready], []
 
 

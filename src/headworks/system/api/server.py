@@ -9,7 +9,6 @@ Read next: `headworks/http_server.py`, the part that the console uses as well; `
 from __future__ import annotations
 
 import asyncio
-import select
 import socket
 import struct
 from typing import Any
@@ -17,6 +16,7 @@ from typing import Any
 from uvicorn.protocols.utils import ClientDisconnected
 from uvicorn.protocols.websockets.websockets_sansio_impl import WebSocketsSansIOProtocol
 
+from headworks import polling
 from headworks.http_server import HttpProtocol, HttpServer
 from headworks.sockets import BACKLOG
 
@@ -40,9 +40,7 @@ def _peer(transport: Any) -> tuple[str, int] | None:
 
 def _is_gone(transport: Any) -> bool:
     """Whether the client has hung up already."""
-    poll = select.poll()
-    poll.register(transport.get_extra_info("socket"), 0)  # of the end of a connection poll tells in any case
-    return bool(poll.poll(0))
+    return polling.is_hung_up(transport.get_extra_info("socket"))
 
 
 class _WebSocket(WebSocketsSansIOProtocol):

@@ -1,0 +1,90 @@
+"""Waiting for files works in a process that has more than 1,024 of them open."""
+
+from __future__ import annotations
+
+import math
+import os
+import resource
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from headworks import polling
+from headworks.client.boot import wait_gone
+from headworks.host.releases.build_commands import BuildPlace, run_command
+from support.waiting import TIMEOUT_S
+
+FD_SETSIZE = 1024
+Pair = tuple[socket.socket, socket.socket]
+
+
+@pytest.fixture(autouse=True)
+def low_descriptors_taken() -> Iterator[None]:
+    with ExitStack() as closing:
+        limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (limits[1], limits[1]))
+        closing.callback(resource.setrlimit, resource.RLIMIT_NOFILE, limits)
+        for _ in range(FD_SETSIZE):
+            closing.callback(os.close, os.open(os.devnull, os.O_RDONLY))
+        yield
+
+
+@pytest.fixture
+def pair() -> Iterator[Pair]:
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        assert ours.fileno() >= FD_SETSIZE
+        yield ours, theirs
+
+
+def test_data_makes_a_socket_readable_and_only_its_end_hangs_it_up(pair: Pair) -> None:
+    ours, theirs = pair
+    assert not polling.is_readable(ours) and not polling.is_readable(ours, 0.01)
+    theirs.send(b"x")
+    assert polling.is_readable(ours.fileno()) and not polling.is_hung_up(ours)
+    ours.recv(1)
+    theirs.close()
+    assert polling.is_readable(ours) and polling.is_hung_up(ours, None)
+
+
+def test_only_those_that_are_ready_are_named(pair: Pair) -> None:
+    ours, theirs = pair
+    assert polling.ready([ours], [theirs], timeout_s=None) == {theirs.fileno()}
+    theirs.send(b"x")
+    assert polling.ready(pair, timeout_s=None) == {ours.fileno()}
+
+
+def test_a_socket_that_takes_no_more_is_still_watched_for_data(pair: Pair) -> None:
+    ours, theirs = pair
+    ours.setblocking(False)
+    with pytest.raises(BlockingIOError):
+        while True:
+            ours.send(bytes(65_536))
+    assert not polling.ready([ours], [ours], timeout_s=0)
+    theirs.send(b"x")
+    assert polling.ready([ours], [ours], timeout_s=0) == {ours.fileno()}
+
+
+def test_a_time_that_is_over_or_endless_is_no_error(pair: Pair) -> None:
+    ours, theirs = pair
+    assert not polling.is_readable(ours, -1)
+    theirs.send(b"x")
+    assert polling.is_readable(ours, 365 * 86_400) and polling.is_readable(ours, math.inf)
+
+
+def test_a_client_waits_for_the_end_of_a_process() -> None:
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
+        assert not wait_gone(child.pid, 0)
+        child.stdin.close()
+        assert wait_gone(child.pid, TIMEOUT_S)
+
+
+def test_the_output_of_a_build_is_read(tmp_path: Path) -> None:
+    lines, lock = [], os.open(tmp_path, os.O_RDONLY)
+    run_command(["echo", "built"], BuildPlace(tmp_path, {"PATH": os.environ["PATH"]}, lock), lines.append)
+    os.close(lock)
+    assert lines == ["built"]
