@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 import subprocess
 from collections.abc import Callable
 from functools import cache
@@ -25,6 +26,16 @@ def unpacked(*packages: str) -> Path:
 def fetched(*packages: str) -> Path:
     """A folder with these packages themselves, as `unpacked`."""
     return _once(FOLDER / f"{packages[0]}.packages", packages, _fetch)
+
+
+def missing_for(package: str) -> list[str]:
+    """The packages that this one needs, directly or not, and that are not installed."""
+    command = ["apt-get", "install", "--simulate", "--no-install-recommends", package]
+    try:
+        plan = subprocess.run(command, capture_output=True, text=True, check=False, timeout=FETCH_S).stdout
+    except (OSError, subprocess.TimeoutExpired):
+        return []
+    return [name for name in re.findall(r"^Inst (\S+)", plan, re.MULTILINE) if name != package]
 
 
 def _once(folder: Path, packages: tuple[str, ...], work: Callable[[Path, tuple[str, ...]], bool]) -> Path:

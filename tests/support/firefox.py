@@ -22,7 +22,7 @@ from typing import Any
 
 from websockets.sync.client import ClientConnection, connect
 
-from support.debian_programs import unpacked
+from support.debian_programs import missing_for, unpacked
 from support.waiting import wait_for
 
 START_S = 120
@@ -72,7 +72,7 @@ def firefox() -> Iterator[Firefox]:
     """Firefox with a profile of its own; skips the test where there is none."""
     program, environment = shutil.which("firefox-esr"), dict(os.environ)
     if program is None:
-        folder = unpacked("firefox-esr", "libvpx7")
+        folder = unpacked("firefox-esr", *missing_for("firefox-esr"))
         program = str(folder / "usr/lib/firefox-esr/firefox-esr")
         environment["LD_LIBRARY_PATH"] = ":".join(str(place) for place in folder.glob("usr/lib/*-linux-gnu"))
     with TemporaryDirectory() as home:
@@ -82,7 +82,11 @@ def firefox() -> Iterator[Firefox]:
             process = subprocess.Popen(command, env={**environment, "HOME": home}, stdout=output, stderr=output)
         try:
             address = re.compile(r"listening on (ws://\S+)")
-            found = wait_for(lambda: address.search(log.read_text()), "Firefox", timeout_s=START_S)
+            wait_for(
+                lambda: address.search(log.read_text()) or process.poll() is not None, "Firefox", timeout_s=START_S
+            )
+            found = address.search(log.read_text())
+            assert found, log.read_text()
             with connect(f"{found[1]}/session", max_size=None) as line:
                 yield Firefox(line)
         finally:
