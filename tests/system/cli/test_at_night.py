@@ -17,7 +17,10 @@ BROKEN = """
 engines: {streams: "kafka://127.0.0.1:PORT"}
 topics: {sensor: {}}
 services:
-  valve: {command: [sh, -c, "echo opening; echo 'cannot open the valve' >&2; exit 3"], restart: {intensity: 3 in 5m}}
+  valve:
+    command: [sh, -c, "echo opening; echo 'cannot open the valve' >&2; exit 3"]
+    ready: {alive: 30s}  # on a busy machine it may live for the usual second, and pump would start
+    restart: {intensity: 3 in 5m}
   pump: {command: [sleep, "86400"], depends_on: {valve: ready}}
   syntax: {command: [sh, ./broken.sh], restart: {intensity: 3 in 5m}}
   tool: {command: [./tool]}

@@ -30,6 +30,7 @@ from support.waiting import wait_for
 
 SERVER = "api.first.test.internal"
 CLIENTS = size("NODE_CLIENTS", 1000)
+MEANWHILE = 5 * HANDSHAKES_MAX  # come during a handshake; all would take longer than a handshake may
 SLOW = {  # what a client sends before it says no more
     "a second head": b"GET /v1/nodes/authority HTTP/1.1\r\nHost: first\r\n\r\nGET /v1/no",
     "a body": b"POST /v1/nodes HTTP/1.1\r\nHost: first\r\nContent-Length: 100\r\n\r\n{",
@@ -136,13 +137,15 @@ def test_S5_thousands_of_connections_keep_no_node_out(first: Site, own: Identity
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     system, context = psutil.Process(first.pid("system")), context_of(own)
     with ExitStack() as many:
+        for _ in range(CLIENTS - MEANWHILE):
+            many.enter_context(connected(own))
         node = many.enter_context(context.wrap_socket(connected(own), False, False, server_hostname=SERVER))
         node.setblocking(False)
         system.suspend()
         with suppress(ssl.SSLWantReadError):
             node.do_handshake()  # only its first message
         system.resume()
-        for _ in range(CLIENTS):
+        for _ in range(MEANWHILE):
             many.enter_context(connected(own))
         assert call(own, own.first_peer, "GET", "/v1/nodes")[0] == 200
         assert system.num_fds() < 4 * HANDSHAKES_MAX
