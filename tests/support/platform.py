@@ -23,6 +23,7 @@ from typing import Any
 
 import msgspec
 
+from headworks.client.boot import pid_of
 from headworks.home import Layout
 from headworks.host.boot_client_blocking import ask
 from headworks.host.boot_process import hello, install_boot, start_boot, stop_boot
@@ -174,7 +175,7 @@ def running(home: Path | None = None, program: Sequence[str] = SYSTEM, **system:
         yield platform
         stop_boot(home)
     except BaseException:
-        _print_logs(home)
+        print_logs(home)
         raise
     finally:
         _end(home)
@@ -183,12 +184,13 @@ def running(home: Path | None = None, program: Sequence[str] = SYSTEM, **system:
 
 
 def _end(home: Path) -> None:
-    with suppress(OSError, ValueError):
-        end_tree(int((home / "runtime/boot/pid").read_text().split()[0]))
+    if (boot := pid_of(home)) is not None:  # after a kill, the pid in the file may be another process's
+        end_tree(boot)
     end(with_environment("HEADWORKS_HOME", str(home)))
 
 
-def _print_logs(home: Path) -> None:
+def print_logs(home: Path) -> None:
+    """For a test that has failed."""
     for name in ("boot", "system"):
         with suppress(OSError):
             text = (home / "runtime" / name / "log").read_text(errors="replace")

@@ -12,6 +12,7 @@ import pytest
 
 from headworks.cli.main import COMMANDS
 from support.cli import Done, Site, site
+from support.platform import print_logs
 from support.ports import free_port
 from support.sizes import size
 from support.terminal import Terminal
@@ -65,6 +66,8 @@ def hw(here: Site, line: str) -> Done:
     began = time.monotonic()
     done = here.hw(*shlex.split(line), timeout_s=COMMAND_S)
     print(f"{time.monotonic() - began:7.1f} s  hw {line}", flush=True)
+    if done.code:
+        print_logs(here.home)
     assert done.code == 0, (line, done.code, done.out[-500:], done.err[-500:])
     return done
 
@@ -80,7 +83,7 @@ def here() -> Iterator[Site]:
 
 @pytest.mark.long
 @pytest.mark.timeout(600 + COUNT / 2)
-@pytest.mark.parametrize("kind", ["tasks", pytest.param("services", marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("kind", ["tasks", pytest.param("services", marks=[pytest.mark.nightly, pytest.mark.alone])])
 def test_every_command_works_with_very_many_units(here: Site, kind: str) -> None:
     here.write(configuration(kind, 1))
     hw(here, "up . --wait")
