@@ -66,7 +66,7 @@ def units(home: Path, reason: str) -> dict[str, Any]:
     runs = _runs(home)
     if runs is None:
         entries = [_from_folder(folder) for folder in _folders(home)]
-        if not any(entry["pid"] for entry in entries):
+        if pid_of(home) is None and not any(entry["pid"] for entry in entries):  # else boot is only busy
             raise not_running(home)
     else:
         entries = [entry_of(run) for run in _newest(runs).values()]

@@ -57,3 +57,16 @@ def test_a_list_of_units_waits_for_a_system_process_that_is_being_started(short_
     assert asked.wait(TIMEOUT_S)
     assert Client(short_path).units() == {"units": []}
     thread.join()
+
+
+def test_a_platform_whose_boot_is_only_busy_runs_although_no_unit_does(short_path: Path) -> None:
+    """`hw hold --all` of 10,000 services ended with "it is not running", just after the last of them had stopped."""
+    (short_path / Layout.UNITS / "main/web/0").mkdir(parents=True)
+    (short_path / Layout.RUNTIME / "boot").mkdir()
+    pid_file = short_path / Layout.RUNTIME / "boot/pid"
+    pid_file.write_bytes(pid_file_content(os.getpid()))
+    answer = Client(short_path).units()
+    assert "neither its system process nor boot answers" in answer["stale"]
+    assert [(one["name"], one["found"]) for one in answer["units"]] == [("web", "inactive")]
+    pid_file.unlink()
+    assert Client(short_path).units_or_none() is None
