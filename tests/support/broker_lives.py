@@ -26,12 +26,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from support.log_checker import ABORTED, COMMITTED, OPEN, PLAIN, History, Sent, check
+from support.log_checker import ABORTED, COMMITTED, IN_DOUBT, OPEN, PLAIN, History, Sent, check
 from support.processes import end_tree
 from support.waiting import TIMEOUT_S, wait_for
 
 PARTITIONS = 2
 UNDER_WAY_MAX = 200
+STARVED_S = 3.0  # a transaction that has taken so long may end before the next kill
 TOPIC, GROUP = "work", "readers"
 PATIENT: dict[str, Any] = {  # a death is noticed and forgiven fast, and nothing is ever given up
     "reconnect.backoff.ms": 1,
@@ -97,6 +98,7 @@ class Clients:
         self.committed = dict.fromkeys(range(PARTITIONS), 0)
         self.problems: list[str] = []
         self._ending = False
+        self._transacted_at = [time.monotonic()] * PARTITIONS
         works: list[Callable[[], None]] = [self._read]
         works += [lambda number=number: self._write(number) for number in range(PARTITIONS)]  # type: ignore[misc]
         works += [lambda number=number: self._transact(number) for number in range(PARTITIONS)]  # type: ignore[misc]
@@ -125,9 +127,15 @@ class Clients:
             self.problems.append(f"refused: {error!r}")
 
     def work(self, acknowledgements: int) -> None:
-        """Wait until so many more records were acknowledged."""
-        enough = self.acknowledged + acknowledgements
-        wait_for(lambda: self.acknowledged >= enough or self.problems, "acknowledgements", timeout_s=2 * TIMEOUT_S)
+        """Wait until so many more records were acknowledged, and no transaction is starved. librdkafka needs longer to
+        find its coordinator than most lives last, and a transaction that times out fences its producer.
+        """
+        enough, starved_at = self.acknowledged + acknowledgements, time.monotonic() - STARVED_S
+
+        def has_worked() -> bool:
+            return self.acknowledged >= enough and min(self._transacted_at) > starved_at
+
+        wait_for(lambda: has_worked() or self.problems, "acknowledgements and transactions", timeout_s=2 * TIMEOUT_S)
 
     # --- the clients ------------------------------------------------------------------------------------------------
 
@@ -168,11 +176,15 @@ class Clients:
                 values.append(Sent(PARTITIONS + partition, b"transaction %d %d" % (partition, number), OPEN))
                 self._send(producer, partition, values[-1])
                 number += 1
-            commits = chance.random() < 0.5 and _until_done(producer.commit_transaction)
+            if commits := chance.random() < 0.5:
+                for sent in values:
+                    sent.fate = IN_DOUBT
+                commits = _until_done(producer.commit_transaction)
             if not commits:
                 producer = self._abort(producer, partition)
             for sent in values:
                 sent.fate = COMMITTED if commits else ABORTED
+            self._transacted_at[partition] = time.monotonic()
 
     def _transactional(self, partition: int) -> Any:
         producer = self._producer(**{"transactional.id": f"t{partition}", "message.timeout.ms": 60_000})

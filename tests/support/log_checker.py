@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 PLAIN, OPEN, COMMITTED, ABORTED = "plain", "open", "committed", "aborted"
+IN_DOUBT = "in doubt"  # its commit was requested and not answered; only the last transaction of a producer can be
 Records = Sequence[tuple[int, bytes]]  # (offset, value)
 
 
@@ -59,7 +60,14 @@ def check(history: History, everything: Records, committed: Records) -> list[str
         elif acknowledged and found[sent.value] != sent.offset:
             problems.append(f"moved: {sent.value!r} is at {found[sent.value]}, was acknowledged at {sent.offset}")
     problems += [f"aborted read: {value!r}" for value in visible if history.sent[value].fate in {ABORTED, OPEN}]
-    return problems + _reordered(history.sent, everything)
+    return problems + _torn(history.sent, visible) + _reordered(history.sent, everything)
+
+
+def _torn(sent: Mapping[bytes, Sent], visible: set[bytes]) -> list[str]:
+    """A transaction in doubt may count or not, but only as a whole."""
+    in_doubt = [one for one in sent.values() if one.fate == IN_DOUBT]
+    committed = {one.producer for one in in_doubt if one.value in visible}
+    return [f"torn: {one.value!r}" for one in in_doubt if one.producer in committed and one.value not in visible]
 
 
 def _reordered(sent: Mapping[bytes, Sent], everything: Records) -> list[str]:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from support.broker_lives import Clients, Lives
+from support.log_checker import IN_DOUBT, History, Sent, check
 from support.log_workload import cut_power
 from support.sizes import FIRST_SEED, size
 
@@ -21,13 +22,16 @@ def test_clients_lose_nothing_over_many_deaths_of_the_broker(short_path: Path) -
     with Lives(short_path) as lives, Clients(lives.address, FIRST_SEED + KILLS) as clients:
         for _ in range(KILLS):
             clients.work(chance.choice([0, 1, 20, 100]))
+            if clients.problems:  # further kills would only starve the other clients
+                break
             if chance.random() < 0.05:
                 lives.pause(chance.random() / 5)
             lives.kill()
             if chance.random() < 0.2:
                 cut_power(short_path, chance)
             lives.start()
-        assert clients.judge() == []
+        problems = clients.judge()
+        assert not problems, "\n".join([f"after {lives.count} lives:", *problems[:100]])
         assert clients.acknowledged > 5 * KILLS
 
 
@@ -41,3 +45,10 @@ def test_the_checker_sees_what_a_power_cut_takes(short_path: Path) -> None:
             cut_power(short_path, chance)
             lives.start()
         assert clients.judge()
+
+
+@pytest.mark.parametrize(("visible", "problems"), [(0, []), (1, ["torn: b'b'"]), (2, [])])
+def test_the_checker_takes_all_or_nothing_of_an_unanswered_commit(visible: int, problems: list[str]) -> None:
+    records = [(0, b"a"), (1, b"b")]
+    history = History({value: Sent(0, value, IN_DOUBT, offset) for offset, value in records})
+    assert check(history, records, records[:visible]) == problems
