@@ -29,6 +29,7 @@ READ_S = 0.5  # the longest wait for records, and so for the end
 LOOK_S = 5.0  # between two looks at what waits
 USUAL_S = 10.0
 BACKOFF_S, BACKOFF_S_MAX = 0.5, 30.0
+SMALL_RECORDS_MAX, SMALL_BYTES_MAX = 500, 128 * 1024  # a source with a backlog returns more at once
 NOTHING = Backlog(0)
 log = logging.getLogger("headworks")
 
@@ -74,7 +75,7 @@ class Delivery:
             try:
                 self._open()
                 while not over.is_set():
-                    self._step()
+                    self._throttle(self._step(), over)
             except Error as error:
                 failures = 1 if self.progress.delivered > before else failures + 1
                 self._report(error, failures)
@@ -124,7 +125,8 @@ class Delivery:
             self._target.write([], moved)
             self._target.flush()
 
-    def _step(self) -> None:
+    def _step(self) -> Sequence[Batch]:
+        """Move what has arrived, and return it."""
         batches = self._source.read(self._places, READ_S)
         if batches:
             self._deliver_all(batches)
@@ -135,6 +137,13 @@ class Delivery:
             self._tell(problem="")
             log.info("%s: it works again", self.name)
         self._look()
+        return batches
+
+    def _throttle(self, moved: Sequence[Batch], over: threading.Event) -> None:
+        """Let records gather as long as the target asks, unless more of them are probably waiting."""
+        wait_s = self._target.throttled_until - time.monotonic()
+        if wait_s > 0 and is_small(moved):
+            over.wait(wait_s)
 
     def _write_due(self) -> None:
         """Write what has waited long enough."""
@@ -245,6 +254,15 @@ class Delivery:
                 end.close()
             except Error as error:
                 log.debug("cannot close %s: %s", self.name, error.message)
+
+
+def is_small(batches: Sequence[Batch]) -> bool:
+    """Whether they have records, but few. Batches without any may be a backlog of aborted transactions."""
+    records = [record for batch in batches for record in batch.records]
+    if not 0 < len(records) <= SMALL_RECORDS_MAX:
+        return False
+    parts = [part for one in records for part in (one.key, one.value, *(value for _, value in one.headers))]
+    return sum([len(part) for part in parts if part]) <= SMALL_BYTES_MAX
 
 
 def halves(batch: Batch) -> list[Batch]:

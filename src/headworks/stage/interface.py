@@ -92,12 +92,14 @@ class FormerSource(Source, Protocol):
 
 class Target(Protocol):
     """Where records go. Not for several threads at once. `written`: how far each partition is there for good;
-    `delay_s`: so long records wait in any case; `takes_several`: one `write` may have records of several partitions.
+    `delay_s`: so long records wait in any case; `takes_several`: one `write` may have records of several partitions;
+    `throttled_until`: before this monotonic time the target would rather not get a small write.
     """
 
     written: dict[int, Position]
     delay_s: float
     takes_several: bool
+    throttled_until: float
 
     def open(self, source: str, partitions: Sequence[int]) -> dict[int, Position]:
         """Connect, and return `written` for these partitions of a source. From now on no earlier process of this stage

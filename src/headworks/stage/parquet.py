@@ -49,6 +49,7 @@ class ParquetTarget:
 
     def __init__(self, folder: str, name: str, every_s: float = EVERY_S, over: threading.Event | None = None) -> None:
         self._folder, self._name, self.delay_s, self._over = Path(folder), name, max(every_s, 1e-9), over
+        self.throttled_until = 0.0
         self._types: dict[str, pa.DataType] = {}  # of the newest file
         self._last = self._folder / f".{name}.last"
         self._pattern = re.compile(rf"{re.escape(name)}-(\d+)\.parquet")

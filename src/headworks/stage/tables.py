@@ -111,7 +111,7 @@ class TableTarget:
         self.written: dict[int, Position] = {}
         self._columns: dict[str, str] = {}
         self._names: dict[tuple[str, ...], list[str]] = {}  # the columns of fields
-        self.delay_s, self.takes_several = 0.0, True
+        self.delay_s, self.takes_several, self.throttled_until = 0.0, True, 0.0
         self._is_ours = False  # the table was created for this stage, which may add columns
 
     def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:

@@ -65,7 +65,7 @@ class TopicTarget:
         self._client, self._way, self._spec = client, way, spec
         self._topic, self._group = place
         self._source, self._positions_in, self._id = "", self._topic, ""
-        self.delay_s, self.takes_several = 0.0, way.is_alone
+        self.delay_s, self.takes_several, self.throttled_until = 0.0, way.is_alone, 0.0
         self._writers: dict[int, Transactions] = {}
         self.written: dict[int, Position] = {}
         self._renewed_at = 0.0
@@ -139,7 +139,8 @@ class TopicTarget:
                 self._way.receipts.note(self._source, self.written, places, Written(self._id, *min(firsts.items())))
                 writer.commit(self._group, offsets, metadata=texts)
             else:
-                writer.commit_records(self._topic, signed, Move(self._group, offsets, texts))
+                wait_s = writer.commit_records(self._topic, signed, Move(self._group, offsets, texts))
+                self.throttled_until = time.monotonic() + wait_s
             self.written |= places
         except Error as error:
             with suppress(Error):

@@ -28,6 +28,7 @@ from headworks.unit.topics import Topics
 BATCH_RECORDS_MAX = 1000  # of a partition, in one transaction
 PARTITIONS_MAX = 1000  # of a topic that a stage reads
 RENEW_S = 3600.0  # offsets are committed again so often: Kafka forgets them after a week, or a day
+WAIT_S_MIN = 0.02  # for records, just after some have come
 BEGINNING = -1  # instead of an offset: the oldest record that is there
 
 
@@ -61,7 +62,7 @@ class TopicSource:
         self.lost, self.doubt = 0, ""
         self._lost_until: dict[int, int] = {}
         self._kept: dict[int, Position] = {}
-        self._renewed_at = 0.0
+        self._renewed_at = self._read_at = 0.0
         self._dead = DeadLetters(client, *place)
 
     def open(self) -> list[int]:
@@ -136,12 +137,15 @@ class TopicSource:
         return {number: offset for (_, number), offset in found.items()}
 
     def read(self, places: Mapping[int, Position], wait_s: float) -> list[Batch]:
-        """See `Source`."""
+        """See `Source`. A stage cannot end while it waits, and records stop coming just when the stage before it is
+        replaced, too. So it waits no longer than the topic has been silent.
+        """
         if not places:  # there are more instances than partitions
             time.sleep(wait_s)
             return []
         wanted = {(self._topic, number): one.offset for number, one in places.items()}
         found: dict[int, tuple[list[Record], int]] = {}
+        wait_s = min(wait_s, max(time.monotonic() - self._read_at, WAIT_S_MIN))
         try:
             for batch in self._client.fetch(wanted, int(wait_s * 1000)):
                 records, _ = found.get(batch.partition, ([], 0))
@@ -152,6 +156,8 @@ class TopicSource:
             if error.code != f"kafka_{error_codes.OFFSET_OUT_OF_RANGE}":
                 raise
             raise Unavailable(error.message) from error  # `resume` knows where to go on
+        if found:
+            self._read_at = time.monotonic()
         return [self._batch(number, *one) for number, one in found.items()]
 
     def convert(self, record: Record) -> Record:

@@ -9,7 +9,8 @@ Markers and offsets count at once, because a broker that starts writes them agai
 record of the transactional id repeats what is not synced yet. They are *flushed* (synced, and taken out of the record)
 when the producer pauses, and before another offset of the group is confirmed, which a start would overwrite.
 
-Ordinary transactions: `transaction_coordinator.py`. The request: `protocol/transactions.py`.
+Ordinary transactions: `transaction_coordinator.py`. The request: `protocol/transactions.py`. How often stages
+should commit: `commit_throttle.py`.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from functools import partial
 from typing import NamedTuple
 
 from headworks.errors import Error, NotFound, Refused
+from headworks.streams.broker.commit_throttle import THROTTLE_MS_MAX, CommitThrottle, FinishedCommit
 from headworks.streams.broker.coordinator.transaction import PendingOffset, Transaction, TransactionState
 from headworks.streams.broker.group_coordinator import GroupCoordinator
 from headworks.streams.broker.pending_request import PendingRequest, handles
@@ -49,6 +51,7 @@ class Commit(NamedTuple):
     batches: dict[Place, tuple[Partition, ValidatedBatches]]
     positions: Positions
     firsts: dict[Place, int]
+    began_ms: int
 
 
 class Unflushed:
@@ -85,6 +88,7 @@ class OnePhaseCommits:
         self._log, self._loop, self._stored, self._groups = log, loop, stored, groups
         self._unflushed: dict[str, Unflushed] = {}
         self._committed_ms: dict[str, int] = {}  # of those that have a timer
+        self._throttle = CommitThrottle()
 
     def load(self) -> None:
         """Write again what may not have reached the disk."""
@@ -107,7 +111,7 @@ class OnePhaseCommits:
         }
         stage = transaction.stage
         try:
-            commit = Commit(pending, transaction, self._validated(request), positions, {})
+            commit = Commit(pending, transaction, self._validated(request), positions, {}, self._loop.now_ms())
             transaction.stage, transaction.is_committing = TransactionState.EMPTY, True
             if stage is not TransactionState.EMPTY:  # after a crash that stage would commit our records
                 self._stored.write(transaction, lambda: self._append(commit))
@@ -168,7 +172,7 @@ class OnePhaseCommits:
         before = transaction.firsts, transaction.moved
         transaction.firsts = self._unsynced(transaction) | commit.firsts
         transaction.moved, transaction.changed_ms = transaction.moved | commit.positions, self._loop.wall_ms()
-        answer = partial(commit.pending.answer, OnePhaseCommit.Response())
+        answer = partial(self._answer, commit)
         try:
             for (topic, number), (partition, _) in commit.batches.items():
                 if partition.closed:
@@ -209,6 +213,11 @@ class OnePhaseCommits:
         for partition in marked.values():
             partition.when(partition.end, shown)
 
+    def _answer(self, commit: Commit) -> None:
+        finished = FinishedCommit(commit.pending.request.topic, commit.began_ms, self._loop.now_ms())
+        wait_ms = self._throttle.throttle_ms(commit.transaction.name, finished, [key[1] for key in commit.positions])
+        commit.pending.answer(OnePhaseCommit.Response(throttle_ms=wait_ms))
+
     def _mark(self, transaction: Transaction, place: Place) -> Partition | None:
         """Write the marker unless it is there. None when the topic is gone."""
         try:
@@ -230,7 +239,8 @@ class OnePhaseCommits:
             self._flush_in_pause(transaction, now_ms + FLUSH_MS_MAX)
 
     def _flush_in_pause(self, transaction: Transaction, latest_ms: int) -> None:
-        due_ms = min(self._committed_ms[transaction.name] + PAUSE_MS, latest_ms)
+        pause_ms = PAUSE_MS + (THROTTLE_MS_MAX if self._throttle.has_several else 0)
+        due_ms = min(self._committed_ms[transaction.name] + pause_ms, latest_ms)
         if due_ms > self._loop.now_ms():
             self._loop.at(due_ms, lambda: self._flush_in_pause(transaction, latest_ms))
         else:

@@ -102,9 +102,10 @@ class Move(NamedTuple):
 class Transactions(RecordProducer, Protocol):
     """Appends records that count when `commit` returns. When an append fails the transaction is to be aborted."""
 
-    def commit_records(self, topic: str, records: Sequence[Record], move: Move) -> None:
+    def commit_records(self, topic: str, records: Sequence[Record], move: Move) -> float:
         """A whole transaction: `append` and `commit`, with one request if the broker can do that. After an error this
-        producer is of no use: the group's offsets tell its successor whether it came to pass.
+        producer is of no use: the group's offsets tell its successor whether it came to pass. Returns the seconds for
+        which the broker asks a producer without a backlog to wait.
         """
 
     def commit(

@@ -65,18 +65,18 @@ class TransactionalProducer(Producer):
             raise Unavailable(f"cannot continue as {self._id}: it is unknown what became of its last transaction")
         return {"transaction": self._id, "producer_id": self._producer[0], "producer_epoch": self._producer[1]}
 
-    def commit_records(self, topic: str, records: Sequence[Record], move: Move) -> None:
+    def commit_records(self, topic: str, records: Sequence[Record], move: Move) -> float:
         """See `Transactions`. What does not fit into one request is an ordinary transaction."""
         shares = self._shares(topic, records, None) if records else {}
         is_small = len(shares) <= BATCHES_MAX and all(len(list(cut(share))) == 1 for share in shares.values())
         if self._has_one_phase and is_small and not self._is_begun:
-            self._commit_at_once(topic, {number: pack(share) for number, share in shares.items()}, move)
-            return
+            return self._commit_at_once(topic, {number: pack(share) for number, share in shares.items()}, move)
         if shares:
             self._append_shares(topic, shares)
         self.commit(move.group, move.places, metadata=move.metadata)
+        return 0.0
 
-    def _commit_at_once(self, topic: str, batches: Mapping[int, PackedRecords], move: Move) -> None:
+    def _commit_at_once(self, topic: str, batches: Mapping[int, PackedRecords], move: Move) -> float:
         kind, sealed = OnePhaseCommit.Request, self._sealed(topic, batches, TRANSACTIONAL)
         request = kind(
             **self._own(),
@@ -89,11 +89,12 @@ class TransactionalProducer(Producer):
             ],
         )
         self._has_failed = True
-        answer = self._ask(OnePhaseCommit, request)
+        answer: OnePhaseCommit.Response = self._ask(OnePhaseCommit, request)
         check(answer.error, f"write to {topic}" if batches else f"move the group {move.group}", answer.message)
         self._has_failed = False
         for number, batch in batches.items():
             self._count_written((topic, number), batch)
+        return answer.throttle_ms / 1000
 
     def _append_shares(self, topic: str, shares: Mapping[int, Sequence[Record]]) -> dict[int, int]:
         self._cluster.persist(lambda: self._add(topic, shares))

@@ -151,11 +151,12 @@ class ClusterTransactions(ClusterProducer):
         self._begin()
         return super().append(topic, records, partition)
 
-    def commit_records(self, topic: str, records: Sequence[Record], move: Move) -> None:
+    def commit_records(self, topic: str, records: Sequence[Record], move: Move) -> float:
         """See `Transactions`."""
         if records:
             self.append(topic, records)
         self.commit(move.group, move.places, metadata=move.metadata)
+        return 0.0
 
     def _begin(self) -> None:
         if not self._is_open:

@@ -145,3 +145,4 @@ class OnePhaseCommit(Api, key=30000, versions=(0, 0), flexible=0):
     class Response(Message):
         error: int = int16(default=0)
         message: str | None = text(default=None, nullable=True)
+        throttle_ms: int = int32(default=0, tag=0)  # so long a producer without a backlog should wait

@@ -1,0 +1,78 @@
+"""How long a stage waits: after a commit when the broker asks for it, and for records when they stop coming."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from headworks.stage.chain import Chain
+from headworks.stage.delivery import SMALL_BYTES_MAX, SMALL_RECORDS_MAX, Delivery
+from headworks.stage.topic_target import TopicTarget, Way
+from headworks.stage.topics import TopicSource
+from headworks.stage.transform import Unchanged
+from headworks.streams.broker.commit_throttle import CommitThrottle
+from headworks.streams.client.embedded import EmbeddedClient
+from headworks.streams.log.record_batch import Record
+from support.inside import Inside
+from support.waiting import TIMEOUT_S
+
+GROUP, HOUR_S = "main.copy.good", 3600
+
+
+@pytest.fixture
+def client(tmp_path: Path) -> Iterator[EmbeddedClient]:
+    with Inside(tmp_path) as inside, inside.cluster() as found:
+        found.create_topic("raw", 1, {})
+        yield found
+
+
+class AfterFirstRecords(threading.Event):
+    """Ends a delivery when it has moved something, and notes its waits."""
+
+    def __init__(self, delivery: Delivery) -> None:
+        self.delivery, self.waits = delivery, list[float]()
+
+    def is_set(self) -> bool:
+        return bool(self.delivery.progress.delivered or self.delivery.progress.problem)
+
+    def wait(self, timeout: float) -> bool:
+        self.waits.append(timeout)
+        return True
+
+
+@pytest.mark.parametrize(
+    ("records", "hours"),
+    [
+        ([Record(b"k", b"v")] * SMALL_RECORDS_MAX, [1]),
+        ([Record(b"k", b"v")] * (SMALL_RECORDS_MAX + 1), []),
+        ([Record(b"k", bytes(SMALL_BYTES_MAX))], []),
+        ([Record(b"k", None, (("photo", bytes(SMALL_BYTES_MAX)),))], []),
+    ],
+)
+def test_a_stage_waits_as_the_broker_asks_unless_it_has_a_backlog(
+    client: EmbeddedClient, records: list[Record], hours: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(CommitThrottle, "throttle_ms", lambda *_: HOUR_S * 1000)
+    client.producer().append("raw", records)
+    source = TopicSource(client, ("raw", GROUP), Chain(), is_own=True)
+    delivery = Delivery("good", (source, TopicTarget(client, ("good", GROUP), Way(is_own=True))), Unchanged())
+    over = AfterFirstRecords(delivery)
+    delivery.run(over)
+    assert delivery.progress.delivered == len(records)
+    assert [round(wait_s / HOUR_S) for wait_s in over.waits] == hours
+
+
+def test_a_stage_looks_up_soon_when_records_stop_coming_and_seldom_later(client: EmbeddedClient) -> None:
+    source = TopicSource(client, ("raw", GROUP), Chain(), is_own=True)
+    client.producer().append("raw", [Record(b"k", b"v")])
+    (batch,) = source.read(source.resume({}), TIMEOUT_S)
+    began_at, reads = time.monotonic(), 0
+    while time.monotonic() - began_at < 0.3:
+        assert source.read({0: batch.following}, TIMEOUT_S) == []
+        reads += 1
+    assert time.monotonic() - began_at < TIMEOUT_S / 2
+    assert reads <= 7

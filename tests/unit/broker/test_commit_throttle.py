@@ -1,0 +1,38 @@
+"""Busy stages are asked to wait for each other; a single one, and one behind another, are not."""
+
+from headworks.streams.broker.commit_throttle import BUSY_MS, THROTTLE_MS_MAX, CommitThrottle, FinishedCommit
+
+
+def commit(throttle: CommitThrottle, source: str, target: str, at_ms: int, took_ms: int = 2) -> int:
+    return throttle.throttle_ms(f"{source} to {target}", FinishedCommit(target, at_ms - took_ms, at_ms), [source])
+
+
+def test_a_single_stage_never_waits() -> None:
+    throttle = CommitThrottle()
+    assert [commit(throttle, "raw", "a", at_ms) for at_ms in (2, 4, 6)] == [0, 0, 0]
+    assert not throttle.has_several
+
+
+def test_only_the_first_stage_of_a_chain_waits() -> None:
+    throttle, chain = CommitThrottle(), [("raw", "a", 1), ("a", "b", 2), ("b", "c", 3)]
+    waits = [[commit(throttle, *topics, at_ms, took_ms) for *topics, took_ms in chain] for at_ms in (10, 20, 30)]
+    assert waits == [[0, 0, 0], [10, 0, 0], [10, 0, 0]]
+    assert throttle.has_several
+
+
+def test_links_into_one_topic_wait_although_their_positions_are_in_it() -> None:
+    throttle = CommitThrottle()
+    assert [throttle.throttle_ms(name, FinishedCommit("all", 0, 2), ["all"]) for name in "abc"] == [0, 4, 8]
+
+
+def test_a_slow_disk_does_not_make_the_wait_long() -> None:
+    throttle = CommitThrottle()
+    commit(throttle, "raw", "a", 1000, took_ms=1000)
+    assert commit(throttle, "raw", "b", 1000) == THROTTLE_MS_MAX
+
+
+def test_a_stage_that_has_fallen_silent_counts_no_longer() -> None:
+    throttle = CommitThrottle()
+    commit(throttle, "raw", "a", 0, took_ms=5)
+    assert commit(throttle, "raw", "b", BUSY_MS) == 10
+    assert commit(throttle, "a", "c", BUSY_MS + 1) == 4
