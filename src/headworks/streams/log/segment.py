@@ -26,6 +26,7 @@ from headworks.streams.log.recovery.scan import DamagedBatch, Read, ScannedBatch
 
 LOG, INDEX, TIMES = ".log", ".index", ".timeindex"
 _DIGITS = 20
+_SYNC_FILE_RANGE_WRITE = 2  # the flags that wait would take errors away from the next sync
 
 
 def path_of(folder: Path, base_offset: int, suffix: str = LOG) -> Path:
@@ -94,6 +95,15 @@ def sync_folder(folder: Path) -> None:
         os.fsync(fd)
     finally:
         os.close(fd)
+
+
+@cache
+def _sync_file_range() -> Callable[[int, int, int, int], int]:
+    import ctypes  # Python lacks this call, and only a busy broker needs it
+
+    call = ctypes.CDLL(None).sync_file_range
+    call.argtypes = [ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint]
+    return call
 
 
 class Truncation(NamedTuple):
@@ -291,6 +301,12 @@ class ActiveSegment:
         self.sync_records()
         self._sync(self._index_fd, INDEX)
         self._sync(self._times_fd, TIMES)
+
+    def start_writeback(self) -> None:
+        """Let the disk begin with the records, so that their sync is shorter. Only that sync promises anything."""
+        if self._fd >= 0:
+            with suppress(ImportError, OSError):  # ctypes cannot be loaded while all descriptors are in use
+                _sync_file_range()(self._fd, 0, 0, _SYNC_FILE_RANGE_WRITE)
 
     def sync_records(self) -> None:
         """Bring the records to the disk, as `sync`. Others may open the files meanwhile, but not close them."""

@@ -55,6 +55,9 @@ class SyncThreads:
     def sync_quickly(self, partitions: list[Partition]) -> list[Partition]:
         """Sync in this thread, as long as all will probably be done within `QUICK_S`; those that are left."""
         until = time.perf_counter() + QUICK_S
+        if len(partitions) > 1 and len(partitions) * self._took_s < QUICK_S:  # the disk works on all at once
+            for partition in partitions:
+                partition.segments.active.start_writeback()
         for done, partition in enumerate(partitions):
             if time.perf_counter() + (len(partitions) - done) * self._took_s >= until or not self.sync(partition):
                 return partitions[done:]
