@@ -86,7 +86,7 @@ class TransactionCoordinator:
             return InitProducerId.Response(error=_fenced(error, pending.version, 4))
         self.known[request.transaction] = transaction
         if transaction.stage is TransactionState.ONGOING:
-            transaction.fence()
+            transaction.fence(may_return=request.producer_id >= 0)
             self._end(transaction, lambda: self._init(pending, transaction), commit=False)
         else:
             self._init(pending, transaction)
@@ -290,7 +290,7 @@ class TransactionCoordinator:
         for transaction in list(self.known.values()):
             due_ms = transaction.due_ms()
             if due_ms is not None and due_ms <= now_ms:
-                transaction.expire()
+                transaction.fence(may_return=True)
                 self._end(transaction, lambda: None, commit=False)
         self._look_later()
 

@@ -11,7 +11,7 @@ Keys and values begin with their version (int16). Both topics are compacted, and
 Kafka keeps the positions that wait for a commit as records of the transaction in `__consumer_offsets`. We keep them
 with the transaction, in a tagged field that its readers skip: then one record says all about it, and they become
 visible by an ordinary write that can be repeated after a crash. Two more such fields are the decision of one-phase
-commits.
+commits, and one is the epoch with which a producer may still ask for its present one.
 """
 
 from __future__ import annotations
@@ -82,6 +82,7 @@ class StoredTransaction(Message):
     leader_epochs: list[int] = many(int32(), default=[], tag=1001)  # of the positions, in their order
     firsts: list[StoredFirst] = many(StoredFirst, default=[], tag=1002)
     moved: list[StoredOffset] = many(StoredOffset, default=[], tag=1003)
+    last_epoch: int = int16(default=-1, tag=1004)
 
 
 class _Name(Message):
@@ -183,6 +184,7 @@ def transaction_value(transaction: Transaction) -> bytes:
     kept = StoredTransaction(
         producer_id=transaction.producer_id,
         producer_epoch=transaction.epoch,
+        last_epoch=transaction.last_epoch,
         timeout_ms=transaction.timeout_ms,
         stage=transaction.stage.value,
         partitions=[StoredPartitions(topic=topic, partitions=numbers) for topic, numbers in topics.items()],
@@ -215,6 +217,7 @@ def read_transaction(name: str, value: bytes) -> Transaction:
         name,
         producer_id=kept.producer_id,
         epoch=kept.producer_epoch,
+        last_epoch=kept.last_epoch,
         timeout_ms=kept.timeout_ms,
         stage=TransactionState(kept.stage),
         partitions={(one.topic, number) for one in kept.partitions or () for number in one.partitions},

@@ -90,7 +90,7 @@ class Transaction(Struct):
         """Begin a new epoch; False when this producer id has none left (then `renew`). Nothing may be ongoing."""
         assert self.stage is not TransactionState.ONGOING and self.stage not in PREPARED, "end it first"
         self.timeout_ms, self.changed_ms, self.stage, self.firsts = timeout_ms, now_ms, TransactionState.EMPTY, {}
-        if producer_id >= 0 and epoch == self.last_epoch != self.epoch:
+        if producer_id >= 0 and epoch == self.last_epoch != self.epoch and self.epoch <= EPOCH_MAX:
             return True  # it has this epoch already and did not hear of it
         if self.epoch >= EPOCH_MAX or self.producer_id < 0:
             return False
@@ -153,14 +153,12 @@ class Transaction(Struct):
         self.stage = TransactionState.PREPARE_COMMIT if commit else TransactionState.PREPARE_ABORT
         self.changed_ms = now_ms
 
-    def fence(self) -> None:
-        """Lock out the producer that has the transaction open now. Its id is renewed when no epoch is left."""
+    def fence(self, *, may_return: bool) -> None:
+        """Lock out the producer that has the transaction open now. `may_return`, with `init`: no other one has taken
+        over. Its id is renewed when no epoch is left.
+        """
+        self.last_epoch = self.epoch if may_return else -1
         self.epoch += 1
-
-    def expire(self) -> None:
-        """Time is over: as `fence`, but the same producer may come back with `init`."""
-        self.last_epoch = self.epoch
-        self.fence()
 
     def finish(self, now_ms: int) -> None:
         """All markers are written."""
