@@ -32,7 +32,7 @@ class HandoverReader:
         self._group, self._join, self._is_for_other = group, join, is_for_other
         self._member: GroupReader | None = join()
         self._held: dict[TopicPartition, int] = {}  # the offsets of records that are left to others
-        self._returns_at = 0.0
+        self._returns_at, self._owes_commit = 0.0, False
         self.places: dict[TopicPartition, int] = {}
         self.kept_s = self._member.kept_s
 
@@ -42,9 +42,11 @@ class HandoverReader:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def read(self, wait_ms: int = 1000) -> Iterator[ConsumerRecord]:
-        """See `GroupReader`. The caller has committed what it has read before."""
+    def read(self, wait_ms: int = 1000, *, commit: bool = False) -> Iterator[ConsumerRecord]:
+        """See `GroupReader`. Before a handover it commits what was read."""
         if self._held and self._member is not None:
+            if self._owes_commit:  # not after `commit_with`: its transaction may have been aborted
+                self.commit()
             topic, partition = place = min(self._held)
             log.warning("the record %s of %s-%s is left to the other release", self._held[place], topic, partition)
             self._returns_at = time.monotonic() + self.kept_s + random.uniform(*AWAY_S)
@@ -54,7 +56,8 @@ class HandoverReader:
                 time.sleep(min(left_s, wait_ms / 1000))
                 return
             self._member = self._join()
-        for one in self._member.read(wait_ms):
+        self._owes_commit = True
+        for one in self._member.read(wait_ms, commit=commit):
             if self._held and (one.topic, one.partition) in self._held:
                 continue
             if self._is_for_other(one):
@@ -64,7 +67,7 @@ class HandoverReader:
 
     def _before_held(self, member: GroupReader) -> GroupReader:
         member.places.update({place: offset for place, offset in self._held.items() if place in member.places})
-        self.places = member.places
+        self.places, self._owes_commit = member.places, False
         return member
 
     def commit(self) -> bool:

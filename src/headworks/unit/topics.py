@@ -314,16 +314,15 @@ class Topics:
             committed_at, is_owed = time.monotonic(), False
             try:
                 while True:
-                    for one in member.read(OWED_MS) if is_owed else member.read():
+                    is_owed = time.monotonic() - committed_at < OWED_MS / 1000
+                    if not is_owed:
+                        committed_at = time.monotonic()
+                    for one in member.read(OWED_MS) if is_owed else member.read(commit=True):
                         if message := self._usable(one, group):
                             yield message, one.record
                         if time.monotonic() - committed_at > COMMIT_S:
                             member.commit()
                             committed_at = time.monotonic()
-                    is_owed = time.monotonic() - committed_at < OWED_MS / 1000
-                    if not is_owed:
-                        member.commit()
-                        committed_at = time.monotonic()
             except GeneratorExit:
                 if is_owed:
                     with suppress(Error):

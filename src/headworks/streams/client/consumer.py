@@ -36,10 +36,11 @@ from headworks.streams.client.interface import (
     TopicPartition,
     Transactions,
 )
-from headworks.streams.client.records import fetch, offsets
+from headworks.streams.client.messages import ClientFetch
+from headworks.streams.client.records import fetch, fetch_request, fetched_batches, offsets
 from headworks.streams.protocol import error_codes
 from headworks.streams.protocol.fields import Message, decode, encode, int16, int32, many, raw, text
-from headworks.streams.protocol.groups import Heartbeat, JoinGroup, LeaveGroup, SyncGroup
+from headworks.streams.protocol.groups import Heartbeat, JoinGroup, LeaveGroup, OffsetCommit, SyncGroup
 
 SESSION_MS, REBALANCE_MS = 30_000, 60_000
 BEAT_S = 3.0
@@ -136,8 +137,8 @@ class Consumer:
 
     # --- reading
 
-    def read(self, wait_ms: int = 1000) -> Iterator[ConsumerRecord]:
-        """What came next, after waiting for it up to `wait_ms`. A record counts as read once the next is asked for."""
+    def read(self, wait_ms: int = 1000, *, commit: bool = False) -> Iterator[ConsumerRecord]:
+        """See `GroupReader`."""
         if not self._joined.is_set():
             self.commit()  # as far as the others let us: what is not on record is read again
             self.places, self._done = {}, {}  # others may read on there: these positions must not count any more
@@ -145,7 +146,7 @@ class Consumer:
         if not self.places:  # more members than partitions
             self._over.wait(wait_ms / 1000)
             return
-        for found in self._cluster.persist(lambda: self._fetch(wait_ms)):
+        for found in self._cluster.persist(lambda: self._fetch(wait_ms, commit=commit)):
             place = (found.topic, found.partition)
             for record in found.records:
                 if not self._joined.is_set():
@@ -155,10 +156,12 @@ class Consumer:
                     self.places[place] = record.offset + 1
             self.places[place] = found.header.last_offset + 1
 
-    def _fetch(self, wait_ms: int) -> list[StoredBatch]:
+    def _fetch(self, wait_ms: int, *, commit: bool) -> list[StoredBatch]:
         try:
             if self._missing:
                 self._find_again()
+            if commit and (changed := self._uncommitted()):
+                return self._commit_and_fetch(changed, wait_ms)
             return list(fetch(self._cluster, self.places, wait_ms))
         except NotFound as error:
             self._missing = True
@@ -168,6 +171,20 @@ class Consumer:
                 raise
             self._move_into_range(self.places)
             return []
+
+    def _commit_and_fetch(self, changed: Mapping[TopicPartition, int], wait_ms: int) -> list[StoredBatch]:
+        """The broker syncs the offsets together with the next records, instead of before them."""
+        request = groups.commit_request(self._group, changed, (self._generation, self._id, self._instance))
+        requests = [(OffsetCommit, request), (ClientFetch, fetch_request(self.places, wait_ms))]
+        committed, fetched = self._cluster.ask_all(requests, wait_ms / 1000)
+        if not any(part.error for topic in committed.topics for part in topic.partitions):
+            self._done |= changed
+        elif not self.commit() or self._missing:  # it knows what each error means
+            return []
+        return list(fetched_batches(self._cluster, self.places, fetched))
+
+    def _uncommitted(self) -> dict[TopicPartition, int]:
+        return {place: offset for place, offset in self.places.items() if self._done.get(place) != offset}
 
     def _find_again(self) -> None:
         """A topic was removed. Read the new topic of that name from the start position of a new group."""
@@ -185,7 +202,7 @@ class Consumer:
 
     def commit(self) -> bool:
         """The group knows how far this member is. False: the shares have changed meanwhile, and others may read on."""
-        changed = {place: offset for place, offset in self.places.items() if self._done.get(place) != offset}
+        changed = self._uncommitted()
         if not changed:
             return True
         try:

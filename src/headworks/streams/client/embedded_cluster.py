@@ -79,11 +79,11 @@ class Cluster:
             self._connection = self._connect()
         return self._connection.ask(kind, request, wait_s)
 
-    def ask_all(self, requests: Sequence[tuple[type[Api], Any]]) -> list[Any]:
+    def ask_all(self, requests: Sequence[tuple[type[Api], Any]], wait_s: float = 0.0) -> list[Any]:
         """The answers to a few small requests, with one round trip. Each is carried out, also if one before fails."""
         if self._connection is None:
             self._connection = self._connect()
-        return self._connection.ask_all(requests)
+        return self._connection.ask_all(requests, wait_s)
 
     def topics(
         self, names: Iterable[str] | None = None, *, may_create: bool = False

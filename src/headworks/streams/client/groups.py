@@ -106,13 +106,7 @@ def commit_offsets(
     metadata: str = "",
 ) -> None:
     """The group goes on at these offsets. `member` says so; Conflict for others while the group has members."""
-    kind = OffsetCommit.Request.Topic.Partition
-    topics: dict[str, list[OffsetCommit.Request.Topic.Partition]] = {}
-    for (topic, number), offset in places.items():
-        topics.setdefault(topic, []).append(kind(number=number, offset=offset, metadata=metadata))
-    asked = [OffsetCommit.Request.Topic(name=name, partitions=partitions) for name, partitions in topics.items()]
-    generation, id, instance = member
-    request = OffsetCommit.Request(group=group, generation=generation, member=id, instance=instance, topics=asked)
+    request = commit_request(group, places, member, metadata)
 
     def commit() -> None:
         for topic in cluster.ask(OffsetCommit, request).topics:
@@ -123,3 +117,16 @@ def commit_offsets(
                 check(part.error, what)
 
     cluster.persist(commit)
+
+
+def commit_request(
+    group: str, places: Mapping[TopicPartition, int], member: MemberIdentity, metadata: str = ""
+) -> OffsetCommit.Request:
+    """What `commit_offsets` asks."""
+    kind = OffsetCommit.Request.Topic.Partition
+    topics: dict[str, list[OffsetCommit.Request.Topic.Partition]] = {}
+    for (topic, number), offset in places.items():
+        topics.setdefault(topic, []).append(kind(number=number, offset=offset, metadata=metadata))
+    asked = [OffsetCommit.Request.Topic(name=name, partitions=partitions) for name, partitions in topics.items()]
+    generation, id, instance = member
+    return OffsetCommit.Request(group=group, generation=generation, member=id, instance=instance, topics=asked)

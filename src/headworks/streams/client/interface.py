@@ -136,8 +136,10 @@ class GroupReader(Protocol):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None: ...
 
-    def read(self, wait_ms: int = 1000) -> Iterator[ConsumerRecord]:
-        """What came next, after waiting for it up to `wait_ms`. A record counts as read once the next is asked for."""
+    def read(self, wait_ms: int = 1000, *, commit: bool = False) -> Iterator[ConsumerRecord]:
+        """What came next, after waiting for it up to `wait_ms`. A record counts as read once the next is asked for.
+        `commit`: commit first, in the same round trip if the client can do that.
+        """
 
     def commit(self) -> bool:
         """The group knows how far this member is. False: the shares have changed meanwhile, and others may read on."""

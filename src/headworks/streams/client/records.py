@@ -109,14 +109,25 @@ def fetch(cluster: Cluster, places: Mapping[TopicPartition, int], wait_ms: int =
 
     Only batches that are what was written: `Corrupt` at the first that is not, once nothing else comes.
     """
+    answer = cluster.ask(ClientFetch, fetch_request(places, wait_ms), wait_ms / 1000)
+    yield from fetched_batches(cluster, places, answer)
+
+
+def fetch_request(places: Mapping[TopicPartition, int], wait_ms: int) -> ClientFetch.Request:
+    """What `fetch` asks."""
     topics: dict[str, list[ClientFetch.Request.Topic.Partition]] = {}
     for (topic, number), offset in places.items():
         topics.setdefault(topic, []).append(
             ClientFetch.Request.Topic.Partition(number=number, offset=offset, bytes_max=PARTITION_BYTES_MAX)
         )
     wanted = [ClientFetch.Request.Topic(name=name, partitions=partitions) for name, partitions in topics.items()]
-    request = ClientFetch.Request(wait_ms=wait_ms, bytes_max=FETCH_BYTES_MAX, topics=wanted)
-    answer = cluster.ask(ClientFetch, request, wait_ms / 1000)
+    return ClientFetch.Request(wait_ms=wait_ms, bytes_max=FETCH_BYTES_MAX, topics=wanted)
+
+
+def fetched_batches(
+    cluster: Cluster, places: Mapping[TopicPartition, int], answer: ClientFetch.Response
+) -> Iterator[StoredBatch]:
+    """What `fetch` makes of the answer."""
     check(answer.error, "read records")
     damaged: list[TopicPartition] = []
     came = False

@@ -68,8 +68,10 @@ class ClusterConsumer:
 
     # --- reading
 
-    def read(self, wait_ms: int = 1000) -> Iterator[ConsumerRecord]:
+    def read(self, wait_ms: int = 1000, *, commit: bool = False) -> Iterator[ConsumerRecord]:
         """See `GroupReader`."""
+        if commit:
+            self.commit()
         with self._lock:
             if self._ousted is not None:  # to join again would oust the other one
                 raise self._ousted

@@ -1,0 +1,50 @@
+"""A member commits in the round trip of its next read, and before it leaves records to another release."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from headworks.streams.client.embedded import EmbeddedClient
+from headworks.streams.client.interface import GroupReader
+from headworks.streams.log.record_batch import Record
+from headworks.unit.handover import HandoverReader
+from support.inside import Inside
+
+
+@pytest.fixture
+def client(tmp_path: Path) -> Iterator[EmbeddedClient]:
+    with Inside(tmp_path) as inside, inside.cluster() as found:
+        found.create_topic("raw", 1, {})
+        found.producer().append("raw", [Record(None, b"a"), Record(None, b"b")])
+        yield found
+
+
+def read(member: GroupReader, *, commit: bool = False) -> list[bytes]:
+    return [one.record.value for one in member.read(0, commit=commit)]
+
+
+def committed(client: EmbeddedClient) -> list[int]:
+    return [one.offset for one in client.committed("g").values()]
+
+
+def test_a_read_commits_the_records_before_it_and_not_its_own(client: EmbeddedClient) -> None:
+    with client.consumer("g", ["raw"]) as member:
+        assert (read(member), read(member), committed(client)) == ([b"a", b"b"], [], [])
+        client.producer().append("raw", [Record(None, b"c")])
+        assert (read(member, commit=True), committed(client)) == ([b"c"], [2])
+        assert (read(member, commit=True), committed(client)) == ([], [3])
+
+
+def test_a_replaced_member_gets_no_records_with_its_refused_commit(client: EmbeddedClient) -> None:
+    with client.consumer("g", ["raw"], instance="one") as old, client.consumer("g", ["raw"], instance="one") as new:
+        assert read(old) == read(new) == [b"a", b"b"]
+        client.producer().append("raw", [Record(None, b"c")])
+        assert (read(old, commit=True), committed(client)) == ([], [])
+
+
+def test_the_other_release_does_not_get_what_was_handled_just_before_a_handover(client: EmbeddedClient) -> None:
+    with HandoverReader("g", lambda: client.consumer("g", ["raw"]), lambda one: one.record.value == b"b") as member:
+        assert (read(member), read(member), committed(client)) == ([b"a"], [], [1])
