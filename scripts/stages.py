@@ -58,7 +58,7 @@ STAGES = (
     Stage("wire", 4, 86, fast=True),
     Stage("contracts", 10, 383, processes=4),
     Stage("faults", 20, 353, processes=4, whole_files=True),
-    Stage("clients", 20, 247, processes=4, whole_files=True),  # all: a foreign suite is one test
+    Stage("clients", 20, 247, processes=4, whole_files=True),
     Stage("docs", 10, 34, processes=4),
     Stage("system", 30, 679, processes=4, whole_files=True),
 )
