@@ -108,7 +108,7 @@ class Collector:
             ready = self._poll.poll(0 if due else self._idle_s())
             began_at = time.monotonic()
             looks = looks + 1 if began_at - rested_at < STEADY_REST_S else 0
-            due = self._look(due | self._stuck | self._due(ready, began_at))
+            due = self._collect(due | self._stuck | self._due(ready, began_at))
             if not due:
                 least_s = max(STEADY_REST_S, self._queue.wait_s) if looks >= STEADY_LOOKS else 0.0
                 self._rest(min(max(least_s, REST_SHARE * (time.monotonic() - began_at)), REST_S_MAX))
@@ -150,7 +150,7 @@ class Collector:
         streams = filter(None, map(self._streams.get, written))
         return [pair for pair, stream in streams if pair.name in self._queue and pair.is_urgent(stream)]
 
-    def _look(self, pairs: set[Pair]) -> set[Pair]:
+    def _collect(self, pairs: set[Pair]) -> set[Pair]:
         """Move what these have brought; which of them need another look at once."""
         self._hear_marks()
         return {pair for pair in pairs if self._try(pair)}

@@ -39,11 +39,11 @@ class Leases:
         except (OSError, AttributeError):
             self.can_be_kept = False
             return
-        runs.loop.on_signal(signal.SIGALRM, self._look)
+        runs.loop.on_signal(signal.SIGALRM, self._expire)
         for run in runs.runs.values():  # their boot has died: Linux has killed most of them
             if run.spec["lease_until"] and run.state != ENDED:
                 self._until[run.name] = 0.0
-        runs.loop.after(0, self._look)
+        runs.loop.after(0, self._expire)
 
     def check(self, run: str, until: float) -> None:
         """Refuse to start what would have to be killed at once."""
@@ -61,9 +61,9 @@ class Leases:
     def renew(self, until: Mapping[str, float]) -> None:
         """The ends of these leases are others now."""
         self._until.update({name: at for name, at in until.items() if name in self._until})
-        self._look()
+        self._expire()
 
-    def _look(self) -> None:
+    def _expire(self) -> None:
         """Kill the runs whose lease is over, and wait for the next end."""
         now = _now()
         for name in [name for name, until in self._until.items() if until <= now]:

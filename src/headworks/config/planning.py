@@ -261,7 +261,7 @@ def _change(old: UnitSpec | None, new: UnitSpec) -> Change:
         return Change(new.full_name, "create", (), ("it is new",))
     same = _NOT_COMPARED | ({"version"} if old.content and new.content else set())  # releases have names of their own
     fields = [name for name in new.__struct_fields__ if name not in same and getattr(old, name) != getattr(new, name)]
-    reasons = (reason for name in fields for reason in _reasons(name, getattr(old, name), getattr(new, name)))
+    reasons = (reason for name in fields for reason in _explain_change(name, getattr(old, name), getattr(new, name)))
     why = tuple(dict.fromkeys(reasons))
     step: Step = "none"
     if "kind" in fields or _is_numbered(old) != _is_numbered(new):
@@ -277,22 +277,22 @@ def _is_numbered(unit: UnitSpec) -> bool:
     return unit.instances is not None or unit.concurrency is not None
 
 
-def _reasons(name: str, old: Any, new: Any) -> list[str]:
+def _explain_change(name: str, old: Any, new: Any) -> list[str]:
     """`env.LOG: info → debug` for a map, one sentence an entry; `nice: 0 → 5` for all others."""
     word = _WORDS.get(name, name)
     if name == "content":
         return ["its files have changed"]
     if name == "streams" and "?" in old + new:  # only the settings that differ
         before, now = (ClusterConnection.from_url(text) for text in (old, new))
-        return _reasons("engines.streams", before, now)
+        return _explain_change("engines.streams", before, now)
     if name.endswith(".blackouts"):
         gone, come = ([str(one) for one in these if one not in those] for these, those in ((old, new), (new, old)))
         return [f"{word}: {_shown(', '.join(gone))} → {_shown(', '.join(come))}"]
     if _are_alike(old, new) and not isinstance(new, NodeChoice):  # only what differs within them
         parts = ((field, getattr(old, field), getattr(new, field)) for field in old.__struct_fields__)
-        return [reason for field, a, b in parts if a != b for reason in _reasons(f"{word}.{field}", a, b)]
+        return [reason for field, a, b in parts if a != b for reason in _explain_change(f"{word}.{field}", a, b)]
     if isinstance(old, tuple) and isinstance(new, tuple) and len(old) == len(new) and all(map(_are_alike, old, new)):
-        return [reason for a, b in zip(old, new, strict=True) if a != b for reason in _reasons(name, a, b)]
+        return [reason for a, b in zip(old, new, strict=True) if a != b for reason in _explain_change(name, a, b)]
     if isinstance(old, frozenset) and isinstance(new, frozenset):  # dates: a calendar may have very many
         return [f"{word}: without {_shown(old - new)}, with {_shown(new - old)}"]
     if word.endswith((".window.start", ".window.stop", ".window.restart")):

@@ -39,11 +39,11 @@ async def search(client: Client, secrets: SecretFilter, http: Request) -> Respon
     word, cursor = (http.query_params.get(name, "") for name in ("filter", "cursor"))
     query = {name: value for name, value in _query(http).items() if name in (*TEXTS, "limit")}
 
-    def look() -> dict[str, Any]:
+    def search_logs() -> dict[str, Any]:
         names = [name for name in client.at_once().names() if word.lower() in short(name).lower()]
         return client.search_logs(names, cursor=cursor, redact=redact, **query)
 
-    return json_response(await asyncio.to_thread(look))
+    return json_response(await asyncio.to_thread(search_logs))
 
 
 async def download(client: Client, secrets: SecretFilter, http: Request, zone: str) -> Response:

@@ -50,13 +50,13 @@ class OutputChanges:
             self._ends = {one: end for one, end in self._ends.items() if one in names}
             if self._task is not None:
                 self._task.cancel()
-            self._task = asyncio.create_task(self._look(names)) if names else None
+            self._task = asyncio.create_task(self._poll(names)) if names else None
 
-    async def _look(self, names: frozenset[str]) -> None:
+    async def _poll(self, names: frozenset[str]) -> None:
         elsewhere = {name for name in names if "@" in name}
-        await asyncio.gather(self._look_here(names - elsewhere), *map(self._look_elsewhere, elsewhere))
+        await asyncio.gather(self._poll_here(names - elsewhere), *map(self._poll_elsewhere, elsewhere))
 
-    async def _look_elsewhere(self, name: str) -> None:
+    async def _poll_elsewhere(self, name: str) -> None:
         while True:
             with suppress(Error):  # the page tells of a node that does not answer
                 part = await asyncio.to_thread(self._client.log_part, name, limit=1)
@@ -64,7 +64,7 @@ class OutputChanges:
                     self._put(name, part["last"])
             await asyncio.sleep(OTHER_NODE_S)
 
-    async def _look_here(self, names: frozenset[str]) -> None:
+    async def _poll_here(self, names: frozenset[str]) -> None:
         while names:
             known = sorted(name for name in names if name in self._units)  # another one would end it for all
             with suppress(Error, TimeoutError):
@@ -87,7 +87,7 @@ class OutputChanges:
     async def _catch_up(self, names: list[str]) -> None:
         """Tell what was printed before this connection."""
         for name in names:
-            with suppress(NotFound):  # it has never printed anything; after other errors `_look` tries again
+            with suppress(NotFound):  # it has never printed anything; after other errors `_poll` tries again
                 part = await asyncio.to_thread(self._client.log_part, name, limit=1)
                 self._put(name, part["last"])
 

@@ -117,14 +117,14 @@ class Tab:
         try:
             await self._send({"type": "hello", **self._hello})
             while True:
-                for message in self._news():
+                for message in self._updates():
                     await self._send(message)
                 if await _within(self.wake, BEAT_S):
                     await _within(self._has_asked, self._changes.together_s)
         except (TimeoutError, WebSocketDisconnect, RuntimeError, OSError):
             await self._hang_up()
 
-    def _news(self) -> list[dict[str, Any]]:
+    def _updates(self) -> list[dict[str, Any]]:
         self.wake.clear()
         self._has_asked.clear()
         began = time.perf_counter()

@@ -191,7 +191,7 @@ class _Placement:
         self.shares = {name: running.by_node.get(name, {}) for name in {**running.by_node, **nodes}}
         self.copied: set[str] = set()  # nodes whose share is not that of `running` any more
         self.loads = dict.fromkeys(self.shares, NOTHING) | (self.before.loads if self.before is not None else {})
-        self.rooms = {name: _room(node) for name, node in nodes.items()}
+        self.rooms = {name: _capacity(node) for name, node in nodes.items()}
         self.places: dict[str, set[tuple[int, str]]] = {}  # of the units that were reviewed: numbers and nodes
         self.freed: dict[str, dict[int, str]] = {}  # units with the nodes that their instances had
         self.order: list[tuple[int, str]] = []  # open nodes with their number of units, from `in_order` on
@@ -488,7 +488,7 @@ def matches(node: NodeChoice, one: Node) -> bool:
     return is_named and all(one.labels.get(name) == value for name, value in node.labels.items())
 
 
-def _room(node: Node) -> tuple[float, float]:
+def _capacity(node: Node) -> tuple[float, float]:
     cpus = inf if node.cpus is None else round(node.cpus * 1000)
     return inf if node.memory_bytes is None else node.memory_bytes, cpus
 

@@ -95,14 +95,14 @@ class TopicLink:
                 is_guest = owner(sock) not in {ROOT, os.getuid(), *settings.users}
                 client = NodeClient(sock.getsockname()[:2], is_guest, is_guest and settings.is_closed)
                 far = await open_link(self._calling, self._identity.platform, settings.peer, client)
-                self._tell(f"connected with {settings.peer.name}")
+                self._log_change(f"connected with {settings.peer.name}")
                 await _join(near, far)
         except (Error, OSError) as error:
-            self._tell(error.message if isinstance(error, Error) else str(error))
+            self._log_change(error.message if isinstance(error, Error) else str(error))
         finally:
             near[1].transport.abort()
 
-    def _tell(self, text: str) -> None:
+    def _log_change(self, text: str) -> None:
         """Clients try again many times a second, so only changes are printed."""
         if text != self._told:
             self._told = text

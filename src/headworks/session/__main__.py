@@ -50,7 +50,7 @@ class Session:
         self.builtins.found, self.builtins.seen = self.scheduler.resolve, self.scheduler.start_position
         self.builtins.planned = self.scheduler.planned
         self.builtins.publish = self.publish
-        self.executor.say, self.executor.over = self.frontend.send_output, self.frontend.send_result
+        self.executor.on_output, self.executor.over = self.frontend.send_output, self.frontend.send_result
         self.frontend.ask, self.frontend.cancel, self.frontend.names = self.ask, self.executor.cancel, self.names
 
     def ask(self, id: str, text: str) -> SessionRequest:

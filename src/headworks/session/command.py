@@ -37,7 +37,7 @@ NOT_HERE = {  # commands that need a terminal, or would wait for the end of this
     "up": "use it outside",
     "down": "it would wait for the end of this session: use it outside",
 }
-Say = Callable[[str, str], None]  # (stream, text)
+OnOutput = Callable[[str, str], None]  # (stream, text)
 
 
 @dataclass(slots=True)
@@ -60,9 +60,9 @@ class CommandContext:
 class Command:
     """One command that runs."""
 
-    def __init__(self, text: str, place: CommandContext, extra: Mapping[str, str], say: Say) -> None:
+    def __init__(self, text: str, place: CommandContext, extra: Mapping[str, str], on_output: OnOutput) -> None:
         words = None if text.startswith("!") else _builtins(text)
-        self._say = say
+        self._on_output = on_output
         self._pipes: dict[int, tuple[str, codecs.IncrementalDecoder]] = {}
         self._began_at, self._once_more = time.monotonic(), list[asyncio.TimerHandle]()
         ends = {name: os.pipe() for name in ("out", "err")}
@@ -89,7 +89,7 @@ class Command:
         except BlockingIOError:
             return False
         if text := decoder.decode(data, final=not data):
-            self._say(name, text)
+            self._on_output(name, text)
         if not data:
             self._close(descriptor)
         return bool(data)

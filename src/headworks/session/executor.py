@@ -31,12 +31,12 @@ PLANNED_S_MAX = 60.0  # so long a timer's or trigger's request may take, or no o
 
 
 class Executor:
-    """Runs the requests of one session. It calls `say(request, stream, text)` with what requests print, and
+    """Runs the requests of one session. It calls `on_output(request, stream, text)` with their output, and
     `over(request)` when one is over.
     """
 
     def __init__(self, state: SessionState, words: Builtins, place: CommandContext) -> None:
-        self.say: Callable[[SessionRequest, str, str], None] = lambda request, stream, text: None
+        self.on_output: Callable[[SessionRequest, str, str], None] = lambda request, stream, text: None
         self.over: Callable[[SessionRequest], None] = lambda request: None
         self._state, self._builtins, self._place = state, words, place
         self._line: deque[str] = deque(one.id for one in state.requests.values() if one.status == "waiting")
@@ -69,7 +69,7 @@ class Executor:
         """Tell a person who waits which request runs."""
         if request.id in self._line and self._now is not None:
             busy = self._state.requests[self._now[0]]
-            self.say(request, "err", f"waits for {busy.by}: {busy.do} (Ctrl-C ends that)\n")
+            self.on_output(request, "err", f"waits for {busy.by}: {busy.do} (Ctrl-C ends that)\n")
 
     def waits(self, by: str) -> bool:
         """Whether a request of this timer or trigger has not had its turn yet."""
@@ -120,7 +120,7 @@ class Executor:
 
     def _output(self, request: SessionRequest, stream: str, text: str) -> None:
         self._tail = (self._tail + text)[-RESULT_CHARS_MAX:]
-        self.say(request, stream, text)
+        self.on_output(request, stream, text)
 
     async def _do(self, request: SessionRequest) -> tuple[int, str]:
         """The exit code, and a reason when the request did not come to its own end."""
@@ -132,10 +132,10 @@ class Executor:
         more = {"HEADWORKS_REQUEST": request_chain(request.id, request.ttl, request.ancestors)}
         variables = self._state.values() if text.startswith("!") else {}
 
-        def hear(stream: str, text: str) -> None:
+        def on_line(stream: str, text: str) -> None:
             self._output(request, stream, text)
 
-        command = Command(text, self._place, {**variables, **more}, hear)
+        command = Command(text, self._place, {**variables, **more}, on_line)
         self._now = (request.id, command)
         try:
             code = await command.wait(request.deadline_s)

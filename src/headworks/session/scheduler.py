@@ -111,7 +111,7 @@ class Scheduler:
         try:
             self._executor.ask(request)
         except Error as error:
-            self._executor.say(request, "err", f"{error}\n")
+            self._executor.on_output(request, "err", f"{error}\n")
 
     # --- triggers
 

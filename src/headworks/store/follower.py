@@ -103,7 +103,7 @@ class StoreFollower:
             self._arrived = self.place
             self.on_arrival(self.place)
         self.error = None
-        self._tell()
+        self._notify()
 
     async def _watch(self, engine: Engine) -> None:
         """Look again when the store says something of its place, and once as soon as nothing can be missed."""
@@ -127,9 +127,9 @@ class StoreFollower:
 
     def _fail(self, error: Error) -> None:
         self.error = error
-        self._tell()
+        self._notify()
 
-    def _tell(self) -> None:
+    def _notify(self) -> None:
         self._changed.set()
         self._changed = asyncio.Event()
 

@@ -137,7 +137,7 @@ def test_a_death_anywhere_in_a_look_keeps_the_order(run: Run, streams: str) -> N
     for lines in turns():
         os.kill(run.collector, signal.SIGSTOP)
         run.write(streams)
-        run.arm(run.collector, "_look", lines)
+        run.arm(run.collector, "_collect", lines)
         os.kill(run.collector, signal.SIGCONT)
         word, *place = run.hear()
         if word == "rests":

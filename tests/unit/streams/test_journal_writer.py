@@ -31,7 +31,7 @@ def test_on_a_full_disk_all_is_written_later_in_order(monkeypatch: pytest.Monkey
     disk, said, shown = _Disk(Unavailable("full"), Unavailable("full")), list[str](), list[int]()
 
     async def test() -> None:
-        writer = JournalWriter(disk.write, then=shown.extend, say=said.append)
+        writer = JournalWriter(disk.write, then=shown.extend, log=said.append)
         running = asyncio.create_task(writer.run())
         writer.put(1, 2)
         await writer.written(or_trouble=True)
@@ -47,7 +47,7 @@ def test_on_a_full_disk_all_is_written_later_in_order(monkeypatch: pytest.Monkey
 
 def test_what_can_never_be_written_keeps_nothing_else_waiting() -> None:
     disk, said = _Disk(Refused("too large")), list[str]()
-    writer = JournalWriter(disk.write, say=said.append)
+    writer = JournalWriter(disk.write, log=said.append)
     writer.put(1)
     assert writer.flush() == [1]
     writer.put(2)

@@ -85,7 +85,7 @@ def instant_of(home: Path) -> Iterator[Instant]:
                 if _writers(home) != pids:
                     raise _restarts(home)
                 found.at, began = time.time(), time.monotonic()
-                _look(home, found, began + PAUSE_S_MAX if pids else math.inf)
+                _scan_home(home, found, began + PAUSE_S_MAX if pids else math.inf)
                 found.paused_s = time.monotonic() - began if pids else 0.0
         yield found
     finally:
@@ -111,7 +111,7 @@ def _store_locked(home: Path) -> Iterator[None]:
         os.close(lock)
 
 
-def _look(home: Path, found: Instant, until: float) -> None:
+def _scan_home(home: Path, found: Instant, until: float) -> None:
     if found.store is not None:
         found.store.take()
     for name, entry in entries(home, loose=False):

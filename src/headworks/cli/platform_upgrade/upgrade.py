@@ -275,10 +275,10 @@ class _Follower:
             self._pid, self._since = system["pid"], time.monotonic()
             if self._new.healthy_for_s:
                 wait = span(self._new.healthy_for_s)
-                self._tell(f"Headworks {self._new.name} answers; it has proved itself when it does so for {wait}")
+                self._print_once(f"Headworks {self._new.name} answers; it has proved itself when it does so for {wait}")
         return max(LOOK_S / 10, time.monotonic() - self._since)
 
-    def _tell(self, text: str) -> None:
+    def _print_once(self, text: str) -> None:
         if text not in self._told:
             self._told.add(text)
             self._cli.message(text)

@@ -36,14 +36,14 @@ class TopicReader:
     def convert(self, record: Record) -> Record:
         """A record in the version of now. Refused when that fails."""
         if time.monotonic() - self._looked_at > LOOK_S:
-            self._look()
+            self._refresh()
         try:
             return self._records.converted(record, self._spec)
         except Refused:  # the declaration may have been changed for this very record
-            self._look()
+            self._refresh()
             return self._records.converted(record, self._spec)
 
-    def _look(self) -> None:
+    def _refresh(self) -> None:
         """While the platform is away, what it said last holds."""
         try:
             self._note(self._client.call("GET", "/v1/topics"))

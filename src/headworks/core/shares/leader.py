@@ -64,7 +64,7 @@ def decide(cluster: Cluster, before: Plan, now: Now) -> Plan:
         goals = {name: app.goal for name, app in apps.items()}
         placed = place(units, cluster.nodes, placed, now.steady, replaced)
         targets = _targets(placed, {name for name, app in apps.items() if app.rollout is not None})
-        reasons = _reasons(placed)
+        reasons = _explain_misplaced(placed)
         held = {name: is_held(cluster, name, app, now.wall) for name, app in apps.items()}
         views = [AppView(*one, cluster, targets.get(one[0], {}), reasons.get(one[0], {})) for one in held.items()]
         after = {view.name: advance(view, now.wall) for view in views}
@@ -187,7 +187,7 @@ def _targets(placed: Shares, names: Set[str]) -> dict[str, dict[str, dict[str, H
     return found
 
 
-def _reasons(placed: Shares) -> dict[str, dict[str, str]]:
+def _explain_misplaced(placed: Shares) -> dict[str, dict[str, str]]:
     """Why instances are not where they should be, by app and instance."""
     found: dict[str, dict[str, str]] = {}
     for full, reason in sorted(placed.reasons.items()):

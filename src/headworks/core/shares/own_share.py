@@ -139,7 +139,7 @@ def report_of(state: State, app: str, share: AppShare | None, node: str) -> AppR
     release = deployment.current if deployment is not None else 0
     is_busy = deployment is not None and deployment.rollout is not None
     found = AppReport(
-        release, "upgrading" if is_busy else "runs", coming=_coming(state, app), held=_is_held(state, app)
+        release, "upgrading" if is_busy else "runs", coming=_starting_services(state, app), held=_is_held(state, app)
     )
     stopped = dict(_stopped(state, app))
     until = {name: at for name, at in stopped.items() if at is not None}
@@ -197,7 +197,7 @@ def _started(state: State, app: str) -> tuple[str, ...]:
     return tuple(sorted(split_app(name)[1] for name in mine))
 
 
-def _coming(state: State, app: str) -> dict[str, Here]:
+def _starting_services(state: State, app: str) -> dict[str, Here]:
     """Services that are to run here and have not been ready yet."""
     found: dict[str, Here] = {}
     for instance in state.instances.values():

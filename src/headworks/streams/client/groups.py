@@ -31,25 +31,25 @@ def list_groups(cluster: Cluster, topics: Sequence[str] = ()) -> list[str]:
 def count_members(cluster: Cluster, groups: Sequence[str]) -> dict[str, int]:
     """How many members each of these groups has now."""
 
-    def look(some: Sequence[str]) -> dict[str, int]:
+    def attempt(some: Sequence[str]) -> dict[str, int]:
         found = cluster.ask(DescribeGroups, DescribeGroups.Request(groups=list(some))).groups
         for one in found:
             check(one.error, f"look at the group {one.group}")
         return {one.group: len(one.members) for one in found}
 
     parts = [groups[first : first + GROUPS_AT_ONCE] for first in range(0, len(groups), GROUPS_AT_ONCE)]
-    return {name: count for part in parts for name, count in cluster.persist(partial(look, part)).items()}
+    return {name: count for part in parts for name, count in cluster.persist(partial(attempt, part)).items()}
 
 
 def list_members(cluster: Cluster, group: str) -> list[tuple[str, str]]:
     """See `KafkaClient`."""
 
-    def look() -> list[tuple[str, str]]:
+    def attempt() -> list[tuple[str, str]]:
         (found,) = cluster.ask(DescribeGroups, DescribeGroups.Request(groups=[group])).groups
         check(found.error, f"look at the group {group}")
         return [(one.client, one.host) for one in found.members]
 
-    return cluster.persist(look)
+    return cluster.persist(attempt)
 
 
 def offsets_and_lost(
@@ -71,7 +71,7 @@ def committed_and_lost(
     request = OffsetFetch.Request(group=group, topics=None if places is None else asked, stable=places is not None)
     what = f"find out how far {group} is"
 
-    def look() -> tuple[dict[TopicPartition, OffsetAndMetadata], set[TopicPartition]]:
+    def attempt() -> tuple[dict[TopicPartition, OffsetAndMetadata], set[TopicPartition]]:
         answer = cluster.ask(OffsetFetch, request)
         check(answer.error, what)
         found = {(topic.name, part.number): part for topic in answer.topics for part in topic.partitions}
@@ -82,7 +82,7 @@ def committed_and_lost(
         notes = {place: (part.metadata or "").rstrip("\0") for place, part in there.items()}  # librdkafka ends with one
         return {place: OffsetAndMetadata(part.offset, notes[place]) for place, part in there.items()}, damaged
 
-    return cluster.persist(look)
+    return cluster.persist(attempt)
 
 
 def offsets_of_groups(cluster: Cluster, groups: Sequence[str]) -> dict[str, dict[TopicPartition, int]]:

@@ -28,7 +28,7 @@ class JournalWriter(Generic[T]):
     """A queue and its only writer, which works in a thread.
 
     `write` gets what waits, in order. If it raises `Unavailable`, as on a full disk, it has written nothing, and gets
-    the same again. The event loop calls `then` with what was written. `say` gets error messages.
+    the same again. The event loop calls `then` with what was written. `log` gets error messages.
     """
 
     def __init__(
@@ -38,9 +38,9 @@ class JournalWriter(Generic[T]):
         late_s: float = 0.0,
         waiting_max: int = sys.maxsize,
         then: Callable[[list[T]], None] = _nothing,
-        say: Callable[[str], None] = _nothing,
+        log: Callable[[str], None] = _nothing,
     ) -> None:
-        self._write, self._late_s, self._waiting_max, self._then, self._say = write, late_s, waiting_max, then, say
+        self._write, self._late_s, self._waiting_max, self._then, self._log = write, late_s, waiting_max, then, log
         self._waiting: deque[T] = deque()
         self._put = self._written = 0  # items, since this process began
         self._wake = asyncio.Event()
@@ -87,7 +87,7 @@ class JournalWriter(Generic[T]):
             if written:
                 self._then(written)
             if not self._trouble:
-                self._say(f"{error}; trying again")
+                self._log(f"{error}; trying again")
             self._end_attempt(trouble=True)
             self._wake.set()
             await asyncio.sleep(RETRY_S)
@@ -114,7 +114,7 @@ class JournalWriter(Generic[T]):
                 try:
                     self._write(items)
                 except Refused as error:
-                    self._say(f"{error}: it is missing")  # and always would be
+                    self._log(f"{error}: it is missing")  # and always would be
                 for _ in items:
                     self._waiting.popleft()
                 written += items
@@ -124,4 +124,4 @@ class JournalWriter(Generic[T]):
         try:
             self.flush()
         except Unavailable as error:
-            self._say(str(error))
+            self._log(str(error))

@@ -221,7 +221,7 @@ class Reader:
         out: list[ScannedBatch] = []
         for found in scan(lambda position, size: os.pread(fd, min(size, end - position), position), start, base):
             if isinstance(found, DamagedBatch):
-                if not newest or not self._unfinished(base, found):
+                if not newest or not self._is_being_written(base, found):
                     self._look_again(fd, base, found)  # whole by now, it is newer than this look
                 break
             out.append(found)
@@ -280,7 +280,7 @@ class Reader:
         size = 0
         for found in scan(reading(self._file(base)), position, base):
             if isinstance(found, DamagedBatch):
-                if out or (base == base_offsets(self.folder)[-1] and self._unfinished(base, found)):
+                if out or (base == base_offsets(self.folder)[-1] and self._is_being_written(base, found)):
                     break
                 self._look_again(self._file(base), base, found)
                 return self._take(base, found.position, offset, bytes_max)
@@ -298,7 +298,7 @@ class Reader:
         if isinstance(found, DamagedBatch):
             raise damage_error(path_of(self.folder, base), found)
 
-    def _unfinished(self, base: int, bad: DamagedBatch) -> bool:
+    def _is_being_written(self, base: int, bad: DamagedBatch) -> bool:
         """Whether a bad batch in the newest segment lies behind what its writer promised."""
         return bad.position >= self._promised(base)
 

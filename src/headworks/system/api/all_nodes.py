@@ -108,12 +108,12 @@ class _Call:
         """What has become of a request to several nodes."""
         path = other_nodes.path_of(self._declared.path, id)
 
-        async def told(node: str) -> Any:
+        async def answer_of(node: str) -> Any:
             if node != self._here:
                 return (await self._alone(node, path, self._query, dict[str, Any]))[1]
             return msgspec.to_builtins(await self._own(self._query, id=id))
 
-        answers = await asyncio.gather(*(told(other_nodes.checked(self._context, node)) for node in nodes))
+        answers = await asyncio.gather(*(answer_of(other_nodes.checked(self._context, node)) for node in nodes))
         return node_requests.joined_answer(dict(zip(nodes, answers, strict=True)))
 
     # --- lists, of which each node has a part

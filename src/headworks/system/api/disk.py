@@ -79,12 +79,12 @@ async def disk(context: ApiContext, http: Http) -> Disk:
     now = await cleaner.measure()
     found = await asyncio.to_thread(lambda: sum(one.size_bytes for one in removable(home, state, now.sizes)))
     parts = sorted(by_kind(now.sizes).items(), key=lambda one: -one[1])
-    kept = await asyncio.to_thread(lambda: list(_kept(home, state)))
+    kept = await asyncio.to_thread(lambda: list(_protected_items(home, state)))
     allowed = None if cleaner.output_bytes_max == float("inf") else int(cleaner.output_bytes_max)
     return Disk(now.used, cleaner.limit, found, allowed, [DiskPart(*one) for one in parts], kept, cleaner.trouble)
 
 
-def _kept(home: Path, state: State) -> Iterator[KeptItem]:
+def _protected_items(home: Path, state: State) -> Iterator[KeptItem]:
     marked = sorted((one for one in state.releases.values() if one.kept), key=lambda one: (one.app, one.number))
     yield from (KeptItem("release", f"{one.app} {one.name}") for one in marked)
     for name in instances(home):

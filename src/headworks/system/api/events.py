@@ -93,14 +93,14 @@ async def events(context: ApiContext, http: Http) -> Events:
         return Events([event_shape(told) for told in found], newest, found.more)
     after = int(number(http, "after", 0, 2**62))
 
-    async def look() -> Events:
+    async def poll() -> Events:
         last_seq = context.history.last_seq
         following = await context.history.read(after, limit, wanted)
         is_full = bool(following) and len(following) == limit
         newest = following[-1].seq if following else after
         return Events([event_shape(told) for told in following], newest if is_full else max(newest, last_seq))
 
-    return await long_poll(context, http, lambda: context.history.grew, look, lambda answer: answer.events)
+    return await long_poll(context, http, lambda: context.history.grew, poll, lambda answer: answer.events)
 
 
 def _is_about(note: HistoryEvent, abouts: set[str]) -> bool:

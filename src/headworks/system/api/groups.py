@@ -120,7 +120,7 @@ async def preview(context: ApiContext, http: Http) -> GroupMove:
     since = number(http, "since", 0, TIME_MAX) if "since" in query else None
     offset = int(number(http, "offset", 0, 2**62)) if "offset" in query else None
 
-    def look(client: KafkaClient) -> GroupMove:
+    def move_offsets(client: KafkaClient) -> GroupMove:
         from headworks.streams.client import group_offsets
         from headworks.streams.client.interface import END, START
 
@@ -131,7 +131,7 @@ async def preview(context: ApiContext, http: Http) -> GroupMove:
         answer = _answer((group, topic), client.offsets_and_lost(group)[0], then, done=False)
         return msgspec.structs.replace(answer, members=group_offsets.members_text(client.list_members(group)))
 
-    return await with_client(context, look)
+    return await with_client(context, move_offsets)
 
 
 @endpoint("POST", "/v1/groups/{group:path}/offsets", body=NewOffsets)

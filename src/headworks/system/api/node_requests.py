@@ -135,12 +135,12 @@ class _Change:
         """What other nodes make of theirs."""
         if "verb" in self._body:
             self._body.setdefault("id", f"r-{secrets.token_hex(5)}")
-        agreed = await self._asked(words, "check=1")
+        agreed = await self._ask_nodes(words, "check=1")
         selected = {node: one for node, one in agreed.items() if not _selects_nothing(one)}
         for error in (selected or agreed).values():
             if isinstance(error, Error):
                 raise _unchanged(error)
-        answers = await self._asked({node: some for node, some in words.items() if node in selected})
+        answers = await self._ask_nodes({node: some for node, some in words.items() if node in selected})
         failed = [one.message for one in answers.values() if isinstance(one, Error)]
         if failed:  # although they had agreed
             id = on_node(str(self._body.get("id", "")), AND.join(sorted(answers)))
@@ -150,12 +150,12 @@ class _Change:
         missing = [Unreachable(node, f"{node} is down, and was not asked") for node in self.down]
         return {**joined, "unreachable": missing} if missing else joined
 
-    async def _asked(self, words: Mapping[str, Sequence[str]], query: str = "") -> dict[str, Answer | Error]:
+    async def _ask_nodes(self, words: Mapping[str, Sequence[str]], query: str = "") -> dict[str, Answer | Error]:
         """What each node says to its part."""
-        found = await asyncio.gather(*(self._told(node, some, query) for node, some in words.items()))
+        found = await asyncio.gather(*(self._ask_node(node, some, query) for node, some in words.items()))
         return dict(zip(words, found, strict=True))
 
-    async def _told(self, node: str, targets: Sequence[str], query: str) -> Answer | Error:
+    async def _ask_node(self, node: str, targets: Sequence[str], query: str) -> Answer | Error:
         try:
             if node == self.here:
                 own: Answer = msgspec.to_builtins(await self.own(targets, query))

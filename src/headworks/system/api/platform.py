@@ -86,7 +86,7 @@ class Platform(JoinedAnswer, frozen=True):
             if node != here and one.store["trouble"]:
                 troubles.append(f"nothing can be written down on {node}: {one.store['trouble']}")
 
-        def told(texts: Callable[[Platform], Iterable[str]]) -> list[str]:
+        def of_all_nodes(texts: Callable[[Platform], Iterable[str]]) -> list[str]:
             return [on_the_node(text, node, here) for node, one in answers.items() for text in texts(one)]
 
         return msgspec.structs.replace(
@@ -95,16 +95,16 @@ class Platform(JoinedAnswer, frozen=True):
             unmet=[text for one in answers.values() for text in one.unmet],
             stopped=[name for one in answers.values() for name in one.stopped],
             skipped=sorted({name for one in answers.values() for name in one.skipped}),
-            topics_trouble="\n".join(told(lambda one: one.topics_trouble.splitlines())),
+            topics_trouble="\n".join(of_all_nodes(lambda one: one.topics_trouble.splitlines())),
             damages=[
                 {**damage, "text": on_the_node(damage["text"], node, here)}
                 for node, one in answers.items()
                 for damage in one.damages
             ],
             output=[output for one in answers.values() for output in one.output],
-            machine=[*troubles, *told(lambda one: one.machine)],
+            machine=[*troubles, *of_all_nodes(lambda one: one.machine)],
             upgrades=list(dict.fromkeys(text for one in answers.values() for text in one.upgrades)),
-            shared_store=next(iter(told(lambda one: filter(None, [one.shared_store]))), ""),
+            shared_store=next(iter(of_all_nodes(lambda one: filter(None, [one.shared_store]))), ""),
             instances={node: sum(one.counts.values()) for node, one in answers.items()},
             pools=[msgspec.structs.replace(pool, node=node) for node, one in answers.items() for pool in one.pools],
         )

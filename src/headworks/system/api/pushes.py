@@ -79,11 +79,11 @@ async def pushes(context: ApiContext, http: Http) -> PushList:
     """What you are told, behind number `after`; `wait`: for the first."""
     me, after = unit_of(context, http), int(number(http, "after", 0, 2**62))
 
-    async def look() -> PushList:
+    async def poll() -> PushList:
         run = context.unit_data.run_of(me)
         found = context.unit_data.pushes.after(context.controller.state, run, after, context.clock.now())
         return PushList(found, found[-1].seq if found else after)
 
     return await long_poll(
-        context, http, lambda: context.unit_data.pushes.changed(me.run), look, lambda answer: answer.pushes
+        context, http, lambda: context.unit_data.pushes.changed(me.run), poll, lambda answer: answer.pushes
     )

@@ -180,14 +180,14 @@ async def records(context: ApiContext, http: Http) -> RecordPage:
     test = _test(http.query_params.get("key", ""), http.query_params.get("where", ""))
     redactor = await redactor_for(context, http)
 
-    def look(client: KafkaClient) -> RecordPage:
+    def read_topic(client: KafkaClient) -> RecordPage:
         search = _search(client, topic, http)
         search.test = test
         search.view = (lambda record: _redacted(record, redactor)) if redactor else None
         found = search.page(client, limit)
         return RecordPage(topic, [_shape(one) for one in found], search.left, _cursor(search))
 
-    return await with_client(context, look)
+    return await with_client(context, read_topic)
 
 
 @endpoint("GET", "/v1/records/{topic}/{partition:int}/{offset:int}", query=("redacted",))
@@ -196,14 +196,14 @@ async def value(context: ApiContext, http: Http) -> Response:
     redactor = await redactor_for(context, http)
     topic, partition, offset = (http.path_params[name] for name in ("topic", "partition", "offset"))
 
-    def look(client: KafkaClient) -> Record | None:
+    def read_topic(client: KafkaClient) -> Record | None:
         place = (topic, partition)
         if place not in partitions_of(client, topic) or not _has(client, place, offset):
             return None
         there = (one for batch in client.fetch({place: offset}) for one in batch.records)  # batches are fetched whole
         return next((one for one in there if one.offset == offset), None)
 
-    found = await with_client(context, look)
+    found = await with_client(context, read_topic)
     if found is None:
         raise NotFound(f"cannot find record {offset} of {topic}-{partition}", code="no_such_record")
     name = f"{topic}-{partition}-{offset}"

@@ -116,11 +116,11 @@ async def table(context: ApiContext, http: Http) -> Shared:
     app, name = _app(context, http), shared_data.check_name(http.path_params["table"])
     after, limit = int(number(http, "after", 0, 2**62)), int(number(http, "limit", 1000, RECORDS_MAX))
 
-    async def look() -> Shared:
+    async def poll() -> Shared:
         return _shape(app, name, *await context.unit_data.tables.read(app, name, after, limit))
 
     tables = context.unit_data.tables
-    return await long_poll(context, http, lambda: tables.change_of(app, name), look, lambda answer: answer.records)
+    return await long_poll(context, http, lambda: tables.change_of(app, name), poll, lambda answer: answer.records)
 
 
 @endpoint("PUT", TABLE, body=NewHeaders)

@@ -70,7 +70,7 @@ class AlertWatch:
         await self._controller.first_turn_done.wait()
         while True:
             began = time.monotonic()
-            wait_s = await self._look()
+            wait_s = await self._check_problems()
             rest_s = min(TOGETHER_S, max(URGENT_S, (time.monotonic() - began) / BUSY_SHARE))
             await _until(self._changed, wait_s)
             await _until(self._urgent, TOGETHER_S - rest_s)
@@ -78,7 +78,7 @@ class AlertWatch:
             self._changed.clear()
             self._urgent.clear()
 
-    async def _look(self) -> float | None:
+    async def _check_problems(self) -> float | None:
         """Report what is new. Returns after how long to look again if nothing changes."""
         snapshot = await self._health.snapshot()
         state, spec = snapshot.state, snapshot.state.spec

@@ -106,7 +106,7 @@ class HealthMonitor:
             is_fresh = time.monotonic() - self._looked_at < FRESH_S and self._folders[0] is self._spec
             if self._report is None or not is_fresh:
                 report = await self._measure()
-                self._tell(report)
+                self._report_changes(report)
                 self._record(report)
                 self._previous = _by_id(report)
                 self._report, self._looked_at = report, time.monotonic()
@@ -153,7 +153,7 @@ class HealthMonitor:
             self._folders = spec, tuple(found)[:FOLDERS_MAX]
         return self._folders[1]
 
-    def _tell(self, report: HealthReport) -> None:
+    def _report_changes(self, report: HealthReport) -> None:
         """Changes as events, one for each interface, file system and so on. Those of units are known already."""
         for one in (one for above in report.parts if above.id != UNITS for one in above.parts):
             was = self._previous[one.id].lasting_state if one.id in self._previous else HealthState.OK

@@ -32,7 +32,7 @@ def units(snapshot: Snapshot, *, all_of_them: bool = False) -> HealthPart:
         if state is not HealthState.OK:
             wrong.append(_part(snapshot, name, state, reason))
         elif all_of_them:
-            fine.append(_part(snapshot, name, state, reason or _told(instance, instance.status)))
+            fine.append(_part(snapshot, name, state, reason or _status_text(instance, instance.status)))
     wrong, fine = sorted(wrong, key=_name), sorted(fine, key=_name)
     many, statuses = len(snapshot.state.instances), counts(snapshot)
     told = ", ".join(f"{count} {status}" for status, count in statuses.items())
@@ -67,7 +67,7 @@ def health_of(snapshot: Snapshot, instance: Instance) -> tuple[HealthState, str]
     spec = state.spec.units.get(instance.unit) if state.spec is not None else None
     if not is_met(instance, spec.kind if spec is not None else "service"):
         fails = instance.failures > 0 and found in {Status.STARTING, Status.WAITING}
-        return STATES.get(found, HealthState.DEGRADED if fails else HealthState.OK), _told(instance, found)
+        return STATES.get(found, HealthState.DEGRADED if fails else HealthState.OK), _status_text(instance, found)
     if spec is not None and spec.kind == "task" and (hangs := why_hanging(state, instance, snapshot.now)):
         return HealthState.DEGRADED, f"hangs: {hangs}"
     if late := why_late(state, instance):
@@ -78,5 +78,5 @@ def health_of(snapshot: Snapshot, instance: Instance) -> tuple[HealthState, str]
     return HealthState.OK, ""
 
 
-def _told(instance: Instance, found: Status) -> str:
+def _status_text(instance: Instance, found: Status) -> str:
     return f"is {found.value}: {instance.reason}" if instance.reason else f"is {found.value}"

@@ -36,7 +36,7 @@ class BootJournal:
     def __init__(self, folder: Path) -> None:
         self._journals = [Journal.open(folder / name, KEEP) for name in ("data", "requests")]
         self._heard, self._asked = (
-            JournalWriter(partial(_append, journal), late_s=LATE_S, waiting_max=WAITING_MAX, say=log)
+            JournalWriter(partial(_append, journal), late_s=LATE_S, waiting_max=WAITING_MAX, log=log)
             for journal in self._journals
         )
         with JournalReader(folder / "data") as reader:

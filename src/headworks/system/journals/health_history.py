@@ -36,7 +36,7 @@ class HealthHistory:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._journal: Journal | None = None
-        self._writer = JournalWriter(self._write, waiting_max=WAITING_MAX, say=log)
+        self._writer = JournalWriter(self._write, waiting_max=WAITING_MAX, log=log)
         self._writer.executor = ThreadPoolExecutor(1, "health-history")
 
     def put(self, report: HealthReport) -> None:

@@ -74,7 +74,7 @@ class History:
     def __init__(self, folder: Path) -> None:
         self._notes = Journal.open(folder / "data", KEEP)
         self._requests = Journal.open(folder / "requests", KEEP)
-        self._appends = JournalWriter(self._append, waiting_max=TURNS_WAITING_MAX, then=self._show, say=log)
+        self._appends = JournalWriter(self._append, waiting_max=TURNS_WAITING_MAX, then=self._show, log=log)
         self._lost = 0  # turns in a row that there was no room for
         self._fresh: list[HistoryEntry] = []  # appended, not yet shown
         self.synced: set[str] = set()  # outbox entries that may go with the next commit

@@ -50,7 +50,7 @@ class RuntimePlans:
             for process in ("system", "boot")
             for name in ("scheduler", "triggers")
         }
-        self._writer = JournalWriter(self._write, late_s=LATE_S, waiting_max=WAITING_MAX, say=log)
+        self._writer = JournalWriter(self._write, late_s=LATE_S, waiting_max=WAITING_MAX, log=log)
         self._newest: dict[tuple[Place, str], Any] = {}  # the plans whose keys wait in the writer
         self._changing = threading.Lock()  # of `_newest`
 

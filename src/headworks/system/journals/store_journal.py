@@ -38,7 +38,7 @@ class StoreJournal:
     def __init__(self, store: Store, folder: Path) -> None:
         self._store, self._folder = store, folder
         self._journal: Journal | None = None
-        self._writer = JournalWriter(self._write, say=log)
+        self._writer = JournalWriter(self._write, log=log)
         self._retained_at = time.monotonic()
 
     async def run(self) -> None:

@@ -67,7 +67,7 @@ class Addresses:
                 except (Error, OSError):
                     pass  # the shared store or the network is away
                 if identity.first:
-                    await asyncio.gather(*(self._tell(name) for name in self._unaware(identity)))
+                    await asyncio.gather(*(self._send_address(name) for name in self._unaware(identity)))
             await asyncio.sleep(LOOK_S)
 
     def _take(self, host: str) -> None:
@@ -132,7 +132,7 @@ class Addresses:
                 found.append(name)
         return found
 
-    async def _tell(self, name: str) -> None:
+    async def _send_address(self, name: str) -> None:
         identity = self._nodes.identity
         if identity is not None:
             body = json.dumps({"first": identity.address}).encode()

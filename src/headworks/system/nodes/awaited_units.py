@@ -52,7 +52,7 @@ class AwaitedUnits:
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
-        turns = repeat(self._tell, self._to_tell), repeat(self._hear, self._to_hear)
+        turns = repeat(self._publish, self._to_tell), repeat(self._receive, self._to_hear)
         await asyncio.gather(self._instances.follow(), self._reached.follow(), *turns)
 
     def members_changed(self) -> None:
@@ -71,9 +71,9 @@ class AwaitedUnits:
             self._untold |= state.trigger_states[unit].untold
             self._to_tell.set()
 
-    async def _tell(self) -> None:
+    async def _publish(self) -> None:
         node = self._node
-        await self._tell_reached()
+        await self._publish_reached()
         if self._instances.place is not None:
             instances = own_instances(node.controller.state, sorted(self._units), node.name)
             new = NodeInstances(self._started_at, instances) if instances else NodeInstances()
@@ -81,7 +81,7 @@ class AwaitedUnits:
                 await node.store.put(f"{AWAITED}/{node.name}", encode(new))
         await asyncio.sleep(GATHER_S)
 
-    async def _tell_reached(self) -> None:
+    async def _publish_reached(self) -> None:
         for name, one in list(self._untold.items()):
             if self._told.get(name) != one.id:
                 await _tell_once(self._node.store, name, replace(one, node=one.node or self._node.name))
@@ -90,7 +90,7 @@ class AwaitedUnits:
             if self._untold[name] == one:
                 del self._untold[name]
 
-    async def _hear(self) -> float | None:
+    async def _receive(self) -> float | None:
         name, members = self._node.name, self._node.members
         if self._instances.place is None or self._reached.place is None or not members.is_up(name):
             if members.trouble and self._heard is None:

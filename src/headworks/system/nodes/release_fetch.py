@@ -63,7 +63,7 @@ class ReleaseFetch:
     def failed(self, app: str, number: int, reason: str, *, again: bool = False) -> None:
         """A release cannot be prepared here. `again`: the reason may pass, so it is tried again."""
         self._failed[app, number] = LATER if again else self._request(app), reason
-        self._tell()
+        self._notify()
 
     def on_commit(self, _: State, keys: set[str]) -> None:
         """A release that was prepared is known."""
@@ -75,10 +75,10 @@ class ReleaseFetch:
         await repeat(self._turn, self._wake)
 
     async def _turn(self) -> float:
-        has = await asyncio.to_thread(self._look, self._controller.state)
+        has = await asyncio.to_thread(self._scan_releases, self._controller.state)
         if has != self._has:
             self._has = has
-            self._tell()
+            self._notify()
         seen = self._members.seen.get(self._name)
         if seen is None or not self._jobs.can_start:
             return AGAIN_S
@@ -99,7 +99,7 @@ class ReleaseFetch:
                 await self._start(app, missing[0], known[missing[0]])
         return wait_s
 
-    def _look(self, state: State) -> dict[str, tuple[int, ...]]:
+    def _scan_releases(self, state: State) -> dict[str, tuple[int, ...]]:
         """The releases of shared apps that are known and have their folders."""
         found = {}
         for app, known in self._registry.releases.items():
@@ -119,7 +119,7 @@ class ReleaseFetch:
         wanted = self._registry.wanted.get(app)
         return wanted.request if wanted is not None else ""
 
-    def _tell(self) -> None:
+    def _notify(self) -> None:
         for tell in self.on_change:
             tell()
 

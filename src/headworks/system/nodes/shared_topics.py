@@ -94,7 +94,9 @@ class SharedTopics:
     async def follow(self) -> None:
         """Runs until it is cancelled."""
         try:
-            await asyncio.gather(repeat(self._turn, self._wake), repeat(self._look, self._ask), self.process.follow())
+            await asyncio.gather(
+                repeat(self._turn, self._wake), repeat(self._check_link, self._ask), self.process.follow()
+            )
         finally:
             self._follow(None)
 
@@ -275,7 +277,7 @@ class SharedTopics:
             await asyncio.sleep(SOON_S / 10)
         return False
 
-    async def _look(self) -> float | None:
+    async def _check_link(self) -> float | None:
         place, began_at = self._broker.topic_place, time.monotonic()
         if not self._broker.is_elsewhere or not (place.is_needed or self._broker.is_needed()):
             self.is_reached, self._away, self._failed_at = False, "", 0.0

@@ -67,7 +67,7 @@ async def _move_store(shared: SharedStore, address: str, *, replacing: bool) -> 
         with suppress(Error):
             await engine.close()
     await shared.take(notice, TOLD_S)
-    await asyncio.gather(*(_tell(shared, name, notice) for name in shared.others_up()))
+    await asyncio.gather(*(_notify(shared, name, notice) for name in shared.others_up()))
 
 
 def check_address(address: str) -> None:
@@ -145,7 +145,7 @@ def _check_take_over(shared: SharedStore, new: Place, state: StoreState, users: 
         raise Unavailable(f"{told}, and there is no copy of it at {new}", hint=hint)
 
 
-async def _tell(shared: SharedStore, name: str, notice: StoreNotice) -> None:
+async def _notify(shared: SharedStore, name: str, notice: StoreNotice) -> None:
     """Have another node go there at once. It would also find out by itself."""
     try:
         await shared.ask(name, "POST", notice, TOLD_S)

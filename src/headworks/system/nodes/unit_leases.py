@@ -142,9 +142,9 @@ class UnitLeases:
         moving = self._all_moving()
         for name, held in self._held.items():
             if name in moving:
-                self._tell(name, MOVES)
+                self._report_lease(name, MOVES)
             elif self._told.get(name) in (None, MOVES) and name in self._units:
-                self._tell(name, UnitLease(held.token))
+                self._report_lease(name, UnitLease(held.token))
         left = {name: held for name, held in self._held.items() if name not in self._units or name in moving}
         if left:
             state = self._host.state
@@ -161,7 +161,7 @@ class UnitLeases:
             await asyncio.gather(*map(self._give_back_stray, strays))
         except Error as error:
             for unit in missing:
-                self._tell(unit.full_name, UnitLease(0, error.message))
+                self._report_lease(unit.full_name, UnitLease(0, error.message))
             return AGAIN_S
         await asyncio.gather(*map(self._try_to_take, missing))
         return AGAIN_S
@@ -182,7 +182,7 @@ class UnitLeases:
         for name, one in held.items():
             if entries.get(f"{LEASES}/{name}") != (one.created, one.lease.id) and self._held.get(name) is one:
                 self._forget(name, one)
-                self._tell(name, UnitLease(0, RESTORED))
+                self._report_lease(name, UnitLease(0, RESTORED))
         self._checked = history
         self._changed |= held.keys()
         self._write.set()
@@ -193,11 +193,11 @@ class UnitLeases:
         try:
             await self._records.renew(unit.full_name, self._history[1])
             if obstacle := self._obstacle(unit):
-                self._tell(unit.full_name, UnitLease(0, obstacle))
+                self._report_lease(unit.full_name, UnitLease(0, obstacle))
             else:
                 await self._take(unit)
         except Error as error:
-            self._tell(unit.full_name, UnitLease(0, error.message))
+            self._report_lease(unit.full_name, UnitLease(0, error.message))
 
     def _obstacle(self, unit: UnitSpec) -> str:
         """Why this node must not ask for the lease of a unit now."""
@@ -213,7 +213,7 @@ class UnitLeases:
         """Get the lease of a unit, or say why not."""
         name = unit.full_name
         if unit.kind == "task" and self._runs_of({name}) and await self._records.is_others(name):
-            self._tell(name, UnitLease(0, "a run of it from before still runs here"))
+            self._report_lease(name, UnitLease(0, "a run of it from before still runs here"))
             return
         lease = await self._lease(unit.lease_s or UNIT_LEASE_S)
         try:
@@ -221,7 +221,7 @@ class UnitLeases:
             if not entry.was_mine and unit.exclusive:  # a run from before must not live: another one may have begun
                 await self._host.renew(dict.fromkeys(self._runs_of({name}), 0.0))
             if entry.holder is not None:
-                self._tell(name, self._held_by(entry.holder))
+                self._report_lease(name, self._held_by(entry.holder))
             elif entry.created:
                 await self._begin(unit, entry.created, lease)
         finally:
@@ -233,7 +233,7 @@ class UnitLeases:
         if unit.kind == "task":
             tenure, record = await self._records.begin(name, self._history[1], created)
         self._held[name] = Held(unit, created, token, lease, tenure)
-        self._tell(name, UnitLease(token), tenure, record)
+        self._report_lease(name, UnitLease(token), tenure, record)
         await self._renew_runs(lease, {name})
 
     async def _put_entry(self, key: str, lease: KeptLease) -> LeaseEntry:
@@ -334,7 +334,7 @@ class UnitLeases:
         for name in self._held.keys() - kept:
             held = self._held[name]
             self._forget(name, held)
-            self._tell(name, UnitLease(0, STUCK))
+            self._report_lease(name, UnitLease(0, STUCK))
             over_at = held.lease.until + MARGIN_S if name in runs.values() else 0.0
             start_task(self._delete_at(over_at, name, held), self._tasks)
 
@@ -385,7 +385,7 @@ class UnitLeases:
         await self._records.renew(name, self._history[1])
         if not await self._records.write(name, held.tenure, held.created) and self._held.get(name) is held:
             self._forget(name, held)
-            self._tell(name, UnitLease(0, OVER))
+            self._report_lease(name, UnitLease(0, OVER))
 
     # --- renewing
 
@@ -410,7 +410,7 @@ class UnitLeases:
             for name in units:
                 if self._told.get(name) != MOVES:
                     token = self._held[name].token if lease.is_sure else 0
-                    self._tell(name, UnitLease(token, "" if token else lease.trouble or OVER))
+                    self._report_lease(name, UnitLease(token, "" if token else lease.trouble or OVER))
             if not lease.trouble:
                 await self._renew_runs(lease, units)
 
@@ -423,7 +423,7 @@ class UnitLeases:
         instances = self._host.state.instances.values() if units else ()
         return [one.run.id for one in instances if one.unit in units and one.run is not None]
 
-    def _tell(self, unit: str, new: UnitLease, tenure: str = "", record: TaskRecord | None = None) -> None:
+    def _report_lease(self, unit: str, new: UnitLease, tenure: str = "", record: TaskRecord | None = None) -> None:
         if self._told.get(unit) != new:
             self._told[unit] = new
             if new.token:
@@ -455,7 +455,7 @@ class UnitLeases:
                 return StartPermit(held.token, held.lease.until if held.unit.exclusive else 0.0)
         if (told := self._told.get(unit, UnitLease())).token or not told.reason:
             told = UnitLease(0, trouble or (held.lease.trouble if held is not None else "") or OVER)
-            self._tell(unit, told)
+            self._report_lease(unit, told)
         self._host.report(StartWithheld(run, told.reason))
         raise Unavailable(f"cannot start {run}: {told.reason}")
 

@@ -195,12 +195,12 @@ class DeclaredTopics:
         declared = self._done[1] if self._done[0] == place else {}
         work = partial(declare, embedded=not self._broker.external, before=declared)
         with self._lasting().at(place) as cluster:
-            there = self._look(cluster)
+            there = self._topic_identities(cluster)
             for _ in range(ROUNDS_MAX):
                 before, specs = there, [with_converted_schemas(self._home, spec) for spec in left.values()]
                 found = cluster.persist(partial(work, cluster, specs))
                 faults = {name: fault for name, fault in faults.items() if name not in left} | found
-                there = self._look(cluster)
+                there = self._topic_identities(cluster)
                 left = {name: spec for name, spec in left.items() if before.get(name, "") != there.get(name)}
                 if not left:
                     break
@@ -219,7 +219,7 @@ class DeclaredTopics:
                 return []
         try:
             with self._lasting().at(place) as cluster:
-                there = self._look(cluster)
+                there = self._topic_identities(cluster)
         except Error as error:
             self._note_away(error)
             return []
@@ -238,7 +238,7 @@ class DeclaredTopics:
             self._note_answer()
         return ASK_S
 
-    def _look(self, cluster: KafkaClient) -> dict[str, str]:
+    def _topic_identities(self, cluster: KafkaClient) -> dict[str, str]:
         """The topics that there are, each with what tells it from another one of its name."""
         from headworks.streams.client.replicas import single_copies, wrong_copies
 

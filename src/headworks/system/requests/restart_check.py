@@ -34,14 +34,14 @@ async def check_restart(installation: Installation, state: State, verb: str, tar
     _hanging.clear()
     looked, until = Future[list[tuple[str, Error]]](), time.monotonic() + LOOK_S
 
-    def look() -> None:
+    def run_checks() -> None:
         found: list[tuple[str, Error]] = []
         try:
             found += that_cannot_start(installation, state, replaced, until)
         finally:
             looked.set_result(found)
 
-    threading.Thread(target=look, name="restartable", daemon=True).start()
+    threading.Thread(target=run_checks, name="restartable", daemon=True).start()
     done, _ = await asyncio.wait([asyncio.wrap_future(looked)], timeout=LOOK_S)
     if not done:
         _hanging.append(looked)

@@ -182,18 +182,18 @@ class Probes:
         pattern = re.compile(watch.pattern.encode())
         found = asyncio.Event()
 
-        def look(_: str, lines: list[Line]) -> None:
+        def on_lines(_: str, lines: list[Line]) -> None:
             if any(line.run == watch.run and finds(pattern, line.data) for line in lines):
                 found.set()
 
-        self._log_subscriptions.subscribe(name, look)
+        self._log_subscriptions.subscribe(name, on_lines)
         try:
             while not found.is_set() and not await asyncio.to_thread(self.has_printed, name, watch.run, pattern):
                 with suppress(TimeoutError):
                     async with asyncio.timeout(LOG_LOOK_S):
                         await found.wait()
         finally:
-            self._log_subscriptions.unsubscribe(name, look)
+            self._log_subscriptions.unsubscribe(name, on_lines)
         self._tell(RunReady(watch.run, f"its log says {watch.pattern!r}"))
 
     def has_printed(self, name: str, run: str, pattern: re.Pattern[bytes]) -> bool:

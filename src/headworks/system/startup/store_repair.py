@@ -49,7 +49,7 @@ async def open_store_of(home: Path, *, keep_format: bool = False) -> tuple[Store
     """The store of a platform, and the keys of entries that were damaged and are lost."""
     lost: list[str] = []
 
-    def tell(entry: Entry, restored: bool) -> None:
+    def report_entry(entry: Entry, restored: bool) -> None:
         if restored:
             what, _ = describe_entry(entry.key)
             log(f"the entry {entry.key} of the store ({what}) was damaged, and was put right: nothing is lost")
@@ -57,7 +57,7 @@ async def open_store_of(home: Path, *, keep_format: bool = False) -> tuple[Store
             _keep(home, entry.key, entry.value, "its bytes have changed")
             lost.append(entry.key)
 
-    return await open_store(home / Layout.STORE_FOLDER, on_damage=tell, keep_format=keep_format), lost
+    return await open_store(home / Layout.STORE_FOLDER, on_damage=report_entry, keep_format=keep_format), lost
 
 
 def _keep(home: Path, key: str, value: bytes, reason: str) -> None:

@@ -62,12 +62,12 @@ class OwnVersion:
         """
         if self._own is None:
             return
-        await asyncio.to_thread(self._tell, controller)
+        await asyncio.to_thread(self._report_versions, controller)
         await asyncio.sleep(self._own.healthy_for_s)
         controller.die("before_proof")
         if self.on_trial and await asyncio.to_thread(platform_versions.prove, self._home, self.number):
             controller.die("after_proof")
-        await asyncio.to_thread(self._tell, controller)
+        await asyncio.to_thread(self._report_versions, controller)
         await asyncio.to_thread(renew_code, self._home)
         with suppress(Error):  # boot is away: the next system process does it
             runs = (await boot_connection.boot.call("list"))["runs"]
@@ -77,7 +77,7 @@ class OwnVersion:
                 log(f"the next system process changes the format of the home from {format} to {FORMAT}")
                 await boot_connection.boot.call("system", action="restart")
 
-    def _tell(self, controller: Controller) -> None:
+    def _report_versions(self, controller: Controller) -> None:
         """Report what has become of each version, unless an event has told it already."""
         with suppress(OSError, ValueError), platform_versions.changed(self._home) as record:
             for version in record["versions"]:

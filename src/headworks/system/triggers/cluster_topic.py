@@ -151,7 +151,7 @@ class FollowedTopic(ClusterTopic):
     def id(self) -> str:
         """As known, until records come or some time has passed."""
         self._is_drained = False
-        if time.monotonic() < self._ask_at and not self._look():
+        if time.monotonic() < self._ask_at and not self._poll():
             return self._id
         found = super().id()
         if found != self._id:
@@ -181,7 +181,7 @@ class FollowedTopic(ClusterTopic):
             if arrived is not None and arrived.start <= offset < arrived.following:
                 self._is_drained = False
                 return [record for record in arrived.records if record.offset >= offset], arrived.following
-            if self._is_drained or not self._look():
+            if self._is_drained or not self._poll():
                 break
         return [], offset
 
@@ -194,7 +194,7 @@ class FollowedTopic(ClusterTopic):
     def _forget(self) -> None:
         self._next, self._arrived, self._gone = {}, {}, {}
 
-    def _look(self) -> bool:
+    def _poll(self) -> bool:
         """Take what has come; whether there was anything."""
         if not self._next:
             return False

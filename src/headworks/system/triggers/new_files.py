@@ -65,7 +65,7 @@ class FolderWatch:
             old = old_mark(number)
             return mark(old) in known.places or old in self._marks
 
-        complete = self._folder.scan(now.steady, seen, self._room(known))
+        complete = self._folder.scan(now.steady, seen, self._free_slots(known))
         if complete is None:
             return DataArrived(self._unit, self._trigger) if watched is None else None
         gone = tuple(
@@ -77,7 +77,7 @@ class FolderWatch:
             return None
         return DataArrived(self._unit, self._trigger, self._fitting(known, found), gone=gone, put_away=put_away)
 
-    def _room(self, known: WatchedInput) -> int:
+    def _free_slots(self, known: WatchedInput) -> int:
         """The number of further files that may wait. They come in large groups: each one writes the whole list."""
         many = len(known.pending)
         return 0 if many >= max(self._trigger.count, INPUT_ITEMS_MAX // 2) else INPUT_ITEMS_MAX - many
