@@ -28,6 +28,7 @@ from headworks.unit.storing_node import StoringNode
 READ_S = 0.5  # the longest wait for records, and so for the end
 LOOK_S = 5.0  # between two looks at what waits
 USUAL_S = 10.0
+STALLED_S = 30.0  # a step that takes longer is reported
 BACKOFF_S, BACKOFF_S_MAX = 0.5, 30.0
 SMALL_RECORDS_MAX, SMALL_BYTES_MAX = 500, 128 * 1024  # a source with a backlog returns more at once
 NOTHING = Backlog(0)
@@ -56,6 +57,7 @@ class Delivery:
         (self._source, self._target), self._transform = ends, transform
         self._places: dict[int, Position] = {}
         self._looked_at = 0.0
+        self._busy_since: float | None = None  # None between two attempts
         self._is_resumed = False  # source and target agree on the position
         self._buried: set[tuple[int, int]] = set()  # of the present batch, parts of which may be repeated
         self._storing_node = StoringNode()
@@ -64,7 +66,9 @@ class Delivery:
 
     @property
     def doubt(self) -> str:
-        """What may be wrong with the source or the query; mostly empty."""
+        """What may be wrong with the source, the query or the target; mostly empty."""
+        if (since := self._busy_since) is not None and time.monotonic() - since > STALLED_S:
+            return f"{self.name}: a step has taken over {STALLED_S:.0f} s; a table may be locked, or a program may hang"
         return self._source.doubt or self._transform.doubt
 
     def run(self, over: threading.Event) -> None:
@@ -77,6 +81,7 @@ class Delivery:
                 while not over.is_set():
                     self._throttle(self._step(), over)
             except Error as error:
+                self._busy_since = None
                 failures = 1 if self.progress.delivered > before else failures + 1
                 self._report(error, failures)
                 self._close()
@@ -88,7 +93,7 @@ class Delivery:
         self._close()
 
     def _open(self) -> None:
-        self._is_resumed = False
+        self._is_resumed, self._busy_since = False, time.monotonic()
         while (former := self._source.former()) is not None:
             self._leave(former)
         self._resume(self._target.open(self._source.name, self._source.open()))
@@ -127,6 +132,7 @@ class Delivery:
 
     def _step(self) -> Sequence[Batch]:
         """Move what has arrived, and return it."""
+        self._busy_since = time.monotonic()
         batches = self._source.read(self._places, READ_S)
         if batches:
             self._deliver_all(batches)

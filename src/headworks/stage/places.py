@@ -52,7 +52,7 @@ def deliveries_of(spec: StageSpec, number: int, over: threading.Event) -> list[D
         if spec.window_s:
             made.append(WindowDelivery(title, (reader, writer), spec.sql, (spec.window_s, spec.late_s)))
         else:
-            transform = transform_of(spec, os.environ.get("HEADWORKS_HOME", ""))
+            transform = transform_of(spec, os.environ.get("HEADWORKS_HOME", ""), over)
             made.append(Delivery(title, (reader, writer), transform))
     return made
 
@@ -63,7 +63,7 @@ def group_at(address: Address, group: str) -> str:
     return f"{group}.{node}" if node and address.is_shared else group
 
 
-def transform_of(stage: StageSpec, home: str) -> Transform:
+def transform_of(stage: StageSpec, home: str, over: threading.Event | None = None) -> Transform:
     """The transform that a stage asks for."""
     if stage.plugin:
         from headworks.stage.plugin import PluginTransform
@@ -71,7 +71,7 @@ def transform_of(stage: StageSpec, home: str) -> Transform:
         return PluginTransform(home, stage.plugin, stage.options)
     if stage.sql:
         return Sql(stage.sql)
-    return Program(stage.program) if stage.program else Unchanged()
+    return Program(stage.program, over=over) if stage.program else Unchanged()
 
 
 def wiring_of(spec: StageSpec) -> Wiring:

@@ -16,7 +16,7 @@ from headworks.addresses import without_login
 from headworks.errors import Conflict, Denied, Error, Refused, Unavailable
 from headworks.model.escaping import encode_json
 from headworks.stage.columns import Naming
-from headworks.stage.tables import Types, as_text, quoted
+from headworks.stage.tables import COMPUTED, Types, as_bytes, as_text, quoted
 from headworks.streams.record_sql import seconds_of
 
 CONNECT_S = 5
@@ -24,13 +24,31 @@ ANSWER_MS = 30_000  # after so long without a sign of the server the connection 
 LOCK_MS = 5000  # so long a new process waits for a transaction of its predecessor
 NUMBERS = ("smallint", "integer", "bigint", "numeric", "real", "double precision")
 
-OF_A_RECORD = (psycopg.DataError, psycopg.IntegrityError, errors.DatatypeMismatch, errors.ProgramLimitExceeded)
+OF_A_RECORD = (
+    psycopg.DataError,
+    psycopg.IntegrityError,
+    errors.DatatypeMismatch,
+    errors.ProgramLimitExceeded,
+    errors.RaiseException,  # in a trigger
+    errors.AssertFailure,
+    errors.WithCheckOptionViolation,
+)
 NOT_LET_IN = (errors.InvalidPassword, errors.InvalidAuthorizationSpecification, errors.InsufficientPrivilege)
 _LOCK = "select pg_advisory_xact_lock(%s::integer, number) from unnest(%s::integer[]) number"
 _END_HOLDERS = """
 select pg_terminate_backend(pid) from pg_locks join pg_stat_activity using (pid)
 where locktype = 'advisory' and granted and objsubid = 2 and classid::bigint = %s and objid::bigint = any(%s::bigint[])
 and datname = current_database() and usename = session_user and application_name = 'headworks'
+"""
+_COLUMNS = """
+with recursive found as (
+    select attnum, attname, attgenerated, atttypid as type from pg_attribute
+    where attrelid = to_regclass(%s) and attnum > 0 and not attisdropped
+    union all
+    select attnum, attname, attgenerated, typbasetype from found join pg_type on oid = type where typtype = 'd'
+)
+select attname, format_type(type, null), attgenerated <> '' from found join pg_type on oid = type
+where typtype <> 'd' order by attnum
 """
 
 
@@ -40,6 +58,7 @@ class PostgresqlDatabase:
     types = Types("text", "timestamptz", "numeric", "double precision", "boolean", "numeric")
     naming = Naming(63, frozenset({"tableoid", "xmin", "cmin", "xmax", "cmax", "ctid"}))
     mark = "%s"
+    overriding = "overriding system value"
 
     def __init__(self, url: str) -> None:
         self._url = url
@@ -60,6 +79,7 @@ class PostgresqlDatabase:
                     tcp_user_timeout=ANSWER_MS,
                     prepare_threshold=None,  # prepared statements do not survive a pool
                     application_name="headworks",
+                    client_encoding=None if "client_encoding=" in self._url else "utf8",
                 )
 
     @property
@@ -104,20 +124,19 @@ class PostgresqlDatabase:
         with self._told():
             return self._open.execute(statement.encode(), values).fetchall()
 
-    def rows(self, table: str, by: str, where: str, values: Sequence[Any]) -> list[tuple[Any, bytes]]:
+    def rows(self, table: str, by: str, where: str, values: Sequence[Any]) -> Iterator[tuple[Any, bytes]]:
         """See `Database`."""
-        found = self.select(f"select {by}, row_to_json(found.*)::text from {table} found {where}", values)
-        return [(number, row.encode()) for number, row in found]
+        self.execute("set local bytea_output = hex")
+        chosen = f"select * from {table} {where}"  # first: without an index each row of the table would become JSON
+        statement = f"select {by}, row_to_json(found.*)::text from ({chosen}) found order by 1"
+        with self._told(), self._open.cursor() as cursor:
+            for number, row in cursor.stream(statement.encode(), values):
+                yield number, row.encode()
 
     def columns(self, table: str) -> dict[str, str]:
-        """See `Database`."""
-        name = ".".join(map(quoted, table.split(".")))
-        found = self.select(
-            "select attname, format_type(atttypid, null) from pg_attribute"
-            " where attrelid = to_regclass(%s) and attnum > 0 and not attisdropped order by attnum",
-            (name,),
-        )
-        return dict(found)
+        """See `Database`. A domain counts as the type that it is made of."""
+        found = self.select(_COLUMNS, (".".join(map(quoted, table.split("."))),))
+        return {name: COMPUTED if is_computed else type for name, type, is_computed in found}
 
     def value(self, value: Any, type: str) -> Any:
         """See `Database`. The server reads texts as whatever their column is."""
@@ -135,7 +154,7 @@ class PostgresqlDatabase:
             return at if type.endswith("with time zone") else at.replace(tzinfo=None)  # not in the session's zone
         if type == "boolean" and value in (0, 1):  # as SQLite's queries make them
             return bool(value)
-        return value if type == "bytea" else as_text(value)
+        return as_bytes(value) if type == "bytea" else as_text(value)
 
     def writers(self, table: str) -> set[str]:
         """See `Database`. An insert locks its table before it takes a number."""
@@ -165,6 +184,8 @@ class PostgresqlDatabase:
             yield
         except psycopg.Error as error:
             raise self._ours(error) from error
+        except UnicodeEncodeError as error:
+            raise Refused(f"{self._name} does not take it: {error}") from error
 
     def _ours(self, error: psycopg.Error) -> Error:
         told = str(error).strip().partition("\n")[0].removeprefix("ERROR:  ")

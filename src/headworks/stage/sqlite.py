@@ -11,10 +11,12 @@ from typing import Any
 from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.model.escaping import encode_json
 from headworks.stage.columns import Naming
-from headworks.stage.tables import Types, as_text, quoted
+from headworks.stage.tables import BINARY, COMPUTED, Types, as_bytes, as_text, quoted
 from headworks.streams.record_fields import text_of
 
 BUSY_S = 10.0  # while another program writes
+BESIDE = ("-wal", "-shm")  # the write-ahead log and its index
+GENERATED = (2, 3)  # `hidden` in `table_xinfo`
 
 
 class SqliteDatabase:
@@ -25,10 +27,12 @@ class SqliteDatabase:
     types = Types("text", "real", "numeric", "numeric", "boolean")
     naming = Naming(1000)
     mark = "?"
+    overriding = ""
 
     def __init__(self, path: str, *, only_reads: bool = False) -> None:
         self._path, self._only_reads = path, only_reads
         self._made: sqlite3.Connection | None = None
+        self._files: dict[str, tuple[int, int] | None] = {}  # that are open, by the ends of their names
 
     def name(self, name: str) -> str:
         """See `Database`."""
@@ -37,6 +41,7 @@ class SqliteDatabase:
     def connect(self) -> None:
         """See `Database`."""
         if self._made is not None:
+            self._check_file()
             return
         path = Path(self._path).absolute()
         with self._told():
@@ -48,15 +53,33 @@ class SqliteDatabase:
             if not self._only_reads:
                 made.execute("pragma journal_mode = wal")
                 made.execute("pragma synchronous = full")
-            self._made = made
+                made.execute("pragma schema_version").fetchall()  # opens the log
+            self._made, self._files = made, {end: self._identity(end) for end in ("", *BESIDE)}
+
+    def _identity(self, end: str) -> tuple[int, int] | None:
+        try:
+            found = Path(self._path + end).stat()
+        except OSError:
+            return None
+        return found.st_dev, found.st_ino
+
+    def _is_in_place(self, end: str = "") -> bool:
+        return self._identity(end) == self._files[end]
+
+    def _check_file(self) -> None:
+        """SQLite would go on with a file that its readers no longer find."""
+        if not self._is_in_place():
+            raise Unavailable(f"cannot use {self._path}: the file was moved, replaced or deleted")
 
     @property
     def _open(self) -> sqlite3.Connection:
         """With a transaction, which may write at once."""
         if self._made is None:
             raise Unavailable(f"cannot use {self._path}: it is closed")
-        if not self._made.in_transaction and not self._only_reads:
-            self._made.execute("begin immediate")
+        if not self._made.in_transaction:
+            self._check_file()
+            if not self._only_reads:
+                self._made.execute("begin immediate")
         return self._made
 
     def lock(self, group: str, partitions: Iterable[int], *, take_over: bool = False) -> None:
@@ -77,24 +100,27 @@ class SqliteDatabase:
         with self._told():
             return self._open.execute(statement, values).fetchall()
 
-    def rows(self, table: str, by: str, where: str, values: Sequence[Any]) -> list[tuple[Any, bytes]]:
+    def rows(self, table: str, by: str, where: str, values: Sequence[Any]) -> Iterator[tuple[Any, bytes]]:
         """See `Database`."""
         with self._told():
-            cursor = self._open.execute(f"select {by}, found.* from {table} found {where}", values)
+            cursor = self._open.execute(
+                f"select {by}, found.* from (select * from {table} {where}) found order by 1", values
+            )
             names = [column[0] for column in cursor.description[1:]]
-            return [
-                (row[0], encode_json({name: _plain(one) for name, one in zip(names, row[1:], strict=True)}))
-                for row in cursor
-            ]
+            for row in cursor:
+                yield row[0], encode_json({name: _plain(one) for name, one in zip(names, row[1:], strict=True)})
 
     def columns(self, table: str) -> dict[str, str]:
         """See `Database`."""
         schema, _, name = table.rpartition(".")
         where = f"{quoted(schema)}." if schema else ""
-        return {row[1]: row[2].lower() for row in self.select(f"pragma {where}table_info({quoted(name)})")}
+        found = self.select(f"pragma {where}table_xinfo({quoted(name)})")
+        return {row[1]: COMPUTED if row[6] in GENERATED else row[2].lower() for row in found}
 
     def value(self, value: Any, type: str) -> Any:
         """See `Database`. Each column takes each value."""
+        if type in BINARY and isinstance(value, str | dict):
+            return as_bytes(value)
         return value if isinstance(value, bytes) else as_text(value)
 
     def writers(self, table: str) -> set[str]:
@@ -105,13 +131,26 @@ class SqliteDatabase:
         """See `Database`."""
         with self._told():
             if self._made is not None and self._made.in_transaction:
+                self._check_file()
                 self._made.execute("commit")
 
     def close(self) -> None:
         """See `Database`."""
         if self._made is not None:
+            if not self._only_reads and not self._is_in_place():
+                self._complete_moved(self._made)
             self._made.close()
         self._made = None
+
+    def _complete_moved(self, made: sqlite3.Connection) -> None:
+        """The newest rows are in the log, which has kept its name. They belong in the old file, and in no new one."""
+        with self._told():
+            made.rollback()
+            ((is_busy, _, _),) = made.execute("pragma wal_checkpoint(full)")
+            if is_busy:
+                raise Unavailable(f"cannot complete the file that was {self._path}: another process uses it")
+            for end in filter(self._is_in_place, BESIDE):
+                Path(self._path + end).unlink(missing_ok=True)
 
     @contextmanager
     def _told(self) -> Iterator[None]:

@@ -25,6 +25,7 @@ from headworks.stage.tables import Database, table_name
 from headworks.streams.log.record_batch import Record
 
 ROWS_MAX = 1000  # in one batch
+BYTES_MAX = 8 * 1024 * 1024  # a batch ends with the row that reaches this
 COUNTED_MAX = 100_000  # rows that wait are counted so far
 NUMBERING = "`by` names a column whose whole numbers are unique and grow with each row; for others use Debezium"
 NO_NUMBERS = ("timestamp", "date", "time", "text", "character", "uuid")  # types of PostgreSQL
@@ -48,6 +49,7 @@ class TableSource:
         self.name, self._column = place
         self._table, self._by = table_name(database, place[0]), database.name(place[1])
         self._awaited: _Awaited | None = None
+        self._limit = ROWS_MAX  # fewer while rows are large
         self._highest: int | None = None  # of the table, when there was nothing to read
 
     def open(self) -> list[int]:
@@ -79,8 +81,8 @@ class TableSource:
     def newest(self, count: int) -> list[Record]:
         """The last rows, as `read` would give them."""
         where = f"where {self._by} is not null order by {self._by} desc limit {count}"
-        rows = self._database.rows(self._table, self._by, where, ())
-        return [_record(self._number(found), row, time.time()) for found, row in reversed(rows)]
+        rows = [*self._database.rows(self._table, self._by, where, ())]
+        return [_record(self._number(found), row, time.time()) for found, row in rows]
 
     def former(self) -> FormerSource | None:
         """See `Source`."""
@@ -117,14 +119,19 @@ class TableSource:
     def _rows(self, following: int, gaps: Gaps) -> list[tuple[int, bytes]]:
         """New rows and those in gaps. One more is asked for, to see whether the number of the last is unique."""
         late = "".join(f" or {self._by} between {gap.first} and {gap.last}" for gap in gaps)
-        where = f"where {self._by} >= {self._database.mark}{late} order by {self._by} limit {ROWS_MAX + 1}"
-        found = self._database.rows(self._table, self._by, where, (following,))
+        where = f"where {self._by} >= {self._database.mark}{late} order by {self._by} limit {self._limit + 1}"
+        found, size_bytes = [], 0
+        for number, row in self._database.rows(self._table, self._by, where, (following,)):
+            found.append((number, row if size_bytes < BYTES_MAX else b""))  # the others are read again
+            size_bytes += len(row)
         self._database.commit()  # else the database would keep old rows for us
         rows = [(self._number(number), row) for number, row in found]
         for (one, _), (other, _) in pairwise(rows):
             if one == other:
                 raise Conflict(f"cannot read {self.name}: several rows have {one} as {self._column}", hint=NUMBERING)
-        return rows[:ROWS_MAX]
+        kept = [(number, row) for number, row in rows[: self._limit] if row]
+        self._limit = len(kept) if size_bytes >= BYTES_MAX else min(2 * self._limit, ROWS_MAX)
+        return kept
 
     def _await(self, last: int) -> None:
         """Note who may still write rows up to this number."""

@@ -15,7 +15,8 @@ Read next: `columns.py` for the names of columns; `postgresql.py` and `sqlite.py
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+import base64
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from itertools import groupby
@@ -29,12 +30,13 @@ from headworks.model.wire_format import without_schema_id
 from headworks.stage.columns import Naming
 from headworks.stage.interface import Position
 from headworks.streams.log.record_batch import Record
-from headworks.streams.record_fields import text_of
 from headworks.streams.record_sql import ALONE, OWN, SHAPES_MAX, row_of
 
 POSITIONS = "headworks_positions"
 OWN_TABLE = -1  # instead of a partition: a stage has created the table that the note names
 COLUMNS_MAX = 1500  # of a table that a stage has created; PostgreSQL allows 1,600
+COMPUTED = "generated always"  # instead of the type of a column that the database computes
+BINARY = ("bytea", "blob")
 COLUMNS = (  # name, type; both databases know these
     ("stage", "varchar(400) not null"),
     ("partition", "integer not null"),
@@ -62,12 +64,13 @@ class Database(Protocol):
     types: Types
     naming: Naming
     mark: str  # stands for a value in a statement
+    overriding: str  # lets an insert fill a column that the database would number
 
     def name(self, name: str) -> str:
         """A column in a statement, or a part of the name of a table."""
 
     def connect(self) -> None:
-        """Connect, if that was not done yet."""
+        """Connect, if that was not done yet. Unavailable when the address means another database by now."""
 
     def lock(self, group: str, partitions: Iterable[int], *, take_over: bool = False) -> None:
         """Begin a transaction for these partitions of a stage. `take_over`: end one that another process has left open
@@ -83,8 +86,8 @@ class Database(Protocol):
     def select(self, statement: str, values: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
         """The rows that a statement finds."""
 
-    def rows(self, table: str, by: str, where: str, values: Sequence[Any]) -> list[tuple[Any, bytes]]:
-        """Rows of a table as JSON, each with what it has in the column `by`."""
+    def rows(self, table: str, by: str, where: str, values: Sequence[Any]) -> Iterator[tuple[Any, bytes]]:
+        """Rows of a table as JSON, each with what it has in the column `by`, and in that order. Take all of them."""
 
     def columns(self, table: str) -> dict[str, str]:
         """The columns of a table and their types; nothing when there is no such table."""
@@ -145,7 +148,8 @@ class TableTarget:
             filled = [fields for record in records if (fields := self._fields(record))]
             for names, rows in groupby(filled, tuple):  # only neighbours, so that the order stays
                 told, values = ", ".join(map(database.name, names)), ", ".join(mark for _ in names)
-                statement = f"insert into {table_name(database, self._table)} ({told}) values ({values})"
+                table = table_name(database, self._table)
+                statement = f"insert into {table} ({told}) {database.overriding} values ({values})"
                 database.insert(statement, [list(fields.values()) for fields in rows])
             where = f"where stage = {mark} and partition = {mark} and epoch = {mark}"
             moved = f"update {POSITIONS} set position = {mark}, note = {mark} {where}"
@@ -160,7 +164,8 @@ class TableTarget:
             raise
 
     def tick(self) -> None:
-        """See `Target`. Nothing waits here."""
+        """See `Target`. Nothing waits here, but a file may have been moved."""
+        self._database.connect()
 
     def flush(self) -> None:
         """See `Target`."""
@@ -184,7 +189,16 @@ class TableTarget:
         own = {name: row.columns[name] for name in OWN if name in types and made.get(name) is None}
         if record.value is None and "key" not in own:  # a tombstone says nothing but its key
             return {}
-        return {name: None if one is None else value_of(one, types[name]) for name, one in {**made, **own}.items()}
+        made |= own
+        if "key" in own and _is_binary(record.key, types["key"]):
+            made["key"] = record.key
+        if not row.is_object and names[0] in made and _is_binary(record.value, types[names[0]]):
+            made[names[0]] = record.value
+        return {
+            name: None if one is None else value_of(one, types[name])
+            for name, one in made.items()
+            if types[name] != COMPUTED
+        }
 
     def _names_of(self, fields: tuple[str, ...]) -> list[str]:
         if fields not in self._names:
@@ -254,9 +268,26 @@ def _with_all_digits(record: Record, fields: Mapping[str, Any]) -> Iterable[Any]
     return fields.values()
 
 
+def _is_binary(data: bytes | None, type: str) -> bool:
+    """Whether a key or value is no text for this column, even if it happens to be valid UTF-8."""
+    return data is not None and (type in BINARY or b"\0" in data)
+
+
+def as_bytes(value: Any) -> bytes:
+    """A field for a binary column. Rows of SQLite have `{"base64": …}`, and those of PostgreSQL hexadecimal digits."""
+    with suppress(TypeError, ValueError):
+        if isinstance(value, dict) and value.keys() == {"base64"}:
+            return base64.b64decode(value["base64"], validate=True)
+        if isinstance(value, str) and value.startswith("\\x"):
+            return bytes.fromhex(value[2:])
+    if isinstance(value, str):
+        return value.encode()
+    return value if isinstance(value, bytes) else encode_json(value)
+
+
 def as_text(value: Any) -> Any:
     """Lists, objects and what is binary as JSON; other values as they are."""
-    value = text_of(value) if isinstance(value, bytes) else value
+    value = {"base64": base64.b64encode(value).decode()} if isinstance(value, bytes) else value
     return encode_json(value).decode() if isinstance(value, dict | list) else value
 
 

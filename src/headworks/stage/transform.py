@@ -11,15 +11,20 @@ from __future__ import annotations
 
 import base64
 import logging
+import os
+import signal
 import subprocess
+import threading
 from codecs import BOM_UTF8
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from types import MappingProxyType
 from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
 from headworks.errors import Refused, Unavailable
+from headworks.host.processes import family
 from headworks.model.escaping import encode_json
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
@@ -27,6 +32,8 @@ from headworks.streams.record_sql import RecordQuery, milliseconds
 
 PROGRAM_S_MAX = 300.0  # for one batch
 STDERR_CHARS_MAX = 500
+STOPPED = {code for one in (signal.SIGTERM, signal.SIGINT) for code in (-one, 128 + one)}
+SIGNAL_S = 1.0  # a program may get the signal to stop so much earlier than its stage
 log = logging.getLogger("headworks")
 _decode = msgspec.json.Decoder().decode
 
@@ -83,12 +90,14 @@ class Sql:
 
 
 class Program:
-    """A program that reads and writes lines of JSON."""
+    """A program that reads and writes lines of JSON. `over`: is set when the stage ends."""
 
     doubt = ""
 
-    def __init__(self, command: Sequence[str], env: Mapping[str, str] | None = None) -> None:
-        self._command, self._env = list(command), env
+    def __init__(
+        self, command: Sequence[str], env: Mapping[str, str] | None = None, over: threading.Event | None = None
+    ) -> None:
+        self._command, self._env, self._over = list(command), env, over
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         """See `Transform`."""
@@ -97,13 +106,13 @@ class Program:
         given = {RecordFields(partition, record).line(topic): record for record in records}
         lines = b"".join(line + b"\n" for line in given)
         try:
-            done = subprocess.run(
-                self._command, input=lines, env=self._env, capture_output=True, timeout=PROGRAM_S_MAX, check=False
-            )
+            done = self._run(lines)
         except OSError as error:
             raise Unavailable(f"cannot start {self._command[0]}: {error.strerror}") from error
         except subprocess.TimeoutExpired as error:
             raise Refused(f"{self._command[0]} took longer than {PROGRAM_S_MAX:.0f} s") from error
+        if self._over is not None and self._over.wait(SIGNAL_S if done.returncode in STOPPED else 0.0):
+            raise Unavailable(f"cannot finish a batch: {self._command[0]} was stopped with the stage")
         told = done.stderr.decode("utf-8", "replace").strip()
         if done.returncode:
             told = told[-STDERR_CHARS_MAX:]
@@ -112,6 +121,18 @@ class Program:
             log.warning("%s", told)
         found = filter(None, map(bytes.strip, done.stdout.removeprefix(BOM_UTF8).split(b"\n")))
         return Result([given.get(line) or record_of_line(line, records[-1].timestamp_ms) for line in found])
+
+    def _run(self, lines: bytes) -> subprocess.CompletedProcess[bytes]:
+        """A program that takes too long is killed with the processes that it has started."""
+        pipe = subprocess.PIPE
+        with subprocess.Popen(self._command, env=self._env, stdin=pipe, stdout=pipe, stderr=pipe) as process:
+            try:
+                out, err = process.communicate(lines, PROGRAM_S_MAX)
+            finally:
+                for pid in family(process.pid) if process.returncode is None else ():
+                    with suppress(OSError):
+                        os.kill(pid, signal.SIGKILL)
+        return subprocess.CompletedProcess(self._command, process.returncode, out, err)
 
 
 def record_of_line(line: bytes, time_ms: int) -> Record:

@@ -40,6 +40,7 @@ from headworks.streams.sql_text import normalized, quoting_problem
 OWN = ("key", "time", "headers")
 ALONE = "value"  # the column of a value that is no JSON object
 FIELDS_MAX = 900  # of a record, since SQLite takes so many values at a time
+DEPTH_MAX = 200  # of lists and objects in each other; Python reads more than it can write again
 QUERY_S_MAX = 10.0  # for one record
 SHAPES_MAX = 500  # combinations of fields whose statements are kept
 UNKNOWN_MAX = 100  # names in a query that a record does not have
@@ -227,7 +228,17 @@ def _object(value: bytes | None) -> dict[str, Any] | None:
             encode_json(found)  # halves of characters cannot be written again
     except (ValueError, RecursionError):
         return None
-    return found if isinstance(found, dict) else None
+    may_be_deep = len(value) > 2 * DEPTH_MAX and value.count(b"{") + value.count(b"[") > DEPTH_MAX
+    return found if isinstance(found, dict) and not (may_be_deep and _is_too_deep(found)) else None
+
+
+def _is_too_deep(value: Any) -> bool:
+    level = [value]
+    for _ in range(DEPTH_MAX):
+        inner = (part for one in level for part in (one.values() if isinstance(one, dict) else one))
+        if not (level := [part for part in inner if type(part) in (dict, list)]):
+            return False
+    return True
 
 
 def _finite(text: str) -> float | None:
@@ -328,8 +339,9 @@ def _field(column: str, value: Any, row: Row) -> tuple[str, Any]:
         if any(value == known for _, known in row.fields.values()):
             return name, value
         try:
-            return name, _decode(value)
-        except msgspec.DecodeError:
+            found = _decode(value)
+            return name, value if len(value) > 2 * DEPTH_MAX and _is_too_deep(found) else found
+        except (msgspec.DecodeError, RecursionError):
             pass
     return name, value
 

@@ -34,6 +34,8 @@ class WindowQuery:
 
     def _add_columns(self, names: Iterable[str]) -> None:
         for name in names:
+            if "\0" in name:
+                raise Refused("cannot query a field that has a zero byte in its name")
             if len(self._columns) > FIELDS_MAX:
                 raise Refused(f"cannot query records with more than {FIELDS_MAX} different fields")
             self._database.execute(f"alter table rows add column {_quoted(name)}")

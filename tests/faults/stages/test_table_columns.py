@@ -16,11 +16,13 @@ import pytest
 
 from headworks.errors import Error
 from headworks.model.stages import parse_address
+from headworks.stage import table_source
 from headworks.stage.chain import Chain
 from headworks.stage.interface import Position
 from headworks.stage.places import database_of, source_of
 from headworks.stage.row_gaps import GAPS_MAX
 from headworks.stage.tables import TableTarget
+from headworks.streams.log.record_batch import Record
 from support.listed_source import TIME_MS, ListedSource, deliver
 from support.postgresql import Server, postgresql
 
@@ -273,3 +275,84 @@ def test_an_sqlite_source_is_only_read(lite: Place) -> None:
         with closing(lite.source()) as source:
             assert [record.offset for record in lite.read(source)] == [1]
     assert lite.sql("pragma journal_mode") == [("delete",)]
+
+
+def test_generated_columns_are_left_to_the_database(any_: Place) -> None:
+    identity = "" if any_.is_sqlite else "generated always as identity"
+    any_.sql(f"create table t (id int {identity}, twice int generated always as (id * 2) stored)")
+    assert not any_.write([{"id": 7, "twice": 0}])
+    assert any_.sql("select * from t") == [(7, 14)]
+
+
+def test_a_domain_counts_as_its_base_type(pg: Place) -> None:
+    pg.sql("create domain a as int[]", "create domain b as a", "create table t (v b)")
+    assert not pg.write([{"v": [1, 2]}])
+    assert pg.sql("select v::text from t") == [("{1,2}",)]
+
+
+def test_binary_columns_get_exact_bytes(any_: Place) -> None:
+    any_.sql(f"create table t (value {'blob' if any_.is_sqlite else 'bytea'})")
+    assert not any_.write([b"\1\0", rb"\x41", *({"value": one} for one in ({"base64": "AP8="}, r"\x00ff", r"\A"))])
+    assert any_.sql("select * from t") == [(b"\1\0",), (rb"\x41",), (b"\0\xff",), (b"\0\xff",), (rb"\A",)]
+
+
+def test_a_binary_key_fits_a_text_column(pg: Place) -> None:
+    assert not pg.write([Record(b"\0\0\1", b"{}")])
+    assert pg.sql("select key from t") == [('{"base64":"AAAB"}',)]
+
+
+@pytest.mark.parametrize(("encoding", "dead"), [("latin1", [1]), ("sql_ascii", [])])
+def test_a_database_may_have_another_encoding(server: tuple[Server, str], encoding: str, dead: list[int]) -> None:
+    server[0].ask(f"create database {encoding} encoding '{encoding}' template template0")
+    place = Place(server[0].url(encoding))
+    assert list(place.write([{"id": 1, "v": "°C"}, {"id": 2, "v": "€"}])) == dead
+    with closing(place.source()) as source:
+        assert "°C" in place.read(source)[0].value.decode()
+
+
+def test_rows_that_a_trigger_or_view_refuses_are_dead_letters(pg: Place) -> None:
+    pg.sql(
+        "create table under (v int)",
+        "create view t as select * from under where v <> 0 with check option",
+        "create function refuse() returns trigger language plpgsql as $$begin raise exception 'no'; end$$",
+        "create trigger one before insert on under for each row when (new.v = 1) execute function refuse()",
+    )
+    assert list(pg.write([{"v": 0}, {"v": 1}, {"v": 2}])) == [0, 1]
+    assert pg.sql("select * from t") == [(2,)]
+
+
+def test_large_rows_are_read_a_few_at_a_time(any_: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(table_source, "BYTES_MAX", 150, raising=False)
+    any_.write([{"id": number, "v": "x" * 80} for number in range(7)])
+    with closing(any_.source()) as source:
+        assert len(source.read({0: Position(0)}, 0.0)[0].records) <= 2
+        assert [one.offset for one in any_.read(source)] == list(range(7))
+        assert [one.offset for one in source.newest(2)] == [5, 6]
+
+
+def test_deeply_nested_values_stop_nothing(lite: Place) -> None:
+    depths = (200, *range(900, 1000))
+    assert not lite.write([b'{"v":' * depth + b"1" + b"}" * depth for depth in depths])
+    assert lite.sql("select count(v), count(value) from t") == [(1, 100)]
+
+
+def test_an_sqlite_file_that_is_moved_keeps_its_rows_and_gets_no_more(lite: Place, tmp_path: Path) -> None:
+    target = TableTarget(database_of(parse_address(lite.address("table=t"))), "t", "main.one")
+    with closing(target):
+        target.open("raw", [0])
+        target.write([Record(None, b"old")], {0: Position(1)})
+        (tmp_path / "plant.db").rename(tmp_path / "old.db")
+        with pytest.raises(Error, match="was moved"):
+            target.write([Record(None, b"new")], {0: Position(2)})
+    lite.write([b"new"])
+    assert Place(f"sqlite:{tmp_path}/old.db").sql("select value from t") == [("old",)]
+    assert lite.sql("select value from t") == [("new",)]
+
+
+def test_an_sqlite_source_that_is_replaced_is_noticed(lite: Place, tmp_path: Path) -> None:
+    for place in (lite, Place(f"sqlite:{tmp_path}/new.db")):
+        place.sql("create table t (id int)")
+    with closing(lite.source()) as source:
+        (tmp_path / "new.db").rename(tmp_path / "plant.db")
+        with pytest.raises(Error, match="replaced"):
+            lite.read(source)
