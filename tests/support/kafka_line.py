@@ -13,6 +13,7 @@ from __future__ import annotations
 import socket
 import struct
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Literal
@@ -25,7 +26,7 @@ Loss = Literal["request", "answer"]
 
 
 class KafkaLine:
-    """`bytes`: that have passed, in both directions."""
+    """`bytes`: that have passed, in both directions. `bytes_per_s`: of each connection; 0: no limit."""
 
     def __init__(self, listener: socket.socket, port: int, *, hangs_up: bool) -> None:
         own = listener.getsockname()[1]
@@ -36,6 +37,7 @@ class KafkaLine:
         self._loses: Loss | None = None
         self._lock = threading.Lock()
         self.address, self.bytes, self.is_cut = f"{HOST}:{own}", 0, False
+        self.bytes_per_s = 0
 
     def cut_at_commit(self, loses: Loss) -> None:
         """Break when a client ends the next transaction that has records."""
@@ -82,6 +84,8 @@ class KafkaLine:
                     self._loses, self._will_lose = self._will_lose, None
                 if passes and self._loses and key == EndTxn.key:
                     passes, self.is_cut, self._loses = self._loses == "answer", True, None
+                if passes and self.bytes_per_s:
+                    time.sleep(len(body) / self.bytes_per_s)
                 if passes:
                     target.sendall(head + (body if are_requests else body.replace(*self._names)))
                     self.bytes += len(head + body)

@@ -36,6 +36,13 @@ OVERDUE_S = 5.0
 CAUSE_S = 1.0  # for the cause of a fatal error, which follows the error itself
 _FENCED = {KafkaError._FENCED, error_codes.PRODUCER_FENCED, error_codes.INVALID_PRODUCER_EPOCH}
 PATIENCE_S_MIN = 5.0  # a first connection takes a moment
+PORTION_BYTES_MIN = 8 * 1024
+PORTION_SHARE = 0.25  # of the time that a record may take: so long a portion should be on the line
+PORTION_GROWTH_MAX = 8
+RECORD_BYTES = 10  # beside key, value and headers
+_FOLLOWING = {  # what good records get when another one has failed
+    KafkaError._STATE, KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT, KafkaError._INVALID_DIFFERENT_RECORD,
+}  # fmt: skip
 
 
 class ClusterProducer:
@@ -43,7 +50,7 @@ class ClusterProducer:
 
     def __init__(self, client: ClusterAccess, **settings: Any) -> None:
         self._client, self._reports = client, Reports()
-        self._settings = {**WRITING, "message.timeout.ms": self._patience_ms(), **settings}
+        self._settings: dict[str, Any] = {**WRITING, "message.timeout.ms": self._patience_ms(), **settings}
         self._made: Producer | None = None
         self._fatal: KafkaError | None = None  # why it cannot be used any more
 
@@ -70,31 +77,33 @@ class ClusterProducer:
                 firsts[number] = min(firsts.get(number, offset), offset)
 
         what = f"write to {topic}"
-        for record in records:
-            self._produce(topic, record, -1 if partition is None else partition, told)
+        try:
+            for record in records:
+                self._produce(topic, record, -1 if partition is None else partition, told)
+        except KafkaException as error:
+            if error.args[0].code() not in _FOLLOWING:
+                raise self._ours(error.args[0], what) from error
+            problems.append(error.args[0])
         try:
             self._wait(what, topic)
         except KafkaException as error:
             raise self._ours(error.args[0], what) from error
         if problems:
-            raise self._ours(problems[0], what, topic)
+            raise self._ours(min(problems, key=lambda one: one.code() in _FOLLOWING), what, topic)
         self._reports.clear()
         return firsts
 
     def _produce(self, topic: str, record: Record, partition: int, told: Callable[..., None]) -> None:
         headers: list[Any] = list(record.headers)
         at_ms = record.timestamp_ms
-        try:
-            while True:
-                try:
-                    self._producer.produce(
-                        topic, record.value, record.key, partition, on_delivery=told, timestamp=at_ms, headers=headers
-                    )
-                    return
-                except BufferError:
-                    self._producer.poll(QUEUE_S)
-        except KafkaException as error:
-            raise self._ours(error.args[0], f"write to {topic}") from error
+        while True:
+            try:
+                self._producer.produce(
+                    topic, record.value, record.key, partition, on_delivery=told, timestamp=at_ms, headers=headers
+                )
+                return
+            except BufferError:
+                self._producer.poll(QUEUE_S)
 
     def _wait(self, what: str, topic: str) -> None:
         """Until everything is written or given up. The reason is told when that takes long."""
@@ -143,13 +152,25 @@ class ClusterTransactions(ClusterProducer):
         super().__init__(client, **{"transactional.id": id, "transaction.timeout.ms": TRANSACTION_MS})
         self._settings["message.timeout.ms"] = min(self._patience_ms(), TRANSACTION_MS)
         self._is_open = self._is_stuck = False
+        self._portion_bytes = PORTION_BYTES_MIN
         self._outside = dict[str, Any]()  # by group
         self._do("begin to write transactions", self._producer.init_transactions, client.patience_s)
 
     def append(self, topic: str, records: Sequence[Record], partition: int | None = None) -> dict[int, int]:
-        """See `Transactions`."""
+        """See `Transactions`. The time of a record runs out also while it waits behind others, so librdkafka gets them
+        in portions that the line carries in time.
+        """
         self._begin()
-        return super().append(topic, records, partition)
+        firsts, start = dict[int, int](), 0
+        wanted_s = PORTION_SHARE * self._settings["message.timeout.ms"] / 1000
+        while start < len(records):
+            allowed, self._portion_bytes = self._portion_bytes, PORTION_BYTES_MIN  # which stays if this one fails
+            end, began_at = _portion_end(records, start, allowed), time.monotonic()
+            firsts = super().append(topic, records[start:end], partition) | firsts
+            growth_max = PORTION_GROWTH_MAX if end < len(records) else 1
+            growth = wanted_s / max(time.monotonic() - began_at, wanted_s / growth_max)
+            start, self._portion_bytes = end, max(PORTION_BYTES_MIN, round(allowed * growth))
+        return firsts
 
     def commit_records(self, topic: str, records: Sequence[Record], move: Move) -> float:
         """See `Transactions`."""
@@ -227,3 +248,16 @@ class ClusterTransactions(ClusterProducer):
         if error.code() in _FENCED:
             return Conflict(f"cannot {what}: another program does the same just now", code="kafka_90")
         return ours(error, what, self._reports.away)
+
+
+def _portion_end(records: Sequence[Record], start: int, bytes_max: int) -> int:
+    """The index behind the records that fit, and at least one."""
+    size = 0
+    for index in range(start, len(records)):
+        record = records[index]
+        size += RECORD_BYTES + len(record.key or b"") + len(record.value or b"")
+        for name, value in record.headers:
+            size += len(name) + len(value or b"")
+        if size > bytes_max:
+            return max(index, start + 1)
+    return len(records)

@@ -1,0 +1,24 @@
+"""A cluster refuses one record among many: the error is about that record, so a stage makes a dead letter of it."""
+
+from __future__ import annotations
+
+import pytest
+
+from headworks.errors import Refused
+from headworks.stage.topic_target import FAULTS
+from headworks.streams.client.connect import connect
+from headworks.streams.log.record_batch import Record
+
+BAD = {"large": Record(b"k", bytes(2_000_000)), "keyless": Record(None, b"1")}
+
+
+@pytest.mark.parametrize(("bad", "before", "after"), [("large", 50, 500), ("keyless", 0, 50_000)])
+def test_the_cause_is_told_and_not_what_follows(address: str, name: str, bad: str, before: int, after: int) -> None:
+    good = [Record(b"%d" % number, b"1") for number in range(before + after)]
+    with connect(f"kafka://{address}") as client:
+        client.create_topic(name, 2, {"cleanup.policy": "compact"})
+        writer = client.transactions(name)
+        writer.append(name, good)
+        with pytest.raises(Refused) as refused:
+            writer.append(name, [*good[:before], BAD[bad], *good[before:]])
+        assert refused.value.code in FAULTS
