@@ -41,9 +41,9 @@ class Gaps(tuple[Gap, ...]):
 
     def after(self, numbers: Sequence[int], following: int, now: float) -> Self:
         """The gaps that remain after these numbers were read, in ascending order. `following`: the number after the
-        highest one of before.
+        highest one of before. An old gap ends only once reading has passed it: its rows may fill many batches.
         """
-        left = [one for one in self if one.since > now - OPEN_S]
+        left = [one for one in self if one.since > now - OPEN_S or (numbers and one.last > numbers[-1])]
         for number in numbers:
             if number >= following:
                 if number > following:

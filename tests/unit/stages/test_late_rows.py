@@ -1,0 +1,34 @@
+"""Rows that were committed late are all read, also when the stage or its target was away for long."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from headworks.model.stages import parse_address
+from headworks.stage.dead_letters import DeadLetters
+from headworks.stage.interface import Position
+from headworks.stage.places import table_source
+from headworks.streams.client.connect import connect
+from support.ports import free_port
+
+
+@pytest.mark.parametrize("written", [1000, 700])
+def test_an_old_gap_is_read_to_its_end(written: int, tmp_path: Path) -> None:
+    """`written`: so many records of each batch reach the target."""
+    with closing(sqlite3.connect(tmp_path / "erp.db")) as file, file:
+        file.execute("create table t (id integer primary key)")
+        file.executemany("insert into t values (?)", [(number,) for number in range(10, 3002)])
+    unused = DeadLetters(connect(f"127.0.0.1:{free_port()}"), "t", "g")
+    address = parse_address(f"sqlite:{tmp_path}/erp.db?table=t&by=id")
+    at, found = Position(3001, "0-1999@1000,2001-2999@1000"), list[int]()
+    with closing(table_source(address, "oldest", unused)) as source:
+        source.open()
+        while batches := source.read({0: at}, 0.0):
+            found += [one.offset for one in batches[0].records[:written]]
+            at = batches[0].positions[:written][-1]
+    assert (len(found), at) == (2990, Position(3002))
+    assert found == [number for number in range(10, 3002) if number not in (2000, 3000)]
