@@ -9,7 +9,8 @@
 The platform keeps its own copy, so it reads values as quickly as without Redis. Each reading is also sent to Redis,
 many in one call of a script, which costs little and is done as a whole. While Redis is away, readings wait; when there
 are too many, the oldest are dropped and counted. Readings of others arrive through the stream; when a part of it
-is missing, because it was trimmed or Redis has lost its data, both sides are compared again.
+is missing, because it was trimmed or Redis has lost its data, both sides are compared again. When several platforms
+change a name at the same time, all keep what Redis has got last.
 
 Read next: `embedded.py`, the engine that this extends. Who starts it: `system/unit_data/unit_data.py`.
 """
@@ -19,7 +20,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from itertools import groupby
 from typing import Any, NamedTuple
@@ -30,8 +31,8 @@ from redis.exceptions import AuthenticationError, RedisError
 
 from headworks.addresses import without_login
 from headworks.durations import backoff_s
-from headworks.values.embedded import Embedded
-from headworks.values.types import Reading, Value
+from headworks.values.embedded import NAMES_MAX, Embedded
+from headworks.values.types import Quality, Reading, Scalar, Value
 
 VALUES, READINGS, STREAM, SENT = "hw:values", "hw:readings", "hw:stream", "hw:sent:"
 WAITING_MAX = 1_000_000  # readings: about 200 MB
@@ -42,7 +43,7 @@ BACKOFF_S, BACKOFF_S_MAX = 0.2, 10.0
 CANCEL_S = 0.1
 _SET = """
 local batch, sender, kept_max, readings, forgotten = ARGV[1], ARGV[2], tonumber(ARGV[3]), ARGV[4], ARGV[5]
-if redis.call('GET', KEYS[4]) == batch then return end
+if tonumber(redis.call('GET', KEYS[4]) or -1) >= tonumber(batch) then return end
 local pairs = cmsgpack.unpack(ARGV[6])
 for i = 1, #pairs, 2000 do redis.call('HSET', KEYS[1], unpack(pairs, i, math.min(i + 1999, #pairs))) end
 for _, name in ipairs(cjson.decode(forgotten)) do redis.call('HDEL', KEYS[1], name) end
@@ -59,6 +60,17 @@ redis.call('SET', KEYS[4], batch, 'EX', 86400)
 """
 _decode = msgspec.json.decode
 _WRONG = (LookupError, ValueError, TypeError)  # of what another program has written
+_FORMS = ("protocol", "decode_responses", "legacy_responses")  # options with which the client gives other answers
+
+
+class _Shared(msgspec.Struct, array_like=True, gc=False):
+    """A reading in the stream."""
+
+    name: str
+    value: Scalar
+    at: float
+    quality: Quality
+    by: Any
 
 
 class _Place(NamedTuple):
@@ -74,6 +86,8 @@ class RedisMirror:
     def __init__(self, engine: Embedded, url: str) -> None:
         self._engine = engine
         self._name = without_login(url).removeprefix("redis://").removeprefix("rediss://")
+        place, _, query = url.partition("?")
+        url = f"{place}?{'&'.join(one for one in query.split('&') if one.partition('=')[0] not in _FORMS)}"
         usual: dict[str, Any] = {"socket_timeout": ANSWER_S, "socket_connect_timeout": ANSWER_S}
         patient: dict[str, Any] = {**usual, "socket_timeout": ANSWER_S + LOOK_MS / 1000}
         self._redis: Any = Redis.from_url(url, **usual)
@@ -83,6 +97,7 @@ class RedisMirror:
         self._sending: list[Value | str] = []  # the batch that is repeated until Redis confirms it
         self._batches = 0
         self._changed: set[str] | None = None  # while both sides are compared: names whose news are on their way
+        self._received: set[str] = set()  # names whose last change here has come from Redis
         self._more, self._is_receiving = asyncio.Event(), False
         self._troubles = {self._send_all: "", self._receive_all: ""}
         self.lost = 0
@@ -104,6 +119,8 @@ class RedisMirror:
             return
         if self._changed is not None:
             self._changed.update(gone, (value.name for value in values))
+        if self._received:
+            self._received.difference_update(gone, (value.name for value in values))
         self._waiting.extend(values)
         self._waiting.extend(gone)
         while len(self._waiting) > WAITING_MAX:
@@ -169,10 +186,20 @@ class RedisMirror:
                         if int(fields[b"number"]) != place.number + 1:
                             return None
                         place = place._replace(number=place.number + 1)
-                    if fields.get(b"from") != self._id.encode():
-                        readings, gone = _decode(fields[b"readings"]), _decode(fields.get(b"forgotten", b"[]"))
-                        await self._take(readings, gone)
+                    await self._take_entry(fields)
         return place
+
+    async def _take_entry(self, fields: Mapping[bytes, bytes]) -> None:
+        """Our own changes count again where those of others have replaced them here, but came earlier to Redis."""
+        is_own = fields.get(b"from") == self._id.encode()
+        if is_own and not self._received:
+            return
+        readings, gone = _readings(fields[b"readings"]), _decode(fields.get(b"forgotten", b"[]"), type=list[str])
+        if is_own:
+            readings = list({one.name: one for one in readings if one.name in self._received}.values())
+            gone = [name for name in gone if name in self._received]
+        if readings or gone:
+            await self._take(readings, gone)
 
     async def _load(self) -> _Place:
         """Of each name both sides get the newer value; the place in the stream from which on to read."""
@@ -190,16 +217,19 @@ class RedisMirror:
                 if name not in waiting and (name not in own or own[name].at <= at):
                     known = own.pop(name, None)
                     if known is None or (known.value, known.at) != (value, at):
-                        await self._take([[name, value, at, quality, by]])
+                        await self._take([msgspec.convert([name, value, at, quality, by], _Shared)])
         self._offer([value for value in own.values() if value.name not in waiting], [])
         return _Place(newest[0][0].decode() if newest else "0-0", int(number or 0))
 
-    async def _take(self, readings: Sequence[Sequence[Any]], forgotten: Sequence[str] = ()) -> None:
+    async def _take(self, readings: Sequence[_Shared], forgotten: Sequence[str] = ()) -> None:
         """Readings of others, which must not be sent back."""
+        if len(self._received) > 2 * NAMES_MAX:  # forgotten names add up
+            self._received.clear()
+        self._received.update(forgotten, (one.name for one in readings))
         self._is_receiving = True
         try:
-            for by, own in groupby(readings, lambda one: str(one[4])):
-                taken = [Reading(str(name), value, float(at), quality) for name, value, at, quality, _ in own]
+            for by, own in groupby(readings, lambda one: str(one.by)):
+                taken = [Reading(one.name, one.value, one.at, one.quality) for one in own]
                 await self._engine.set(taken, by)
             await self._engine.forget(forgotten)
         finally:
@@ -219,6 +249,17 @@ class RedisMirror:
             _, left = await asyncio.wait(left, timeout=CANCEL_S)
         await self._redis.aclose()
         await self._reader.aclose()
+
+
+def _readings(text: bytes) -> list[_Shared]:
+    """Without wrong ones, such as with an unknown quality: the engine could not read its copy on disk again."""
+    with suppress(msgspec.ValidationError):
+        return _decode(text, type=list[_Shared])
+    found = []
+    for one in _decode(text, type=list[msgspec.Raw]):
+        with suppress(msgspec.ValidationError):
+            found.append(_decode(one, type=_Shared))
+    return found
 
 
 def _encode(value: Any) -> str:

@@ -210,3 +210,68 @@ def test_a_password_among_the_options_is_not_shown(redis: Server, tmp_path: Path
             assert "it asks for a password" in reason and "shut" not in reason
 
     asyncio.run(body())
+
+
+def test_a_copy_of_a_batch_that_arrives_after_the_next_one_is_not_added(redis: Server, tmp_path: Path) -> None:
+    async def body() -> None:
+        redis.run("flushall")
+        async with shared(tmp_path, redis.url) as (values, mirror):
+            sent = []
+            for level in (1, 2):
+                await values.set([Reading("level", level)], "plc")
+                await wait_for_async(lambda: asyncio.sleep(0, not mirror.waiting))
+                sent.append((mirror._batches, await values.get(["level"])))
+            mirror._batches, first = sent[0]
+            await mirror._send(first)
+            assert redis.run("hget", VALUES, "level").startswith("[2,")
+
+    asyncio.run(body())
+
+
+@pytest.mark.parametrize("forgets", [False, True])
+def test_platforms_that_change_a_name_at_the_same_time_agree(forgets: bool, redis: Server, tmp_path: Path) -> None:
+    async def meet(one: Embedded, two: Embedded, turn: int) -> None:
+        for writer, reader, name in ((one, two, "a"), (two, one, "b"), (one, two, "c")):
+            await writer.set([Reading(name, turn)], "plc")
+            await wait_for_async(sees(reader, name, turn))
+
+    async def body() -> None:
+        redis.run("flushall")
+        async with shared(tmp_path / "one", redis.url) as (one, _), shared(tmp_path / "two", redis.url) as (two, _):
+            await one.set([Reading("setpoint", 0)], "hw")
+            await meet(one, two, 1)
+            await one.set([Reading("setpoint", 1)], "hw")
+            await (two.forget(["setpoint"]) if forgets else two.set([Reading("setpoint", 2)], "hw"))
+            await meet(one, two, 2)
+            last = json.loads(redis.run("hget", VALUES, "setpoint") or "[null]")[0]
+            assert [await value_of(each, "setpoint") for each in (one, two)] == [last, last]
+
+    asyncio.run(body())
+
+
+@pytest.mark.parametrize("wrong", ['[1, 100, "GOOD", ""]', '[[1], 100, "good", ""]', '[1, "nan", "good", ""]'])
+def test_a_wrong_value_in_redis_does_not_spoil_the_copy_on_disk(wrong: str, redis: Server, tmp_path: Path) -> None:
+    async def body() -> None:
+        redis.run("flushall")
+        redis.run("hset", VALUES, "wrong", wrong, "flow", '[2, 100, "good", ""]')
+        async with shared(tmp_path, redis.url) as (values, _):
+            await wait_for_async(sees(values, "flow", 2))
+            redis.run("xadd", READINGS, "*", "readings", f'[["wrong", {wrong[1:]}, ["flow", 3, 101, "good", ""]]')
+            await wait_for_async(sees(values, "flow", 3))
+        values = await open_values(tmp_path)
+        assert [one.name for one in await values.list()] == ["flow"]
+        await values.close()
+
+    asyncio.run(body())
+
+
+def test_options_for_the_form_of_answers_do_no_harm(redis: Server, tmp_path: Path) -> None:
+    async def body() -> None:
+        redis.run("flushall")
+        redis.run("hset", VALUES, "flow", '[2, 100, "good", ""]')
+        async with shared(tmp_path, f"{redis.url}?protocol=3&decode_responses=true") as (values, _):
+            await wait_for_async(sees(values, "flow", 2))
+            redis.run("xadd", READINGS, "*", "readings", '[["flow", 3, 101, "good", ""]]')
+            await wait_for_async(sees(values, "flow", 3))
+
+    asyncio.run(body())
