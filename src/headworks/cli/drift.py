@@ -151,6 +151,7 @@ def files_read(home: Path, units: Iterable[UnitSpec]) -> dict[str, list[str]]:
     found: dict[str, list[str]] = {}
     for unit in units:
         texts = (*unit.env.values(), *unit.command, *unit.listen.values()) if unit.kind == "service" else ()
+        texts += tuple(unit.stage.texts().values()) if unit.stage else ()
         refs = {ref for text in texts if "${" in text for ref in late_references(text)}
         for kind, name in sorted(refs):
             path = name if kind == "file" else str(home / Layout.SECRETS / name)

@@ -28,7 +28,7 @@ from headworks.config.reading.env_file_syntax import EnvFileError
 from headworks.config.reading.private_values import telling
 from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import EARLY, LATE, Reference, VariableError, expand
-from headworks.config.secrets import read_secret
+from headworks.config.secrets import read_password, read_secret
 from headworks.errors import Refused
 from headworks.home import apps_folder
 from headworks.model.specs import EnvFile, Probe, Ready, UnitSpec
@@ -294,9 +294,9 @@ class _Expander:
             **folders,
         }
 
-    def text(self, text: str) -> str:
+    def text(self, text: str, *, is_address: bool = False) -> str:
         try:
-            return expand(text, self._answer)
+            return expand(text, self._quoted if is_address else self._answer)
         except VariableError as error:
             raise Refused(f"cannot start {self.facts.run}: {error.message}", hint=error.hint) from None
 
@@ -310,7 +310,7 @@ class _Expander:
 
     def stage(self, stage: StageSpec) -> str:
         """What a stage does, as JSON. Secrets in its addresses are quoted as in any URL."""
-        addresses = [expand(text, self._quoted) for text in (stage.source, *stage.targets)]
+        addresses = [self.text(text, is_address=True) for text in (stage.source, *stage.targets)]
         program = tuple(map(self.text, stage.program))
         sql = stage.sql and (self.text(stage.sql) or " ")  # an empty file must not mean "without a query"
         made = msgspec.structs.replace(
@@ -320,7 +320,7 @@ class _Expander:
         return msgspec.json.encode(msgspec.structs.replace(made, options=options)).decode()
 
     def _quoted(self, ref: Reference) -> str | None:
-        value = self._answer(ref)
+        value = self._answer(ref, read_password)
         return quoted(value.rstrip("\r\n")) if value is not None and ref.kind in ("secret", "file") else value
 
     def probe(self, probe: Probe | None) -> Probe | None:
@@ -331,7 +331,7 @@ class _Expander:
         texts = {"address": self.text(probe.address), "expect": self.text(probe.expect)} if probe.address else {}
         return msgspec.structs.replace(probe, target=expanded, **texts)
 
-    def _answer(self, ref: Reference) -> str | None:
+    def _answer(self, ref: Reference, read: Callable[[Path, str], str | None] = read_text) -> str | None:
         if ref.kind == "secret":
             value = read_secret(self.facts.home, ref.name)
             if value:
@@ -340,7 +340,7 @@ class _Expander:
         if ref.kind == "file":
             is_in_release = ref.name.startswith("${")  # with `${version_dir}`
             name = expand(ref.name, self._answer) if is_in_release else ref.name
-            return read_text(Path(name), f"file `{name}`")
+            return read(Path(name), f"file `{name}`")
         value = self.names.get(ref.name) if ref.kind == "var" else None
         return (
             expand(value, self._answer) if value is not None and ref.name not in _BUILT_IN and "$" in value else value

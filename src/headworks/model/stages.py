@@ -37,6 +37,7 @@ EXAMPLES = {
     "parquet": "parquet:archive/",
 }
 READS_HERE = "stage"  # the first word of the metadata of an offset that is the position of a stage
+READS_NO_MORE = ("left", "closed", "retired")  # likewise, after its chain was changed: `stage/notes.py`
 _TO = ".to."  # between stage and target
 _SCHEME = re.compile(r"([a-z]+):(.*)", re.ASCII | re.DOTALL)
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}", re.ASCII)
@@ -59,6 +60,16 @@ class StageSpec(msgspec.Struct, frozen=True):
     formerly: str = ""  # the name under which its positions are kept, if that is not its own
     plugin: str = ""  # the name of its entry point
     options: dict[str, str] = {}  # for the plugin
+
+    def texts(self) -> dict[tuple[str | int, ...], str]:
+        """All that may hold `${…}`, by its place in the configuration."""
+        return {
+            ("from",): self.source,
+            ("sql",): self.sql,
+            **{("to", at): text for at, text in enumerate(self.targets)},
+            **{("command", at): text for at, text in enumerate(self.program)},
+            **{("options", name): text for name, text in self.options.items()},
+        }
 
     def position_name(self, app: str, name: str) -> str:
         """What its groups, and its positions in the targets, are named after: `main.good`."""

@@ -15,10 +15,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from headworks.model.stages import READS_HERE
+from headworks.model.stages import READS_HERE, READS_NO_MORE
 from headworks.streams.client.interface import OffsetAndMetadata
 
-HERE, LEAVING, LEFT, CLOSED, RETIRED = READS_HERE, "leaving", "left", "closed", "retired"
+HERE, LEAVING = READS_HERE, "leaving"
+LEFT, CLOSED, RETIRED = READS_NO_MORE
 READING, ENDED = (HERE, LEAVING), (CLOSED, RETIRED)
 RECEIPT = " > "
 WINDOW = "/"  # in the note of a position: what follows is about windows

@@ -26,13 +26,13 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from headworks.config.env_files import env_files_of, read_beforehand
-from headworks.config.reading.variables import secrets_in
+from headworks.config.reading.variables import late_references, secrets_in
 from headworks.config.run_environment import SYSTEM_PATH, Finder, ProgramFinder, search_path, user_path
 from headworks.config.secrets import secret_problem
 from headworks.errors import Error, NotFound, Unavailable
 from headworks.home import Layout
 from headworks.model.specs import EnvFile, UnitSpec
-from headworks.streams.kafka.connection import ClusterConnection
+from headworks.streams.kafka.connection import SCHEME, ClusterConnection
 
 if TYPE_CHECKING:  # it needs pydantic, and the system process checks users while the first unit waits
     from headworks.config.building.declared import Declared
@@ -82,6 +82,7 @@ def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks) -> No
             continue
         _check_rights(declared, spec, checks)
         _check_programs(declared, spec, checks, find)
+        _check_stage_files(declared, spec)
         if spec.stage is not None and spec.stage.plugin and checks.home is not None:
             _check_plugin(declared, spec.stage.plugin, checks.home)
         if spec.cpus and spec.cpus[-1] >= present:
@@ -89,6 +90,21 @@ def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks) -> No
         for files in env_files_of(spec, checks.home or "/"):
             env_files.setdefault(files, []).append(declared)
     _check_env_files(env_files)
+
+
+def _check_stage_files(declared: Declared, spec: UnitSpec) -> None:
+    """Its query and its certificates. Only a warning: another unit may still write them."""
+    for at, text in spec.stage.texts().items() if spec.stage else ():
+        names = []
+        if at == ("sql",) and ":-" not in text:
+            with suppress(ValueError):  # noted when the text was read
+                names = [name for kind, name in late_references(text) if kind == "file"]
+        elif text.startswith(SCHEME):
+            cluster = ClusterConnection.from_url(text)
+            names = [cluster.ca, cluster.certificate, cluster.key]
+        for path in (os.path.join(spec.directory, name) for name in names if name):
+            if "${" not in path and not os.path.exists(path):
+                declared.warn(at, f"there is no file {path}", f"`{declared.name}` moves no records without it")
 
 
 def _check_plugin(declared: Declared, name: str, home: str) -> None:
@@ -115,14 +131,14 @@ def _check_env_files(readers: Mapping[tuple[EnvFile, ...], Sequence[Declared]]) 
 
 
 def _check_secrets(declared: Declared, spec: UnitSpec, home: str) -> None:
-    for name, text in spec.env.items():
+    texts = spec.stage.texts() if spec.stage else {}
+    texts.update((("env", name), text) for name, text in spec.env.items())
+    for at, text in texts.items():
         for secret in secrets_in(text) if "${secret:" in text else ():
             problem = secret_problem(home, secret)
             if problem and not (":-" in text and problem.startswith("there is no")):
                 path = os.path.join(home, Layout.SECRETS, secret)
-                declared.refuse(
-                    ("env", name), problem, f"it is the file {path}, readable by its owner only: chmod 600 {path}"
-                )
+                declared.refuse(at, problem, f"it is the file {path}, readable by its owner only: chmod 600 {path}")
 
 
 def _check_rights(declared: Declared, spec: UnitSpec, checks: Checks) -> None:

@@ -24,13 +24,14 @@ from headworks.errors import Error
 from headworks.model.limits import NAME
 from headworks.model.specs import TopicSpec, UnitSpec
 from headworks.model.stages import NEEDS_TABLE, SHARED, Address, StageSpec, group_of, is_topic, parse_address
-from headworks.streams.kafka.connection import CHECK_HOST, PROPERTIES, PROTOCOL
+from headworks.streams.kafka.connection import CHECK_HOST, MECHANISMS, PROPERTIES, PROTOCOL, PROTOCOLS, settings_in
 from headworks.streams.sql_text import groups_by_key
 
 PROGRAM = ("python", "-m", "headworks.stage")  # each run gets the Python of Headworks for it
 WINDOW_S_MIN = 0.1
 SQL_CHARS_MAX = 100_000
 SETTINGS = (PROTOCOL, CHECK_HOST, *PROPERTIES.values())  # that may follow the topic of a cluster
+_LATER = "x"  # in place of what is known only when the stage starts
 _REFERENCE = re.compile(r"\$\{[^}]*\}")
 
 
@@ -65,13 +66,14 @@ def build_stage(declared: Declared) -> StageSpec | None:
         told = f"`{twice}` and `{SHARED}:{twice}` are one topic, unless the node has topics of its own"
         declared.warn(("to",), told, "it would get each record twice; give them different names")
     _check_instances(declared, settings, source, targets)
+    sql = _sql(declared, settings)
     return StageSpec(
         source=source,
         targets=targets,
-        sql=_sql(declared, settings),
+        sql="" if settings.bypass else sql,
         program=declared.words(settings.command, "command") if settings.command and not settings.bypass else (),
         start=settings.start,
-        window_s=_window(declared, settings),
+        window_s=_window(declared, settings, sql),
         late_s=settings.late,
         instances=settings.instances or 1,
         formerly=settings.formerly or "",
@@ -89,7 +91,7 @@ def _check_instances(declared: Declared, settings: Stage, source: str, targets: 
             declared.refuse(("instances",), told, "take `instances` out", key=True)
 
 
-def _window(declared: Declared, settings: Stage) -> float:
+def _window(declared: Declared, settings: Stage, sql: str) -> float:
     """The length of a window in seconds; 0 for none."""
     if settings.window is None:
         if settings.late:
@@ -99,7 +101,7 @@ def _window(declared: Declared, settings: Stage) -> float:
         declared.refuse(("window",), "a window needs `sql`", "say what comes of its records", key=True)
     if settings.window < WINDOW_S_MIN:
         declared.refuse(("window",), f"a window has at least {WINDOW_S_MIN:g} s", "")
-    if settings.instances is not None and not groups_by_key(settings.sql or ""):
+    if settings.instances is not None and sql and not groups_by_key(_with_files(sql) or sql):
         hint = "take `instances` out, or `group by key`: all records with one key are in one partition"
         declared.refuse(("instances",), "each instance would see a part of a window", hint, key=True)
     return 0.0 if settings.bypass else settings.window
@@ -117,11 +119,28 @@ def _address(declared: Declared, written: str, *path: str | int) -> str:
             duration(every)
         except ValueError:
             declared.refuse(path, f"`{every}` is no duration", "write `every=1h` or `every=10m`")
-    if address.kind == "kafka":
-        given = [part.partition("=")[0] for part in address.place.partition("?")[2].split("&") if part]
-        if wrong := next((name for name in given if name not in SETTINGS), None):
-            declared.refuse(path, f"`{wrong}` is no setting of a connection", did_you_mean(wrong, SETTINGS))
+    if address.kind == "kafka" and (problem := _connection_problem(settings_in(address.place))):
+        declared.refuse(path, *problem)
     return text
+
+
+def _connection_problem(given: Mapping[str, str]) -> tuple[str, str] | None:
+    """What is wrong with the settings for a cluster, and a hint. A slip must not send a password in plain text."""
+    if wrong := next((name for name in given if name not in SETTINGS), None):
+        return f"`{wrong}` is no setting of a connection", did_you_mean(wrong, SETTINGS)
+    if (mechanism := given.get("sasl.mechanism", _LATER)) not in (*MECHANISMS, _LATER):
+        return f"there is no sasl.mechanism `{mechanism}`", f"allowed: {', '.join(MECHANISMS)}"
+    if given.get(PROTOCOL) == _LATER:
+        return None
+    protocol = given.get(PROTOCOL, "PLAINTEXT").upper()
+    if protocol not in PROTOCOLS:
+        return f"there is no {PROTOCOL} `{given[PROTOCOL]}`", f"allowed: {', '.join(PROTOCOLS)}"
+    logs_in = "SASL" in protocol or any(name.startswith("sasl.") for name in given)
+    for name in given:
+        if name != PROTOCOL and name.partition(".")[0].upper() not in protocol:
+            return f"`{name}` does not go with the protocol {protocol}", f"write `{PROTOCOL}={'SASL_' * logs_in}SSL`"
+    missing = [name for name in SETTINGS if logs_in and name.startswith("sasl.") and not given.get(name)]
+    return (f"the login has no `{missing[0]}`", f"add `&{missing[0]}=…`") if missing else None
 
 
 def _check_source(declared: Declared, source: str) -> None:
@@ -137,7 +156,7 @@ def _check_source(declared: Declared, source: str) -> None:
 
 def known(text: str) -> Address:
     """The parts of an address whose `${…}` are not known yet."""
-    return parse_address(_REFERENCE.sub("x", text))
+    return parse_address(_REFERENCE.sub(_LATER, text))
 
 
 def _sql(declared: Declared, settings: Stage) -> str:
@@ -154,7 +173,7 @@ def _sql(declared: Declared, settings: Stage) -> str:
         if problem := query_problem(text):
             declared.refuse(("sql",), f"SQLite does not accept this: {problem[0]}", "the table is called `records`")
             return ""
-    return "" if settings.bypass else sql
+    return sql
 
 
 def _with_files(sql: str) -> str | None:
@@ -180,7 +199,7 @@ def check_stages(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str
             hint = did_you_mean(stage.source, {*topics, *written}, "topics") or example
             declared.refuse(("from",), f"there is no topic `{stage.source}`", hint)
         elif topic is not None and topic.schema is not None and stage.sql:
-            _check_columns(declared, stage.sql, topic.schema.text)
+            _check_columns(declared, _with_files(stage.sql) or stage.sql, topic.schema.text)
 
 
 def _check_former_names(stages: Sequence[tuple[Declared, UnitSpec, StageSpec]]) -> None:

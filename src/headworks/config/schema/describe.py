@@ -26,6 +26,7 @@ from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.value_parsers import size_text
 from headworks.config.reading.yaml_nodes import ScalarNode, SequenceNode
 from headworks.config.schema.alerts import Alerts
+from headworks.config.schema.broker import Broker, BrokerUser, ListenerTls
 from headworks.config.schema.console import Console, Proxy
 from headworks.config.schema.data_triggers import DataTrigger, FileTrigger
 from headworks.config.schema.field_lookup import choices, fields_of, section_of, type_below, union_members
@@ -317,6 +318,8 @@ def page() -> str:
     sections: tuple[tuple[str, type[Section], type[Section] | None], ...] = (
         ("The file", Platform, None), ("Only in an app's file", Application, Platform), ("Engines", Engines, None),
         ("`streams:` of a Kafka cluster", Streams, None), ("`tls:`", Tls, None), ("`sasl:`", Sasl, None),
+        ("`broker:`", Broker, None), ("`tls:` of the broker", ListenerTls, None),
+        ("`users:` of the broker", BrokerUser, None),
         ("`health:` of the machine", MachineHealth, None), ("`alerts:`", Alerts, None),
         ("`console:`", Console, None), ("`proxy:` of the console", Proxy, None),
         ("`topics:`", Topic, None), ("`retention:` of a topic", Retention, None),
@@ -375,7 +378,7 @@ _TAIL = """## Words
 |---|---|
 | `${name}` | a variable from `vars:` of the unit, its class, its app or the platform |
 | `${env:NAME}` | the environment of the command that applies the file, taken at that moment |
-| `${secret:name}` | the file `secrets/name` in the platform's home, mode 0600; only in `env:` |
+| `${secret:name}` | the file `secrets/name` in the platform's home, mode 0600; in `env:`, passwords and addresses |
 | `${file:path}` | the text of a file, read when a run starts; the start fails if reading takes more than 5 s |
 | `${…:-text}` | `text`, when there is no such thing or it is empty |
 | `$${` | the characters `${`; a `$` that stands before no `{` is what it is: `echo $$` needs no doubling |

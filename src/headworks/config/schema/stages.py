@@ -21,8 +21,9 @@ class Stage(Service):
     from_: Text | None = Field(
         default=None,
         alias="from",
-        description="Where it reads: a topic, `kafka://HOST:PORT/TOPIC` for one of another cluster, or `shared:TOPIC` "
-        "for one of all nodes, from a node with topics of its own. Required, here or in the class.",
+        description="Where it reads: a topic, `kafka://HOST:PORT/TOPIC` for one of another cluster, a table as "
+        "`postgresql://HOST/DATABASE?table=NAME&by=COLUMN` or `sqlite:FILE?table=NAME&by=COLUMN`, or `shared:TOPIC` "
+        "for a topic of all nodes, from a node with topics of its own. Required, here or in the class.",
     )
     to: Annotated[list[Text], one_or_many] = Field(
         default=[],

@@ -10,7 +10,7 @@ from typing import NamedTuple, TypeVar
 from uuid import UUID
 
 from headworks.errors import Conflict, Corrupt, Refused
-from headworks.model.stages import is_of_other_topic, target_of_group
+from headworks.model.stages import READS_NO_MORE, is_of_other_topic, target_of_group
 from headworks.model.trigger_input import TRIGGER_GROUP
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
 
@@ -62,12 +62,15 @@ def lags(cluster: KafkaClient, groups: Iterable[str], topic: str | None = None) 
     found = cluster.offsets_of_groups(list(groups))
     topics = cluster.topics()  # groups may remember topics that are gone
     there = {(name, part.number) for name, one in topics.items() for part in one.partitions if topic in (None, name)}
-    for group, own in found.items():
-        if written := {name for name, _ in there.intersection(own) if f".{name}." in f".{target_of_group(group)}."}:
-            for place in _of_other_topics(cluster, group, {name: short_id(topics[name].id) for name in written}):
-                own.pop(place, None)
     places = sorted({place for own in found.values() for place in own} & there)
     ends, _ = cluster.offsets_and_damage(places, END)
+    for group, own in found.items():
+        if not (target := target_of_group(group)):
+            continue
+        written = {name for name, _ in there.intersection(own) if f".{name}." in f".{target}."}
+        if written or any(offset < ends.get(place, 0) for place, offset in own.items()):
+            for place in _not_read(cluster, group, {name: short_id(topics[name].id) for name in written}):
+                own.pop(place, None)
     return [
         Lag(group, *place, own[place], ends[place])
         for group, own in found.items()
@@ -81,13 +84,18 @@ def short_id(topic_id: UUID) -> str:
     return topic_id.hex[:16] if topic_id.int else ""
 
 
-def _of_other_topics(cluster: KafkaClient, group: str, ids: Mapping[str, str]) -> list[TopicPartition]:
-    """Where a stage only keeps its position in a source elsewhere: it does not read there, so that is no lag."""
+def _not_read(cluster: KafkaClient, group: str, ids: Mapping[str, str]) -> list[TopicPartition]:
+    """Where an offset of a stage is no lag: it has left that topic, or keeps there its position in another source."""
     try:
         found = cluster.committed(group).items()
     except Corrupt:  # `hw topic lag` says so
         return []
-    return [place for place, one in found if place[0] in ids and is_of_other_topic(group, one.metadata, ids[place[0]])]
+    return [
+        place
+        for place, one in found
+        if one.metadata.partition(" ")[0] in READS_NO_MORE
+        or (place[0] in ids and is_of_other_topic(group, one.metadata, ids[place[0]]))
+    ]
 
 
 def check_movable(group: str) -> None:

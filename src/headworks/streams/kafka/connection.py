@@ -35,6 +35,8 @@ PROPERTIES = {  # field: the property of librdkafka
     "username": "sasl.username",
     "password": "sasl.password",
 }
+PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
+MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
 SECRET = ("key_password", "password")
 
 
@@ -106,20 +108,24 @@ class ClusterConnection(msgspec.Struct, frozen=True):
     @classmethod
     def from_url(cls, text: str) -> ClusterConnection:
         """What `url` has written."""
-        from urllib.parse import unquote
-
-        servers, _, query = text.removeprefix(SCHEME).partition("?")
-        pairs = (part.partition("=") for part in query.split("&"))
-        return cls._from_settings({SERVERS: servers, **{name: unquote(value) for name, _, value in pairs}})
+        return cls._from_settings({SERVERS: text.removeprefix(SCHEME).partition("?")[0], **settings_in(text)})
 
     @classmethod
     def _from_settings(cls, settings: Mapping[str, str]) -> ClusterConnection:
         return cls(
             servers=tuple(settings[SERVERS].split(",")),
-            tls=settings.get(PROTOCOL, "").endswith("SSL"),
-            check_host=settings.get(CHECK_HOST) != "none",
+            tls=settings.get(PROTOCOL, "PLAINTEXT").upper() not in ("PLAINTEXT", "SASL_PLAINTEXT"),  # in doubt, encrypt
+            check_host=settings.get(CHECK_HOST, "").lower() != "none",
             **{field: settings.get(name, "") for field, name in PROPERTIES.items()},
         )
+
+
+def settings_in(address: str) -> dict[str, str]:
+    """What stands behind the `?`."""
+    from urllib.parse import unquote
+
+    pairs = (part.partition("=") for part in address.partition("?")[2].split("&") if part)
+    return {name: unquote(value) for name, _, value in pairs}
 
 
 def variable(name: str) -> str:

@@ -1,0 +1,23 @@
+"""Offsets that stages leave behind when their chain changes are no lag."""
+
+from __future__ import annotations
+
+from support.cli import site
+from support.waiting import wait_for
+
+HEAD = "topics: {raw: {}}\nstages:\n"
+
+
+def test_a_removed_stage_does_not_fall_behind() -> None:
+    with site() as here:
+
+        def send(word: str) -> None:
+            here.hw("topic", "produce", "raw", word).good()
+            wait_for(lambda: word in here.hw("topic", "tail", "out").out, "the record at the end of the chain")
+
+        here.up(HEAD + "  clean: {from: raw, to: clean}\n  last: {from: clean, to: out}\n")
+        send("first")
+        here.up(HEAD + "  last: {from: raw, to: out}\n")
+        send("second")
+        lags = here.hw("topic", "lag", "--over", "0", "--json").good().json["partitions"]
+        assert {one["group"] for one in lags} == {"main.last.to.out"}
