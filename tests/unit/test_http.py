@@ -12,7 +12,7 @@ import pytest
 
 from headworks import http_client
 from headworks.client.calls import exchange
-from headworks.errors import Unavailable
+from headworks.errors import Corrupt, Unavailable
 from headworks.http_client import HEAD_BYTES_MAX, answer_of
 
 CHUNKED = b'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\n{"a"\r\n6;x=y\r\n: [1]}\r\n0\r\n\r\n'
@@ -152,3 +152,14 @@ def test_after_the_chunks_the_next_answer_can_be_read(fields: bytes) -> None:
         assert await http_client.receive_head(reader) == (204, {})
 
     asyncio.run(receive())
+
+
+def test_an_answer_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(http_client, "PART_BYTES", 100)
+    monkeypatch.setattr(http_client, "ANSWER_BYTES_MAX", 1000)
+    client, server = socket.socketpair()
+    with client, server:
+        server.sendall(b"HTTP/1.1 200 OK\r\n\r\n" + bytes(1000))
+        server.shutdown(socket.SHUT_WR)
+        with pytest.raises(Corrupt, match="cannot take an answer of more than"):
+            http_client.exchange(client, b"request", 60.0)

@@ -20,6 +20,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from headworks.model.specs import BrokerSpec, BrokerUserSpec
 from headworks.model.stages import StageSpec, quoted
 from headworks.streams.access import BrokerUser
+from headworks.streams.broker.login import LOGIN_FRAME_BYTES_MAX, LOGIN_S
 from headworks.streams.broker.problem_reports import listener_problems
 from headworks.streams.broker.server.external_listener import DESCRIPTORS
 from headworks.streams.broker.usage import Quota, read_usage
@@ -269,6 +270,40 @@ def tls(secured: Secured) -> Wire:
     wire = Wire(f"127.0.0.1:{secured.port}")
     wire.socket = context.wrap_socket(wire.socket, server_hostname="127.0.0.1")
     return wire
+
+
+def log_in(client: Wire, password: str = PASSWORDS["central"]) -> int:
+    """As `central`; the error code."""
+    client.ask("SaslHandshake", 1, mechanism="PLAIN")
+    return int(client.ask("SaslAuthenticate", 2, auth_bytes=f"\0central\0{password}".encode()).error_code)
+
+
+def test_a_user_sees_and_deletes_only_its_own_groups(secured: Secured) -> None:
+    own, other, refused = "central-old", "main.billing", KafkaError.GROUP_AUTHORIZATION_FAILED
+    with connect(secured.broker.address) as platform, tls(secured) as client:
+        assert log_in(client) == 0
+        for group in (own, other):
+            platform.commit_offsets(group, {("plc.level", 0): 1})
+        assert {one.group_id for one in client.ask("ListGroups", 0).groups} & {own, other} == {own}
+        for group, expected in ((own, (0, 1)), (other, (refused, 0))):
+            answer = client.ask("OffsetFetch", 7, group_id=group, topics=None, require_stable=False)
+            assert (answer.error_code, len(answer.topics)) == expected
+        results = client.ask("DeleteGroups", 0, groups_names=[own, other]).results
+        assert [(one.group_id, one.error_code) for one in results] == [(own, 0), (other, refused)]
+        assert {*platform.list_groups()} & {own, other} == {other}
+
+
+def test_large_requests_are_taken_after_the_login(secured: Secured) -> None:
+    with tls(secured) as client:
+        assert log_in(client) == 0
+        assert produce(client, "orders", batch(bytes(2 * LOGIN_FRAME_BYTES_MAX))).error_code == 0
+
+
+def test_a_wrong_password_ends_the_connection(secured: Secured) -> None:
+    with tls(secured) as client:
+        assert log_in(client, "mistyped") == KafkaError.SASL_AUTHENTICATION_FAILED
+        refused_at = time.monotonic()
+        assert has_ended(client) and time.monotonic() - refused_at < LOGIN_S / 2, "before the time for a login is over"
 
 
 def test_nothing_is_answered_before_the_login(secured: Secured) -> None:

@@ -10,12 +10,14 @@ from pathlib import Path
 import pytest
 
 from headworks.stage.chain import Chain
-from headworks.stage.delivery import SMALL_BYTES_MAX, SMALL_RECORDS_MAX, Delivery
+from headworks.stage.delivery import SMALL_BYTES_MAX, SMALL_RECORDS_MAX, Delivery, is_small
+from headworks.stage.interface import Batch, Position
 from headworks.stage.topic_target import TopicTarget, Way
 from headworks.stage.topics import TopicSource
 from headworks.stage.transform import Unchanged
-from headworks.streams.broker.commit_throttle import CommitThrottle
+from headworks.streams.broker.commit_throttle import CommitThrottle, FinishedCommit
 from headworks.streams.client.embedded import EmbeddedClient
+from headworks.streams.client.interface import Move
 from headworks.streams.log.record_batch import Record
 from support.inside import Inside
 from support.waiting import TIMEOUT_S
@@ -76,3 +78,20 @@ def test_a_stage_looks_up_soon_when_records_stop_coming_and_seldom_later(client:
         reads += 1
     assert time.monotonic() - began_at < TIMEOUT_S / 2
     assert reads <= 7
+
+
+def test_a_stage_does_not_wait_between_batches_of_aborted_transactions() -> None:
+    assert not is_small([Batch(0, [], [], Position(1000, ""))])
+
+
+def test_the_broker_asks_a_stage_to_wait_unless_it_follows_a_busy_one(
+    client: EmbeddedClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def wait_s(source: str, target: str) -> float:
+        client.create_topic(target, 1, {})
+        move = Move(f"main.{target}", {(source, 0): 0}, {})
+        return client.transactions(move.group).commit_records(target, [Record(b"k", b"v")], move)
+
+    monkeypatch.setattr("headworks.streams.broker.commit_throttle.BUSY_MS", HOUR_S * 1000)
+    monkeypatch.setattr(FinishedCommit, "took_ms", 1)
+    assert wait_s("raw", "good") == wait_s("good", "behind") == 0 < wait_s("raw", "beside")

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import re
 import sqlite3
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Any
 
 import pytest
 
+from headworks.streams.client.connect import connect
+from headworks.streams.log.record_batch import Record
 from support.cli import Site, site
 from support.ports import free_port
 from support.waiting import wait_for
@@ -21,6 +25,12 @@ stages:
     command: [sh, pass.sh]
     env: {{WORD: Ann}}
     to: ["sqlite:copy.db?table=t", "postgresql://writer:${{secret:db}}@127.0.0.1:{port}/plant?table=t"]
+"""
+COUNTING = """
+topics:
+  raw: {partitions: 1}
+stages:
+  count: {from: raw, sql: "select count(*) as n from records", window: 1h, to: counts}
 """
 
 
@@ -42,6 +52,12 @@ def here() -> Iterator[Site]:
         yield place
 
 
+def metrics_of(text: str, stage: str, target: str) -> dict[str, float]:
+    """Those of one target, by the end of their names."""
+    labels = re.escape(f'{{instance="main/{stage}",target="{target}"}}')
+    return {name: float(value) for name, value in re.findall(rf"headworks_stage_(\w+){labels} (\S+)", text)}
+
+
 def test_a_target_that_was_never_reached_is_reported_and_delays_no_other(here: Site) -> None:
     def away() -> list[dict[str, Any]]:
         targets = here.hw("topic", "lag", "--over", "0", "--json").good().json["stages"]
@@ -50,11 +66,20 @@ def test_a_target_that_was_never_reached_is_reported_and_delays_no_other(here: S
     (target,) = wait_for(away, "the report")
     assert target["stage"] == "main/copy" and "cannot reach" in target["problem"] and target["since"]
     said = {words: here.hw(*words.split()).out for words in ("metrics", "topic lag --over 0", "graph", "logs")}
-    labels = f'{{instance="main/copy",target="{target["target"]}"}}'
-    assert f"headworks_stage_up{labels} 0" in said["metrics"]
-    assert f"headworks_stage_oldest_waiting_seconds{labels} 0\n" not in said["metrics"]
+    metrics = metrics_of(said["metrics"], "copy", target["target"])
+    assert metrics["up"] == metrics["delivered_records_total"] == 0
+    assert metrics["waiting_records"] >= 2  # the marker of their transaction has an offset, too
+    assert 0 < metrics["oldest_waiting_seconds"] < time.time() - target["since"] + 1
     assert "cannot reach" in said["topic lag --over 0"] and target["target"] in said["graph"]
     assert not any("hunter2" in text for text in said.values())
+
+
+@pytest.mark.parametrize("command", ["ps", "why"])
+def test_the_lag_and_its_reason_are_shown(here: Site, command: str) -> None:
+    wait_for(lambda: "waiting" in here.units()["copy"]["backlog"], "the report")
+    said = here.hw(command, "copy").out
+    assert re.search(r"\d records waiting for postgresql\S+, the oldest since \d\d:\d\d; .*cannot reach", said), said
+    assert "waiting for sqlite" not in said and "hunter2" not in said
 
 
 def test_a_table_and_a_program_are_tried_from_any_folder(here: Site) -> None:
@@ -75,3 +100,30 @@ def test_the_limits_of_the_broker_are_shown(here: Site) -> None:
 def test_a_stage_that_is_stopped_is_not_reported_as_connected(here: Site) -> None:
     here.hw("stop", "orders").good()
     assert 'headworks_stage_up{instance="main/orders"' not in here.hw("metrics").out
+
+
+def test_dead_late_and_lost_records_have_a_metric_each() -> None:
+    def at(*hours: float) -> list[Record]:
+        return [Record(b"", b"{}", (), int(hour * 3_600_000)) for hour in hours]
+
+    def counts() -> list[float]:
+        metrics = metrics_of(place.hw("metrics").out, "count", "counts")
+        return [metrics[f"{kind}_records_total"] for kind in ("dead", "late", "lost", "delivered")]
+
+    with site() as place:
+        place.up(COUNTING)
+        with connect(place.hw("status", "--json").json["bootstrap"]) as client:
+            producer, now = client.producer(), time.time() / 3600
+            wait_for(lambda: any(client.committed(group) for group in client.list_groups()), "the first position")
+            place.hw("stop", "count").good()
+            takes_future = {"message.timestamp.after.max.ms": str(72 * 3_600_000)}
+            client.change_configs("raw", takes_future)
+            client.create_topic("raw.dlq", 1, takes_future)
+            producer.append("raw", at(now) * 3)
+            client.delete_records([("raw", 0)])
+            producer.append("raw", at(now - 2) * 4 + at(now, now + 48))
+            place.hw("start", "count").good()
+            wait_for(lambda: counts()[3], "the first window")
+            producer.append("raw", at(now - 2) * 2)
+            wait_for(lambda: sum(counts()) >= 10, "the late records")
+        assert counts() == [1, 2, 3, 4]

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from headworks.errors import Conflict
 from headworks.streams.client.embedded import EmbeddedClient
-from headworks.streams.client.interface import GroupReader
+from headworks.streams.client.interface import END, GroupReader
 from headworks.streams.log.record_batch import Record
 from headworks.unit.handover import HandoverReader
 from support.inside import Inside
@@ -48,3 +49,30 @@ def test_a_replaced_member_gets_no_records_with_its_refused_commit(client: Embed
 def test_the_other_release_does_not_get_what_was_handled_just_before_a_handover(client: EmbeddedClient) -> None:
     with HandoverReader("g", lambda: client.consumer("g", ["raw"]), lambda one: one.record.value == b"b") as member:
         assert (read(member), read(member), committed(client)) == ([b"a"], [], [1])
+
+
+def test_an_idle_member_does_not_commit_the_same_offset_again(client: EmbeddedClient) -> None:
+    def stored() -> int:
+        name = "__consumer_offsets"
+        places = [(name, one.number) for one in client.topics([name])[name].partitions]
+        return sum(client.offsets(places, END).values())
+
+    with client.consumer("g", ["raw"]) as member:
+        assert (read(member), read(member, commit=True)) == ([b"a", b"b"], [])
+        before = stored()
+        assert (read(member, commit=True), stored()) == ([], before)
+
+
+def test_a_member_that_may_hand_over_commits_with_its_read(client: EmbeddedClient) -> None:
+    with HandoverReader("g", lambda: client.consumer("g", ["raw"]), lambda _: False) as member:
+        assert (read(member), read(member, commit=True), committed(client)) == ([b"a", b"b"], [], [2])
+
+
+def test_a_handover_does_not_commit_what_a_failed_transaction_has_read(client: EmbeddedClient) -> None:
+    with HandoverReader("g", lambda: client.consumer("g", ["raw"]), lambda one: one.record.value == b"b") as member:
+        fenced = client.transactions("t")
+        client.transactions("t")
+        assert read(member) == [b"a"]
+        with pytest.raises(Conflict):
+            member.commit_with(fenced)
+        assert (read(member), committed(client)) == ([], [])

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from headworks.streams.broker.coordinator.transaction import EPOCH_MAX, Transaction
+from headworks.streams.broker.transaction_coordinator import TransactionCoordinator
 from headworks.streams.protocol import error_codes
 from headworks.streams.protocol.api import TopicPartitions
 from headworks.streams.protocol.transactions import AddPartitionsToTxn, InitProducerId
@@ -57,3 +58,21 @@ def test_a_producer_that_timed_out_in_its_last_epoch_needs_a_new_id() -> None:
     transaction.fence(may_return=True)
     assert transaction.may_init(7, EPOCH_MAX, 1000) == error_codes.NONE
     assert not transaction.init(7, EPOCH_MAX, 1000, now_ms=0)
+
+
+def test_a_producer_stays_fenced_when_the_broker_ends_before_its_successor_has_an_epoch(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = InitProducerId.Request(transaction="t", timeout_ms=60_000)
+    unavailable = InitProducerId.Response(error=error_codes.CONCURRENT_TRANSACTIONS)
+    with Inside(tmp_path) as inside, inside.cluster() as cluster, monkeypatch.context() as patch:
+        cluster.create_topic("orders", 1, {})
+        old = cluster.ask(InitProducerId, first)
+        ids = {"transaction": "t", "producer_id": old.producer_id, "producer_epoch": old.producer_epoch}
+        topics = [TopicPartitions(name="orders", partitions=[0])]
+        cluster.ask(AddPartitionsToTxn, AddPartitionsToTxn.Request(**ids, topics=topics))
+        patch.setattr(TransactionCoordinator, "_init", lambda _, pending, __: pending.answer(unavailable))
+        assert cluster.ask(InitProducerId, first) == unavailable
+    with Inside(tmp_path) as inside, inside.cluster() as cluster:
+        again = InitProducerId.Request(**ids, timeout_ms=60_000)
+        assert cluster.ask(InitProducerId, again).error == error_codes.PRODUCER_FENCED

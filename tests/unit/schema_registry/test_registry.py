@@ -114,3 +114,24 @@ def test_a_transitive_level_compares_with_all_versions(level: str) -> None:
     topic.register("orders", record({**pieces, "default": 1}))
     problems = topic.registry.conflicts("orders", topic.registry.schema(record(pieces)), [1, 2])
     assert ["version 1" in one for one in problems] == ([] if level == "BACKWARD" else [True])
+
+
+def test_the_id_of_a_schema_that_was_removed_for_good_is_not_given_again_after_compaction() -> None:
+    topic = Topic()
+    id = topic.register("a", asked({"type": "string"}))
+    for for_good in (False, True):
+        topic.store(topic.registry.remove("a", [1], for_good=for_good))
+    topic.registry = topic.read_again()
+    assert topic.register("b", asked({"type": "number"})) > id
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "allowed"), [("int", "long", ["NONE", "BACKWARD"]), ("long", "int", ["NONE", "FORWARD"])]
+)
+@pytest.mark.parametrize("level", ["NONE", "BACKWARD", "FORWARD", "FULL"])
+def test_each_level_checks_its_directions(level: str, old: str, new: str, allowed: list[str]) -> None:
+    topic = Topic()
+    topic.store(topic.registry.choose_level("a", level))
+    topic.register("a", asked(old, kind="AVRO"))
+    problems = topic.registry.conflicts("a", topic.registry.schema(asked(new, kind="AVRO")), [1])
+    assert (not problems) == (level in allowed)

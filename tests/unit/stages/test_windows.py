@@ -127,3 +127,12 @@ def test_S9_the_means_of_a_minute_need_less_than_a_tenth_of_the_bytes() -> None:
         query.add(0, Record(None, value, (), 0))
     ((mean,), count) = query.close(0, 0)
     assert count == 60 and 10 * len(mean.value or b"") < sum(map(len, readings))
+
+
+def test_the_slowest_of_several_partitions_with_a_backlog_decides() -> None:
+    windows = Windows(1000, 0, {})
+    windows.add(0, 0, 500)
+    windows.add(1, 0, 5500)
+    assert windows.complete({0: True, 1: True}, 0) == []
+    windows.add(0, 1, 1500)
+    assert windows.complete({0: True, 1: True}, 0) == [0]

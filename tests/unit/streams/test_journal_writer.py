@@ -58,8 +58,7 @@ def test_what_can_never_be_written_keeps_nothing_else_waiting() -> None:
 def test_too_many_that_wait_are_lost() -> None:
     disk = _Disk(Unavailable("full"))
     writer = JournalWriter(disk.write, waiting_max=2)
-    for number in range(5):
-        writer.put(number)
+    assert [writer.put(number) for number in range(5)] == [True, True, False, False, False]
     writer.close()
     writer.close()
     assert disk.kept == [0, 1]
@@ -165,3 +164,20 @@ def test_what_was_written_before_the_disk_was_full_is_reported(monkeypatch: pyte
 
     asyncio.run(asyncio.wait_for(test(), 60))
     assert disk.kept == shown == [1, 2, 3]
+
+
+def test_callers_wait_for_the_disk_again_once_it_has_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(journal_writer, "RETRY_S", 0.01)
+    disk = _Disk(Unavailable("full"))
+
+    async def test() -> None:
+        writer = JournalWriter(disk.write)
+        running = asyncio.create_task(writer.run())
+        writer.put(1)
+        await writer.written()
+        writer.put(2)
+        await writer.written(or_trouble=True)
+        assert disk.kept == [1, 2]
+        running.cancel()
+
+    asyncio.run(asyncio.wait_for(test(), 60))

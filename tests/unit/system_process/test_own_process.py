@@ -85,3 +85,29 @@ async def test_nothing_is_restarted_during_a_shutdown(tmp_path: Path, monkeypatc
     one.connection.leaving = True
     assert await one.process._turn() is None
     assert one.started == ["@console#1"]
+
+
+@asynchronous
+async def test_only_an_end_that_was_not_asked_for_is_a_crash(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    one = _Supervised(tmp_path, monkeypatch)
+    one.connection.boot = SimpleNamespace(call=lambda *_, **__: asyncio.sleep(0))
+    await one.process._turn()
+    await one.process.stop()
+    await one.wait_after_a_run_of(1.0)
+    assert one.process.crashed_at < 0
+    started_at = one.now
+    await one.wait_after_a_run_of(1.0)
+    assert one.process.crashed_at == started_at + 1.0
+
+
+@asynchronous
+async def test_a_start_that_failed_is_tried_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def fail(*_: object) -> None:
+        raise OSError("the disk is full")
+
+    one = _Supervised(tmp_path, monkeypatch)
+    with monkeypatch.context() as patch, pytest.raises(OSError, match="full"):
+        patch.setattr(own_process, "start", fail)
+        await one.process._turn()
+    await one.process._turn()
+    assert one.started == ["@console#2"]
