@@ -31,6 +31,7 @@ USUAL_S = 10.0
 STALLED_S = 30.0  # a step that takes longer is reported
 BACKOFF_S, BACKOFF_S_MAX = 0.5, 30.0
 SMALL_RECORDS_MAX, SMALL_BYTES_MAX = 500, 128 * 1024  # a source with a backlog returns more at once
+SLOW_S = 20.0  # after a longer write the next ones have fewer records: Kafka aborts a transaction after a minute
 NOTHING = Backlog(0)
 log = logging.getLogger("headworks")
 
@@ -60,6 +61,7 @@ class Delivery:
         self._busy_since: float | None = None  # None between two attempts
         self._is_resumed = False  # source and target agree on the position
         self._buried: set[tuple[int, int]] = set()  # of the present batch, parts of which may be repeated
+        self._records_max = float("inf")  # of one write
         self._storing_node = StoringNode()
         self.progress = Progress()
         self.delay_s = self._target.delay_s + USUAL_S  # records that wait longer are notable
@@ -157,7 +159,8 @@ class Delivery:
 
     def _deliver_all(self, batches: Sequence[Batch]) -> None:
         """In one transaction if the target can do that, and takes all records."""
-        if len(batches) > 1 and self._target.takes_several:
+        fits = sum([len(batch.records) for batch in batches]) <= self._records_max
+        if len(batches) > 1 and self._target.takes_several and fits:
             with suppress(Refused):
                 self._write(batches)
                 return
@@ -172,15 +175,25 @@ class Delivery:
                 self._bury(batch, number, reason)
             records += result.records
             count += len(batch.records) - len(result.failed)
+        began_at = time.monotonic()
         try:
             self._target.write(records, {batch.partition: batch.following for batch in batches})
         except Refused:
             self._reopen()
             raise
+        finally:
+            if (took_s := time.monotonic() - began_at) > SLOW_S:
+                self._records_max = max(1.0, count / 4)
+        if took_s < SLOW_S / 4 and 2 * count >= self._records_max - 1:
+            self._records_max *= 2
         self._tell(delivered=self.progress.delivered + count)
 
     def _deliver(self, batch: Batch) -> None:
         """Write a batch, or what can be written of it."""
+        if len(batch.records) > self._records_max:
+            for half in halves(batch):
+                self._deliver(half)
+            return
         try:
             self._write([batch])
         except Refused as error:

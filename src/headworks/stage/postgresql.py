@@ -21,6 +21,7 @@ from headworks.streams.record_sql import seconds_of
 
 CONNECT_S = 5
 ANSWER_MS = 30_000  # after so long without a sign of the server the connection counts as broken
+PROBE_S = 10  # without probes that time does not run while we wait for an answer
 LOCK_MS = 5000  # so long a new process waits for a transaction of its predecessor
 NUMBERS = ("smallint", "integer", "bigint", "numeric", "real", "double precision")
 
@@ -35,6 +36,17 @@ OF_A_RECORD = (
 )
 NOT_LET_IN = (errors.InvalidPassword, errors.InvalidAuthorizationSpecification, errors.InsufficientPrivilege)
 _LOCK = "select pg_advisory_xact_lock(%s::integer, number) from unnest(%s::integer[]) number"
+_WRITERS = """
+select virtualtransaction from pg_locks, pg_class source
+where source.oid = to_regclass(%s) and mode = 'RowExclusiveLock'
+and database = (select oid from pg_database where datname = current_database())
+and (relkind = 'v' or relation = source.oid or relation in (select relid from pg_partition_tree(source.oid))
+    or relation in (select objid from pg_depend where classid = 'pg_class'::regclass and refobjid = source.oid))
+"""
+_OPEN_AT_PRIMARY = """
+select id::text from txid_snapshot_xmin(txid_current_snapshot()) oldest,
+generate_series(oldest, oldest + age(mod(oldest, 4294967296)::text::xid) - 1) id where txid_status(id) = 'in progress'
+"""
 _END_HOLDERS = """
 select pg_terminate_backend(pid) from pg_locks join pg_stat_activity using (pid)
 where locktype = 'advisory' and granted and objsubid = 2 and classid::bigint = %s and objid::bigint = any(%s::bigint[])
@@ -77,6 +89,8 @@ class PostgresqlDatabase:
                     self._url,
                     connect_timeout=CONNECT_S,
                     tcp_user_timeout=ANSWER_MS,
+                    keepalives_idle=PROBE_S,
+                    keepalives_interval=PROBE_S,
                     prepare_threshold=None,  # prepared statements do not survive a pool
                     application_name="headworks",
                     client_encoding=None if "client_encoding=" in self._url else "utf8",
@@ -157,12 +171,13 @@ class PostgresqlDatabase:
         return as_bytes(value) if type == "bytea" else as_text(value)
 
     def writers(self, table: str) -> set[str]:
-        """See `Database`. An insert locks its table before it takes a number."""
-        found = self.select(
-            "select virtualtransaction from pg_locks where mode = 'RowExclusiveLock' and (relation = to_regclass(%s)"
-            " or relation in (select relid from pg_partition_tree(to_regclass(%s))))",
-            (".".join(map(quoted, table.split("."))),) * 2,
-        )
+        """See `Database`. Who takes a number has locked the table or its sequence. For a view each writer of the
+        database counts, and on a standby, which has none of these locks, each open transaction of the primary.
+        """
+        if self.select("select pg_is_in_recovery()") == [(True,)]:
+            found = self.select(_OPEN_AT_PRIMARY)
+        else:
+            found = self.select(_WRITERS, (".".join(map(quoted, table.split("."))),))
         return {name for (name,) in found}
 
     def commit(self) -> None:

@@ -151,11 +151,13 @@ class TableTarget:
                 table = table_name(database, self._table)
                 statement = f"insert into {table} ({told}) {database.overriding} values ({values})"
                 database.insert(statement, [list(fields.values()) for fields in rows])
-            where = f"where stage = {mark} and partition = {mark} and epoch = {mark}"
+            where = f"where stage = {mark} and partition = {mark} and epoch = {mark} and position = {mark}"
             moved = f"update {POSITIONS} set position = {mark}, note = {mark} {where}"
             for number, one in places.items():
-                if not database.execute(moved, (*one, self._group, number, self._epochs[number])):
-                    raise Conflict(f"cannot write to {self._table}: a newer process of this stage does")
+                before = self.written.get(number, Position(-1)).offset  # a connection to a pool outlives a failover
+                if not database.execute(moved, (*one, self._group, number, self._epochs[number], before)):
+                    reason = "a newer process of this stage does, or the database has lost its last commits"
+                    raise Conflict(f"cannot write to {self._table}: {reason}")
             database.commit()
             self.written |= places
         except Error:
