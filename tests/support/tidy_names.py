@@ -195,14 +195,13 @@ def _imported_modules(text: str, all_sources: Sources) -> Iterator[str]:
 
 
 def old_terms(all_sources: Sources) -> Iterator[str]:
-    """No public module, class, function or method has one of the names that standard terms have replaced."""
+    """No module, class, function or method, private or not, has one of the names that standard terms have replaced."""
     for path, text in all_sources.items():
         tree = ast.parse(text)
         names = {Path(path).stem, Path(path).parent.name}
-        for node in [tree, *(node for node in tree.body if isinstance(node, ast.ClassDef))]:
-            names |= {
-                one.name for one in node.body if isinstance(one, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef)
-            }
+        for node in ast.walk(tree):
+            if isinstance(node, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
+                names.add(node.name.lstrip("_"))
         for name in sorted(names):
             if term := OLD_TERMS.get(name):
                 yield f"{path}:{name}: call it by what it does; the usual term is {term}"

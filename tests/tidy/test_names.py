@@ -70,6 +70,7 @@ BAD: dict[str, tuple[Callable[[Sources], Iterator[str]], Sources]] = {
     "one user": (lonely, {"p/a.py": "x = 1\n", "p/b.py": "from p.a import x\n"}),
     "a module for tests only": (unused, {"p/a.py": "x = 1\n", "p/__init__.py": ""}),
     "an old module": (old_terms, {"p/deeds.py": "x = 1\n"}),
+    "an old private name": (old_terms, {"p/a.py": "def a():\n    def _tell(): pass\n"}),
     "an old method": (old_terms, {"p/a.py": "class A:\n    def settle(self): pass\n"}),
     "an actor without a name": (vague_actors, {"p/a.py": '"""Whoever speaks slowly waits."""\n'}),
 }

@@ -64,7 +64,7 @@ class Handover:
 
     def last_offsets(self, topic: str) -> dict[int, int]:
         """How far a topic has to be read before it is left. Our own offsets say `leaving` already."""
-        self._look()
+        self._refresh_wiring()
         found = [self._notes(group).get(topic, {}) for group in self._wiring]
         for group, own in zip(self._wiring, found, strict=True):
             if self._wiring[group] != topic and any(one.kind == HERE for one in own.values()) and group != self._group:
@@ -130,7 +130,7 @@ class Handover:
 
     def join(self, id: str) -> tuple[dict[int, int], Start]:
         """Where the stage begins in its source, which has this id: by partition, and in the other partitions."""
-        self._look()
+        self._refresh_wiring()
         found = {group: self._settled(group) for group in self._wiring}
         before, after = self._before(), self._after()
         has_moved = any(_of(own, LEFT) for group in (self._group, *after) for own in found[group].values())
@@ -173,7 +173,7 @@ class Handover:
 
     # --- the chain
 
-    def _look(self) -> None:
+    def _refresh_wiring(self) -> None:
         self._wiring = self._about.wiring() or {self._group: self._topic}
         if self._wiring.get(self._group) != self._topic:
             raise Unavailable("this stage was changed again: its next process continues")

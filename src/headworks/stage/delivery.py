@@ -100,7 +100,7 @@ class Delivery:
             self._leave(former)
         self._resume(self._target.open(self._source.name, self._source.open()))
         self._is_resumed = True
-        self._look(at_once=True)
+        self._measure_backlog(at_once=True)
 
     def _leave(self, former: FormerSource) -> None:
         """Pass on the last records of what this stage has read until now."""
@@ -142,9 +142,9 @@ class Delivery:
             self._places |= {batch.partition: batch.following for batch in batches}
         self._write_due()
         if self.progress.problem:
-            self._tell(problem="")
+            self._update_progress(problem="")
             log.info("%s: it works again", self.name)
-        self._look()
+        self._measure_backlog()
         return batches
 
     def _throttle(self, moved: Sequence[Batch], over: threading.Event) -> None:
@@ -186,7 +186,7 @@ class Delivery:
                 self._records_max = max(1.0, count / 4)
         if took_s < SLOW_S / 4 and 2 * count >= self._records_max - 1:
             self._records_max *= 2
-        self._tell(delivered=self.progress.delivered + count)
+        self._update_progress(delivered=self.progress.delivered + count)
 
     def _deliver(self, batch: Batch) -> None:
         """Write a batch, or what can be written of it."""
@@ -235,19 +235,19 @@ class Delivery:
             return
         self._source.bury(batch.partition, record, reason)
         self._buried.add((batch.partition, record.offset))
-        self._tell(dead=self.progress.dead + 1)
+        self._update_progress(dead=self.progress.dead + 1)
         place = f"{self._source.name}-{batch.partition}"
         log.error("the record %s of %s is a dead letter: %s", record.offset, place, reason)
 
     # --- what people see
 
-    def _look(self, *, at_once: bool = False) -> None:
+    def _measure_backlog(self, *, at_once: bool = False) -> None:
         """Find out now and then what waits."""
         now = time.monotonic()
         if at_once or now - self._looked_at > LOOK_S:
             self._looked_at = now
             self._source.keep(self._target.written)
-            self._tell(waiting=self._source.backlog(self._target.written), lost=self._source.lost)
+            self._update_progress(waiting=self._source.backlog(self._target.written), lost=self._source.lost)
             if not at_once and self._source.open() != list(self._places):
                 raise Unavailable(f"{self._source.name} has other partitions now")
 
@@ -262,9 +262,9 @@ class Delivery:
             if self._is_resumed:
                 self._source.keep(self._target.written)
             waiting = self._source.backlog(self._target.written or self._source.resume({}))
-        self._tell(problem=problem, waiting=waiting, lost=self._source.lost)
+        self._update_progress(problem=problem, waiting=waiting, lost=self._source.lost)
 
-    def _tell(self, **changed: object) -> None:
+    def _update_progress(self, **changed: object) -> None:
         self.progress = replace(self.progress, **changed)  # type: ignore[arg-type]
 
     def _close(self) -> None:

@@ -63,7 +63,7 @@ class ParquetTarget:
     def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
         """See `Target`."""
         self.close()
-        with self._told():
+        with self._translated_errors():
             self._folder.mkdir(parents=True, exist_ok=True)
             self._lock = os.open(self._folder / f".{self._name}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -120,7 +120,7 @@ class ParquetTarget:
         """Write the hidden file."""
         last = pa.BufferOutputStream()
         pq.write_table(schema.empty_table(), last)
-        with self._told():
+        with self._translated_errors():
             files.replace(self._last, last.getvalue().to_pybytes(), durable=True, mode=0o666)
         self._stored = dict(self._places)
 
@@ -131,7 +131,7 @@ class ParquetTarget:
         told = {POSITIONS: json.dumps(self._places), NUMBER: str(self._number + 1)}
         table = pa.table({name: one for name, one in made.items() if one is not None}, metadata=told)
         new = self._folder / f".{self._name}.new"
-        with self._told(), files.creating(self._path(self._number + 1), mode=0o666, new=new) as file:
+        with self._translated_errors(), files.creating(self._path(self._number + 1), mode=0o666, new=new) as file:
             pq.write_table(table, file, compression="zstd")
         self._store(table.schema)
         self._number += 1
@@ -149,7 +149,7 @@ class ParquetTarget:
             self._lock, self._rows, self._bytes = -1, [], 0
 
     @contextmanager
-    def _told(self) -> Iterator[None]:
+    def _translated_errors(self) -> Iterator[None]:
         """Errors of the file system as ours."""
         try:
             yield

@@ -70,8 +70,8 @@ class PluginTransform:
                     made += list(_records_of(answer, record))
             except (Exception, SystemExit) as error:
                 if _is_of_machine(error):
-                    raise Unavailable(f"the plugin `{name}` cannot work now: {_told(error)}") from error
-                failed[number] = f"the plugin `{name}` failed: {_told(error)}"
+                    raise Unavailable(f"the plugin `{name}` cannot work now: {_error_text(error)}") from error
+                failed[number] = f"the plugin `{name}` failed: {_error_text(error)}"
         return Result(made, failed)
 
     def _check_installed(self) -> None:
@@ -113,7 +113,7 @@ def load(plugin: plugins.InstalledPlugin) -> Callable[..., Any]:
         if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError("a plugin cannot be `async`")
     except (Exception, SystemExit) as error:
-        told = f"cannot load the plugin `{plugin.name}` of {plugin.package} {plugin.version}: {_told(error)}"
+        told = f"cannot load the plugin `{plugin.name}` of {plugin.package} {plugin.version}: {_error_text(error)}"
         raise Refused(told, hint=f"its entry point names {plugin.function}", code="broken_plugin") from None
     return function
 
@@ -145,7 +145,7 @@ def _records_of(answer: Any, given: Record) -> Iterator[Record]:
         )
 
 
-def _told(error: BaseException) -> str:
+def _error_text(error: BaseException) -> str:
     return f"{type(error).__name__}: {error}"[:REASON_CHARS_MAX]
 
 

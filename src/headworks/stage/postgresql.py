@@ -84,7 +84,7 @@ class PostgresqlDatabase:
     def connect(self) -> None:
         """See `Database`."""
         if self._made is None:
-            with self._told():
+            with self._translated_errors():
                 self._made = psycopg.connect(
                     self._url,
                     connect_timeout=CONNECT_S,
@@ -105,7 +105,7 @@ class PostgresqlDatabase:
     def lock(self, group: str, partitions: Iterable[int], *, take_over: bool = False) -> None:
         """See `Database`. Each transaction of a stage holds advisory locks, by which a successor finds its session."""
         keys = (zlib.crc32(group.encode()) >> 1, sorted(partitions))
-        with self._told():
+        with self._translated_errors():
             if not take_over:
                 self._open.execute(_LOCK, keys)
             elif not self._lock_in_time(keys):
@@ -125,17 +125,17 @@ class PostgresqlDatabase:
 
     def execute(self, statement: str, values: Sequence[Any] = ()) -> int:
         """See `Database`."""
-        with self._told():
+        with self._translated_errors():
             return self._open.execute(statement.encode(), values).rowcount
 
     def insert(self, statement: str, rows: Iterable[Sequence[Any]]) -> None:
         """See `Database`."""
-        with self._told(), self._open.cursor() as cursor:
+        with self._translated_errors(), self._open.cursor() as cursor:
             cursor.executemany(statement.encode(), rows)
 
     def select(self, statement: str, values: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
         """See `Database`."""
-        with self._told():
+        with self._translated_errors():
             return self._open.execute(statement.encode(), values).fetchall()
 
     def rows(self, table: str, by: str, where: str, values: Sequence[Any]) -> Iterator[tuple[Any, bytes]]:
@@ -143,7 +143,7 @@ class PostgresqlDatabase:
         self.execute("set local bytea_output = hex")
         chosen = f"select * from {table} {where}"  # first: without an index each row of the table would become JSON
         statement = f"select {by}, row_to_json(found.*)::text from ({chosen}) found order by 1"
-        with self._told(), self._open.cursor() as cursor:
+        with self._translated_errors(), self._open.cursor() as cursor:
             for number, row in cursor.stream(statement.encode(), values):
                 yield number, row.encode()
 
@@ -182,7 +182,7 @@ class PostgresqlDatabase:
 
     def commit(self) -> None:
         """See `Database`."""
-        with self._told():
+        with self._translated_errors():
             self._open.commit()
 
     def close(self) -> None:
@@ -193,7 +193,7 @@ class PostgresqlDatabase:
         self._made = None
 
     @contextmanager
-    def _told(self) -> Iterator[None]:
+    def _translated_errors(self) -> Iterator[None]:
         """Errors of PostgreSQL as ours."""
         try:
             yield

@@ -44,7 +44,7 @@ class SqliteDatabase:
             self._check_file()
             return
         path = Path(self._path).absolute()
-        with self._told():
+        with self._translated_errors():
             if not self._only_reads:
                 path.parent.mkdir(parents=True, exist_ok=True)
             uri = f"{path.as_uri()}?mode={'ro' if self._only_reads else 'rwc'}"
@@ -87,22 +87,22 @@ class SqliteDatabase:
 
     def execute(self, statement: str, values: Sequence[Any] = ()) -> int:
         """See `Database`."""
-        with self._told():
+        with self._translated_errors():
             return self._open.execute(statement, values).rowcount
 
     def insert(self, statement: str, rows: Iterable[Sequence[Any]]) -> None:
         """See `Database`."""
-        with self._told():
+        with self._translated_errors():
             self._open.executemany(statement, rows)
 
     def select(self, statement: str, values: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
         """See `Database`."""
-        with self._told():
+        with self._translated_errors():
             return self._open.execute(statement, values).fetchall()
 
     def rows(self, table: str, by: str, where: str, values: Sequence[Any]) -> Iterator[tuple[Any, bytes]]:
         """See `Database`."""
-        with self._told():
+        with self._translated_errors():
             cursor = self._open.execute(
                 f"select {by}, found.* from (select * from {table} {where}) found order by 1", values
             )
@@ -129,7 +129,7 @@ class SqliteDatabase:
 
     def commit(self) -> None:
         """See `Database`."""
-        with self._told():
+        with self._translated_errors():
             if self._made is not None and self._made.in_transaction:
                 self._check_file()
                 self._made.execute("commit")
@@ -144,7 +144,7 @@ class SqliteDatabase:
 
     def _complete_moved(self, made: sqlite3.Connection) -> None:
         """The newest rows are in the log, which has kept its name. They belong in the old file, and in no new one."""
-        with self._told():
+        with self._translated_errors():
             made.rollback()
             ((is_busy, _, _),) = made.execute("pragma wal_checkpoint(full)")
             if is_busy:
@@ -153,7 +153,7 @@ class SqliteDatabase:
                 Path(self._path + end).unlink(missing_ok=True)
 
     @contextmanager
-    def _told(self) -> Iterator[None]:
+    def _translated_errors(self) -> Iterator[None]:
         """Errors of SQLite as ours."""
         try:
             yield

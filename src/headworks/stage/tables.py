@@ -135,7 +135,7 @@ class TableTarget:
             if offset >= 0:
                 found[number] = Position(offset, note)
         database.commit()
-        self._look()
+        self._inspect_table()
         database.commit()
         self.written = found
         return found
@@ -209,7 +209,7 @@ class TableTarget:
             self._names[fields] = self._database.naming.columns(fields, self._columns)
         return self._names[fields]
 
-    def _look(self) -> None:
+    def _inspect_table(self) -> None:
         """Find out how the table is."""
         mark = self._database.mark
         self._columns, self._names = self._database.columns(self._table), {}
@@ -241,7 +241,7 @@ class TableTarget:
             raise Conflict(error.message) from error
         noted = f"insert into {POSITIONS} values ({mark}, {OWN_TABLE}, 0, {mark}, 0) on conflict do nothing"
         database.execute(noted, (self._group, self._table))
-        self._look()
+        self._inspect_table()
 
     def _add(self, missing: Mapping[str, str]) -> None:
         """Add columns to a table that we have created."""
@@ -255,7 +255,7 @@ class TableTarget:
             raise Refused(f"cannot add {len(missing)} columns to {self._table}: it would have more than {COLUMNS_MAX}")
         for statement in statements:
             database.execute(statement)
-        self._look()
+        self._inspect_table()
 
     def close(self) -> None:
         """See `Target`."""

@@ -35,14 +35,14 @@ BEGINNING = -1  # instead of an offset: the oldest record that is there
 def id_of(client: KafkaClient, name: str) -> tuple[str, int]:
     """The id of a topic, which is empty in old clusters, and how many partitions it has."""
 
-    def look() -> tuple[str, int]:
+    def describe() -> tuple[str, int]:
         try:
             topic = client.topics([name])[name]
         except NotFound as error:  # it may be about to be created
             raise Unavailable(error.message, hint=error.hint) from error
         return short_id(topic.id), len(topic.partitions)
 
-    return client.persist(look)
+    return client.persist(describe)
 
 
 class TopicSource:

@@ -77,7 +77,7 @@ class WindowDelivery(Delivery):
             hint = "choose a shorter `window:`, or count in two steps: by minute, then by day"
             raise Conflict(f"the open windows have more than {RECORDS_MAX:,} records", hint=hint)
         self._came_at = time.monotonic()
-        self._tell(late=self._windows.late)
+        self._update_progress(late=self._windows.late)
 
     def _write_due(self) -> None:
         """Close complete windows."""
@@ -101,4 +101,4 @@ class WindowDelivery(Delivery):
         except Refused as error:  # there is no single record to put aside
             raise Conflict(error.message, hint=error.hint) from error
         self._records -= count
-        self._tell(delivered=self.progress.delivered + count)
+        self._update_progress(delivered=self.progress.delivered + count)

@@ -118,7 +118,6 @@ def test_dead_late_and_lost_records_have_a_metric_each() -> None:
             place.hw("stop", "count").good()
             takes_future = {"message.timestamp.after.max.ms": str(72 * 3_600_000)}
             client.change_configs("raw", takes_future)
-            client.create_topic("raw.dlq", 1, takes_future)
             producer.append("raw", at(now) * 3)
             client.delete_records([("raw", 0)])
             producer.append("raw", at(now - 2) * 4 + at(now, now + 48))

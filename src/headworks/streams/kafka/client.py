@@ -338,22 +338,22 @@ class ClusterClient:
     def list_members(self, group: str) -> list[tuple[str, str]]:
         """See `KafkaClient`."""
 
-        def look() -> list[tuple[str, str]]:
+        def attempt() -> list[tuple[str, str]]:
             answer = self._admin.describe_consumer_groups([group], request_timeout=ANSWER_S)[group]
             return [(one.client_id, one.host) for one in self._result(answer, f"look at the group {group}").members]
 
-        return self.persist(look)
+        return self.persist(attempt)
 
     def count_all_members(self, names: Sequence[str]) -> dict[str, int]:
         """See `KafkaClient`."""
 
-        def look() -> dict[str, int]:
+        def attempt() -> dict[str, int]:
             answers = self._admin.describe_consumer_groups(list(names), request_timeout=ANSWER_S) if names else {}
             return {
                 name: len(self._result(answer, f"look at the group {name}").members) for name, answer in answers.items()
             }
 
-        return self.persist(look)
+        return self.persist(attempt)
 
     def _reach_coordinators(self, names: Sequence[str]) -> None:
         """Unavailable unless the nodes that keep these groups serve them. It comes before each request for offsets: the
@@ -367,7 +367,7 @@ class ClusterClient:
     def offsets_of_groups(self, names: Sequence[str]) -> dict[str, dict[TopicPartition, int]]:
         """See `KafkaClient`. librdkafka asks for one group at a time, but does not wait in between."""
 
-        def look() -> dict[str, dict[TopicPartition, int]]:
+        def attempt() -> dict[str, dict[TopicPartition, int]]:
             self._reach_coordinators(names)
             answers = {
                 name: self._admin.list_consumer_group_offsets(
@@ -381,7 +381,7 @@ class ClusterClient:
                 for name, answer in found.items()
             }
 
-        return self.persist(look)
+        return self.persist(attempt)
 
     def offsets_and_lost(
         self, group: str, places: Sequence[TopicPartition] | None = None
@@ -397,7 +397,7 @@ class ClusterClient:
             return {}
         named = None if places is None else [Place(*place) for place in places]
 
-        def look() -> dict[TopicPartition, OffsetAndMetadata]:
+        def attempt() -> dict[TopicPartition, OffsetAndMetadata]:
             self._reach_coordinators([group])
             asked = [ConsumerGroupTopicPartitions(group, named)]
             answers = self._admin.list_consumer_group_offsets(
@@ -411,7 +411,7 @@ class ClusterClient:
             there = (one for one in found if one.offset >= 0)
             return {(one.topic, one.partition): OffsetAndMetadata(one.offset, one.metadata or "") for one in there}
 
-        return self.persist(look)
+        return self.persist(attempt)
 
     def commit_offsets(self, group: str, places: Mapping[TopicPartition, int], metadata: str = "") -> None:
         """See `KafkaClient`."""

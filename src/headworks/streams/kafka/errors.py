@@ -49,7 +49,7 @@ def ours(error: KafkaError, what: str, away: str = "") -> Error:
     code = error.code()
     if code >= 0 or code == -1:
         try:
-            errors.check(code, what, _told(error))
+            errors.check(code, what, _broker_message(error))
         except Error as known:
             return known
     if away and code in _CONNECTION:
@@ -60,7 +60,7 @@ def ours(error: KafkaError, what: str, away: str = "") -> Error:
     return kind(f"cannot {what}: {sentence(error.str())}", code=f"librdkafka{code}")
 
 
-def _told(error: KafkaError) -> str | None:
+def _broker_message(error: KafkaError) -> str | None:
     """What a node says beyond the code, such as the limits of a managed cluster; None when we have better words."""
     if error.code() in errors.WORDS:
         return None

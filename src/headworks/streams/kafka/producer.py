@@ -69,7 +69,7 @@ class ClusterProducer:
         firsts: dict[int, int] = {}
         problems: list[KafkaError] = []
 
-        def told(error: KafkaError | None, message: Message) -> None:
+        def on_report(error: KafkaError | None, message: Message) -> None:
             if error is not None:
                 problems.append(error)
             else:
@@ -79,7 +79,7 @@ class ClusterProducer:
         what = f"write to {topic}"
         try:
             for record in records:
-                self._produce(topic, record, -1 if partition is None else partition, told)
+                self._produce(topic, record, -1 if partition is None else partition, on_report)
         except KafkaException as error:
             if error.args[0].code() not in _FOLLOWING:
                 raise self._ours(error.args[0], what) from error
