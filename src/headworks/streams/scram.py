@@ -57,7 +57,7 @@ class ScramExchange:
     def __init__(self, mechanism: str, lookup: Lookup) -> None:
         self._hash, self._lookup = HASHES[mechanism], lookup
         self.user = ""
-        self._keys: ScramKeys | None = None
+        self.keys: ScramKeys | None = None
         self._expected: list[list[str]] = []  # what the last message may begin with
         self._signed = ""  # both messages before it
         self.challenged = False
@@ -73,7 +73,7 @@ class ScramExchange:
         if on_behalf_of not in ("", f"a={fields['n']}"):
             raise Denied("cannot log in for another user")
         self.user = user
-        salt, self._keys = self._lookup(user)
+        salt, self.keys = self._lookup(user)
         nonce = fields["r"] + os.urandom(NONCE_BYTES).hex()
         answer = f"r={nonce},s={b64encode(salt).decode()},i={ITERATIONS}"
         header = b64encode(f"{binding},{on_behalf_of},".encode()).decode()
@@ -89,7 +89,7 @@ class ScramExchange:
         if before.split(",")[:2] not in self._expected:  # extensions may follow
             raise _malformed()
         signed = f"{self._signed},{before}".encode()
-        keys = self._keys or ScramKeys(b"", b"")
+        keys = self.keys or ScramKeys(b"", b"")
         signature = hmac.digest(keys.stored, signed, self._hash)
         try:
             given = b64decode(proof, validate=True)

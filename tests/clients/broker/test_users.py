@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
+import hmac
 import os
 import shutil
 import socket
@@ -419,3 +422,27 @@ def test_java_reads_over_tls(secured: Secured) -> None:
         "--max-messages", "1", "--timeout-ms", "30000",
     )  # fmt: skip
     assert found.stdout.strip() == "plc.level", found.stderr
+
+
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_a_password_that_is_changed_during_a_login_does_not_count(secured: Any, is_changed: bool) -> None:
+    with tls(secured) as client:
+        client.ask("SaslHandshake", 1, mechanism="SCRAM-SHA-256")
+        challenge = bytes(client.ask("SaslAuthenticate", 1, auth_bytes=b"n,,n=central,r=abc").auth_bytes).decode()
+        parts = dict(one.split("=", 1) for one in challenge.split(","))
+        salted = hashlib.pbkdf2_hmac(
+            "sha256", PASSWORDS["central"].encode(), base64.b64decode(parts["s"]), int(parts["i"])
+        )
+        key, final = hmac.digest(salted, b"Client Key", "sha256"), f"c=biws,r={parts['r']}"
+        signed = f"n=central,r=abc,{challenge},{final}".encode()
+        signature = hmac.digest(hashlib.sha256(key).digest(), signed, "sha256")
+        proof = base64.b64encode(bytes(one ^ other for one, other in zip(key, signature, strict=True)))
+        if is_changed:
+            secured.set_password("central", "another")
+            secured.change()
+            AdminClient({**secured.settings(), "sasl.password": "another"}).list_topics(timeout=TIMEOUT_S)
+        answer = client.ask("SaslAuthenticate", 1, auth_bytes=f"{final},p=".encode() + proof)
+        secured.set_password("central", PASSWORDS["central"])
+        secured.change()
+        AdminClient(secured.settings()).list_topics(timeout=TIMEOUT_S)
+        assert answer.error_code == (KafkaError.SASL_AUTHENTICATION_FAILED if is_changed else 0)

@@ -91,7 +91,8 @@ class LoginHandler:
         except Denied as error:
             self._refuse(pending, exchange.user, error.message)
             return None
-        return self._accept(pending, exchange.user, proof)
+        self._finish(pending, exchange.user, exchange.keys, proof)
+        return None
 
     def _check_plain(self, pending: PendingRequest, data: bytes) -> None:
         """`data`: for whom (empty, or the user), the user and the password, with zeros between them."""
@@ -105,7 +106,7 @@ class LoginHandler:
         def check() -> None:
             found = keys_of(CHECKED_AS, password, salt)
             is_right = keys is not None and compare_digest(found.stored, keys.stored)
-            self._loop.call(lambda: self._plain_checked(pending, user, is_right))
+            self._loop.call(lambda: self._finish(pending, user, keys if is_right else None, b""))
 
         if self._checks is None:
             from concurrent.futures import ThreadPoolExecutor  # a megabyte that most brokers do not need
@@ -113,9 +114,11 @@ class LoginHandler:
             self._checks = ThreadPoolExecutor(1, "passwords")
         self._checks.submit(check)
 
-    def _plain_checked(self, pending: PendingRequest, user: str, is_right: bool) -> None:
-        if is_right and user in self._access.now.users:
-            pending.answer(self._accept(pending, user, b""))
+    def _finish(self, pending: PendingRequest, user: str, proven: ScramKeys | None, proof: bytes) -> None:
+        """The password may have been changed, or the user removed, since the login began."""
+        known = self._access.now.users.get(user)
+        if known is not None and proven in known.keys.values():
+            pending.answer(self._accept(pending, user, proof))
         else:
             self._refuse(pending, user, "wrong name or password")
 
