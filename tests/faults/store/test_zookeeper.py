@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from kazoo.exceptions import ConnectionLoss
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 
 from headworks.errors import Denied, Refused, Unavailable
@@ -22,6 +23,7 @@ from headworks.store.errors import Compacted, HistoryLost
 from headworks.store.zookeeper import history as past
 from headworks.store.zookeeper import housekeeper, log, session, turn
 from headworks.store.zookeeper.engine import Zookeeper, ZookeeperOptions
+from headworks.store.zookeeper.housekeeper import Housekeeper
 from headworks.store.zookeeper.log import FOLDER
 from headworks.store.zookeeper.sequencer import Sequencer
 from support import store_workload
@@ -462,3 +464,24 @@ async def test_no_client_sees_what_cannot_be_while_members_die(ensemble: Ensembl
     assert found == [[], [], []]
     assert killed
     assert [mutant.__name__ for mutant, is_it in zip(LIARS, caught, strict=True) if not is_it] == []
+
+
+@asynchronous
+async def test_a_store_closes_although_its_housekeeper_loses_the_connection_just_then(
+    ensemble: Ensemble, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    turns, is_cleaning = list[Housekeeper](), asyncio.Event()
+
+    async def clean(housekeeper: Housekeeper) -> None:
+        turns.append(housekeeper)
+        is_cleaning.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            if len(turns) == 1:
+                raise ConnectionLoss
+
+    monkeypatch.setattr(Housekeeper, "_clean", clean)
+    async with ZookeeperEngines(ensemble).open():
+        await is_cleaning.wait()
+    assert "store housekeeper" not in {task.get_name() for task in asyncio.all_tasks()}

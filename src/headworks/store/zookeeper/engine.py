@@ -47,6 +47,7 @@ from headworks.store.zookeeper.log import ZookeeperLog
 from headworks.store.zookeeper.sequencer import Request, Sequencer
 from headworks.store.zookeeper.session import Create, Rejected, SetData, ZookeeperSession, refusal
 
+CANCEL_AGAIN_S = 0.1
 TIMEOUT_S = 15.0  # long enough for an ensemble that elects another leader
 RETRY_S = 0.02
 UNPROTECTED = (
@@ -149,7 +150,8 @@ class Zookeeper:
             return
         self._closed = True
         if self._housekeeping is not None:
-            self._housekeeping.cancel()
+            while self._housekeeping.cancel():  # a TaskGroup drops a cancellation that meets an error of its tasks
+                await asyncio.wait([self._housekeeping], timeout=CANCEL_AGAIN_S)
             await asyncio.gather(self._housekeeping, return_exceptions=True)
         await self._sequencer.close(self.limits.timeout_s)
         await self._session.close()
