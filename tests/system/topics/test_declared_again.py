@@ -1,7 +1,8 @@
-"""Readers of a topic go by its declaration as it is now, without a restart."""
+"""The declaration of a topic counts as soon as it is applied, also for readers that keep running."""
 
 from __future__ import annotations
 
+from headworks.home import Layout
 from headworks.unit.topics import Topics
 from support.cli import site
 from support.waiting import TIMEOUT_S, wait_for
@@ -44,3 +45,9 @@ def test_readers_take_the_versions_that_are_accepted_now() -> None:
         wait_for(is_put_aside, "a dead letter of the version that was taken out")
         assert place.units()["reader"]["pid"] == pid
         place.hw("down").good()
+
+
+def test_up_with_wait_returns_when_the_topics_are_as_declared() -> None:
+    with site() as place:
+        place.up("topics: {" + ", ".join(f"t{number}: {{partitions: 3}}" for number in range(20)) + "}")
+        assert len(list((place.home / Layout.TOPIC_SETTINGS).glob("t*.json"))) == 20

@@ -51,6 +51,7 @@ BAD = frozenset({"failed", "retrying", "skipped"})  # nothing good follows by it
 REST = frozenset({"inactive", "done"})
 LOOK_S = 0.1
 FAILURES_MANY, FAILING_S = 3, 30.0  # a service that fails so often in a row, for so long, will not become ready
+TOPICS_S = 30.0  # so long `hw up --wait` waits for declared topics
 CLUSTER_S = 3.0  # so long `hw up -d` waits to hear whether a Kafka cluster can be reached
 STOPPED_S = 5.0  # an update stopped for this long counts as failed: the instance may succeed the second time
 
@@ -312,7 +313,20 @@ def wait_until_ready(cli: CliContext, client: Client, timeout_s: float | None = 
     _tell_bad(cli, client.at_once(), bad, moving)
     if bad or stopped:
         raise click.exceptions.Exit(Exit.FAILED)
+    _wait_for_topics(cli, client, min(deadline or float("inf"), time.monotonic() + TOPICS_S))
     cli.message(f"{cli.platform} is up: every service is ready, every on-start task has ended")
+
+
+def _wait_for_topics(cli: CliContext, client: Client, until: float) -> None:
+    """The next command of a script finds the topics as declared, unless their broker is in trouble."""
+    while True:
+        asked_at, platform = time.monotonic(), retry_while_away(client, client.platform)
+        if not platform.get("topics_pending") or platform["topics_trouble"]:
+            return
+        if asked_at > until:
+            cli.message("the topics are not as declared yet; `hw topic ls` shows them", "yellow")
+            return
+        time.sleep(rest_s(asked_at, LOOK_S))
 
 
 def _tell_bad(cli: CliContext, client: Client, bad: Sequence[Answer], moving: Sequence[Answer]) -> None:

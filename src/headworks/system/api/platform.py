@@ -66,6 +66,7 @@ class Platform(JoinedAnswer, frozen=True):
     topics_trouble: str = ""  # why topics cannot be used as declared, a line for each; empty when all is well
     cluster: str = ""  # an external Kafka cluster: asked (not known yet), reached or away
     topics_warning: str = ""  # what may go wrong with topics in a cluster
+    topics_pending: bool = False  # declared topics have yet to be created or changed
     damages: list[dict[str, str]] = NONE  # on the disk: `text` says what is lost, `fix` what to do
     without_node: list[str] = NONE  # instances that no node can take; `upgrades` has the reasons
     output: list[FailedOutput] = NONE  # of instances in `unmet` that do not wait for others
@@ -156,6 +157,7 @@ async def platform(context: ApiContext, http: Http) -> Platform:
         topics_trouble=topics_trouble,
         cluster=context.topics.cluster,
         topics_warning=context.topics.warning(),
+        topics_pending=context.topics.is_pending,
         damages=[damage._asdict() for damage in damages],
         output=output,
         machine=machine_problems(health),

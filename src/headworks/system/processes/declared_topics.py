@@ -116,6 +116,11 @@ class DeclaredTopics:
             return ""
         return "away" if self.away else "reached" if self._answered == self._broker.engine else "asked"
 
+    @property
+    def is_pending(self) -> bool:
+        """Whether topics of the applied configuration have yet to be created or changed."""
+        return bool(self.specs) and self._done[1] != self.specs
+
     def _moved(self) -> None:
         """The same address may lead to another broker now, which has other topics."""
         place = self._broker.topic_place
