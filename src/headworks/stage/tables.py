@@ -194,7 +194,8 @@ class TableTarget:
         made |= own
         if "key" in own and _is_binary(record.key, types["key"]):
             made["key"] = record.key
-        if not row.is_object and names[0] in made and _is_binary(record.value, types[names[0]]):
+        plain = None if row.is_object or record.value is None else without_schema_id(record.value)
+        if plain is not None and names[0] in made and _is_binary(plain, types[names[0]]):
             made[names[0]] = record.value
         return {
             name: None if one is None else value_of(one, types[name])

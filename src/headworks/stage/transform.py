@@ -28,7 +28,7 @@ from headworks.host.processes import family
 from headworks.model.escaping import encode_json
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
-from headworks.streams.record_sql import RecordQuery, milliseconds
+from headworks.streams.record_sql import RecordQuery, milliseconds, without_stale_schema_ids
 
 PROGRAM_S_MAX = 300.0  # for one batch
 STDERR_CHARS_MAX = 500
@@ -77,7 +77,7 @@ class Sql:
         made, failed = list[Record](), dict[int, str]()
         for number, record in enumerate(records):
             try:
-                made += self._query.apply(record)
+                made += [without_stale_schema_ids(one, record) for one in self._query.apply(record)]
             except Refused as error:
                 failed[number] = error.message
         return Result(made, failed)

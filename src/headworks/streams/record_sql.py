@@ -17,11 +17,13 @@ One record at a time: so the result never depends on how many records arrived to
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 import sqlite3
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from functools import lru_cache
 from math import isfinite
@@ -32,7 +34,7 @@ import msgspec
 
 from headworks.errors import Refused
 from headworks.model.escaping import encode_json
-from headworks.model.wire_format import without_schema_id
+from headworks.model.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER, without_schema_id
 from headworks.streams.log.record_batch import Headers, Record
 from headworks.streams.record_fields import text_of
 from headworks.streams.sql_text import normalized, quoting_problem
@@ -192,9 +194,10 @@ def row_of(record: Record) -> Row:
     """The record as SQLite gets it."""
     headers = encode_json({name: text_of(value) for name, value in record.headers}).decode() if record.headers else None
     own = {"key": _plain(record.key), "time": record.timestamp_ms / 1000, "headers": headers}
-    value = _object(None if record.value is None else without_schema_id(record.value))
+    data = None if record.value is None else without_schema_id(record.value)
+    value = _object(data)
     if value is None:
-        return Row({**own, ALONE: _plain(record.value)}, {}, False)
+        return Row({**own, ALONE: _plain(data)}, {}, False)
     columns = _columns(tuple(value))
     bound = [one if type(one) in _AS_IT_IS else _bound(one) for one in value.values()]
     own.update(zip(columns, bound, strict=True))
@@ -306,10 +309,16 @@ def record_of(result: Mapping[str, Any], record: Record, row: Row, types: Types 
             made = made._replace(headers=_headers(value))
     taken = columns.values()
     rest = {name: value for name, value in result.items() if name not in taken}
+    return made._replace(value=_value_of(rest, record, row, types))
+
+
+def _value_of(rest: Mapping[str, Any], record: Record, row: Row, types: Types) -> bytes | None:
+    """The value that these columns are. If they change nothing, the id of its schema stays."""
+    own = row.columns
     if not row.is_object and tuple(rest) == (ALONE,):
-        return made._replace(value=_text(rest[ALONE]))
+        return record.value if rest[ALONE] == own[ALONE] else _text(rest[ALONE])
     if record.value is None and all(one is None for one in rest.values()):  # a tombstone
-        return made
+        return None
     fields = dict[str, Any]()
     for column, value in rest.items():
         if column in row.fields and value == (was := own[column]) and type(value) is type(was):  # not changed
@@ -319,9 +328,17 @@ def record_of(result: Mapping[str, Any], record: Record, row: Row, types: Types 
             field, made_of_it = _field(column, value, row)
             fields[field] = made_of_it if field not in types else _of_type(types[field], made_of_it)
     value = encode_json(fields)
-    if record.value and record.value[:1] == b"\0" and value == encode_json(dict(row.fields.values())):
-        return made  # it still is what its schema says
-    return made._replace(value=value)
+    has_id = (record.value or b"")[:1] == b"\0" or VALUE_ID_HEADER in (own.get("headers") or "")
+    return record.value if has_id and row.is_object and value == encode_json(dict(row.fields.values())) else value
+
+
+def without_stale_schema_ids(made: Record, record: Record) -> Record:
+    """What was made of a record, without the headers that name the schema of a key or value that has changed."""
+    if made is record or not record.headers:
+        return made
+    changed = {KEY_ID_HEADER: made.key != record.key, VALUE_ID_HEADER: made.value != record.value}
+    stale = [one for one in record.headers if changed.get(one[0])]
+    return made._replace(headers=tuple(one for one in made.headers if one not in stale)) if stale else made
 
 
 @lru_cache(maxsize=SHAPES_MAX)
@@ -385,4 +402,7 @@ def _headers(value: Any) -> Headers:
 
 
 def _header(value: Any) -> bytes:
+    if isinstance(value, dict) and value.keys() == {"base64"}:  # as the column shows a header that is no text
+        with suppress(TypeError, ValueError):
+            return base64.b64decode(value["base64"], validate=True)
     return value.encode() if isinstance(value, str) else encode_json(value)

@@ -71,7 +71,7 @@ class RecordConverter:
         if fault := record_schema(self.schema.text).fault(made.value):
             raise Refused(f"the result does not fit: {fault}")
         value = without_schema_id(made.value)
-        return schema_id(record.value) + value if value[:1] == b"{" else value
+        return schema_id(record.value) + value if value[:1] in (b"{", b"[") else value
 
 
 class ReadRecords:

@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple, cast
 
 from headworks import procfs
 from headworks.files import replace, replacing
@@ -101,9 +101,9 @@ def sync_folder(folder: Path) -> None:
 def _sync_file_range() -> Callable[[int, int, int, int], int]:
     import ctypes  # Python lacks this call, and only a busy broker needs it
 
-    call = ctypes.CDLL(None).sync_file_range
+    call: Any = getattr(ctypes.CDLL(None), "sync_file_range", lambda *_: 0)  # not each C library has it
     call.argtypes = [ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint]
-    return call
+    return cast("Callable[[int, int, int, int], int]", call)
 
 
 class Truncation(NamedTuple):
