@@ -87,7 +87,7 @@ def source_of(address: Address, group: str, about: Chain, *, is_own: bool) -> So
     if address.kind in ("topic", "kafka"):
         declared = Topics() if address.kind == "topic" else None  # not shared: each delivery has a thread of its own
         return TopicSource(client_of(address), (address.name, group), about, is_own=is_own, declared=declared)
-    dead = DeadLetters(connect(own_cluster(), PATIENCE_S), address.name, group)
+    dead = DeadLetters(connect(own_cluster(), PATIENCE_S), address.name, group, is_table=True)
     return table_source(address, about.start, dead)
 
 

@@ -19,6 +19,7 @@ from headworks.stage.chain import Chain, Handover
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.interface import Backlog, Batch, FormerSource, Position
 from headworks.stage.notes import Noted
+from headworks.streams.client.dead_letters import for_group
 from headworks.streams.client.group_offsets import short_id
 from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.log.record_batch import Record
@@ -165,6 +166,7 @@ class TopicSource:
         return record if self._declared is None else self._declared.converted(self._topic, record)
 
     def _batch(self, partition: int, records: list[Record], following: int) -> Batch:
+        records = [own for one in records if (own := for_group(one, self._topic, self._group))]
         positions = [Position(record.offset + 1, self._id) for record in records]
         return Batch(partition, records, positions, Position(following, self._id))
 

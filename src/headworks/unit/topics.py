@@ -41,13 +41,14 @@ from typing import Any, NamedTuple
 import msgspec
 
 from headworks.durations import backoff_s
-from headworks.errors import Conflict, Error, Refused, Unavailable
+from headworks.errors import Error, Refused, Unavailable
 from headworks.model.specs import TopicSpec
 from headworks.model.wire_format import without_schema_id
 from headworks.streams.client import dead_letters
 from headworks.streams.client.connect import Place, connect
 from headworks.streams.client.consumer import instance_of_run
 from headworks.streams.client.conversion import ReadRecords
+from headworks.streams.client.dead_letter_topics import DeadLetterTopics
 from headworks.streams.client.embedded_cluster import SEVERAL_NODES
 from headworks.streams.client.interface import (
     END,
@@ -58,7 +59,7 @@ from headworks.streams.client.interface import (
     RecordProducer,
     Transactions,
 )
-from headworks.streams.client.topics import create, look_for
+from headworks.streams.client.topics import look_for
 from headworks.streams.kafka.connection import SCHEME, ClusterConnection
 from headworks.streams.log.record_batch import Record
 from headworks.unit import this_run
@@ -77,7 +78,7 @@ RENEW_S = 24 * 3600.0  # brokers forget a transactional id that was not used for
 DECLARED = "/v1/self/topics"
 log = logging.getLogger("headworks")  # without any settings of the program it writes to stderr
 Value = bytes | str | int | float | bool | None | Mapping[str, Any] | list[Any]
-Append = Callable[[str, Sequence[Record]], object]
+Bury = Callable[[str, Record], None]
 
 
 class Message(NamedTuple):
@@ -101,9 +102,10 @@ class Transaction(list[Message]):
     for. Then they and the reader's position count together, so a long calculation holds up no other reader.
     """
 
-    def __init__(self, topics: Topics, writer: Transactions) -> None:
+    def __init__(self, topics: Topics, writer: Transactions, dead: DeadLetterTopics) -> None:
         super().__init__()
-        self._topics, self._writer = topics, writer
+        self._topics, self._writer, self._dead = topics, writer, dead
+        self._letters: dict[str, list[Record]] = {}
         self._waiting: dict[str, list[Record]] = {}
         self._waiting_bytes, self._is_written = 0, False
 
@@ -125,7 +127,15 @@ class Transaction(list[Message]):
         if self._waiting_bytes > WAITING_BYTES_MAX:
             self._send()
 
+    def bury(self, topic: str, letter: Record) -> None:
+        """Write a dead letter when this transaction ends. Only before anything else is written."""
+        self._is_written = True
+        self._letters.setdefault(topic, []).append(letter)
+
     def _send(self) -> None:
+        if self._letters:
+            self._dead.write_in(self._writer, self._letters)
+            self._letters = {}
         waiting, self._waiting, self._waiting_bytes = self._waiting, {}, 0
         for topic, records in waiting.items():
             self._writer.append(topic, records)
@@ -167,7 +177,7 @@ class Topics:
 
     def _connect_again(self) -> None:
         """In a forked process, which must not share the connections and the sequence numbers of its parent."""
-        for name in ("_cluster", "_writer"):
+        for name in ("_cluster", "_writer", "_dead"):
             self.__dict__.pop(name, None)
         self._records = ReadRecords()
 
@@ -192,6 +202,10 @@ class Topics:
     @cached_property
     def _writer(self) -> RecordProducer:
         return self._cluster.producer()
+
+    @cached_property
+    def _dead(self) -> DeadLetterTopics:
+        return DeadLetterTopics(self._cluster)
 
     @cached_property
     def specs(self) -> dict[str, TopicSpec]:
@@ -276,8 +290,8 @@ class Topics:
                 found = list(member.read())
                 if time.monotonic() - made_at > RENEW_S:
                     writer, made_at = self._cluster.transactions(id), time.monotonic()
-                batch = Transaction(self, writer)
-                batch += [message for one in found if (message := self._usable(one, group, batch.add))]
+                batch = Transaction(self, writer, self._dead)
+                batch += [message for one in found if (message := self._usable(one, group, batch.bury))]
                 yield batch
                 batch.end(member)
 
@@ -349,13 +363,15 @@ class Topics:
         except Refused:  # the declaration may have been changed for this very record
             return self._records.converted(record, self._spec(topic, 0.0))
 
-    def _usable(self, one: ConsumerRecord, group: str, write: Append | None = None) -> Message | None:
+    def _usable(self, one: ConsumerRecord, group: str, write: Bury | None = None) -> Message | None:
         """What the reader gets of a record. None when it is a dead letter now, as it was written; `write` may put that
-        into a transaction.
+        into a transaction. Also None when it was sent back for another group.
         """
-        made, reason = self._records.usable(one.record, self._spec(one.topic, LOOK_S))
+        if (record := dead_letters.for_group(one.record, one.topic, group)) is None:
+            return None
+        made, reason = self._records.usable(record, self._spec(one.topic, LOOK_S))
         if reason:  # as above
-            made, reason = self._records.usable(one.record, self._spec(one.topic, 0.0))
+            made, reason = self._records.usable(record, self._spec(one.topic, 0.0))
         message = message_of(one.topic, one.partition, made)
         if not reason:
             return message
@@ -363,24 +379,13 @@ class Topics:
         return None
 
     def _bury(
-        self, message: Message, record: Record, group: str, why: tuple[int, str], write: Append | None = None
+        self, message: Message, record: Record, group: str, why: tuple[int, str], write: Bury | None = None
     ) -> None:
-        topic = message.topic + dead_letters.DEAD
-        if topic not in self._there:
-            self._cluster.persist(lambda: make_dead(self._cluster, topic))
-            self._there.add(topic)
         letter = dead_letters.dead(record, (message.topic, message.partition), group, *why)
-        (write or self._writer.append)(topic, [letter])
+        (write or self._dead.write)(dead_letters.topic_for(message.topic), letter)
         told = f"the record {message.offset} of {message.topic} is a dead letter: {why[1]}"
         log.error("%s; `hw topic redrive %s` sends it back", told, message.topic)
         this_run.status(told)  # for `hw why` and `hw status`
-
-
-def make_dead(cluster: KafkaClient, topic: str) -> None:
-    """A topic for dead letters, which are kept until they are dealt with; nothing when it is there."""
-    if topic not in cluster.topics():
-        with suppress(Conflict):
-            create(cluster, topic, 1, {"retention.ms": "-1"})
 
 
 def _declared(answer: bytes, key: str = "topics") -> dict[str, TopicSpec]:

@@ -70,5 +70,6 @@ def test_U7_readers_that_run_get_converted_records() -> None:
         wait_for(lambda: until_copied in place.hw("topic", "tail", "copied", "--raw").out, "the record from the stage")
         as_member = place.hw("topic", "tail", "orders", "--group", "shell", "--raw").good().out.splitlines()
         assert as_member[0] == '{"price":1,"currency":"EUR"}'
+        assert as_member.count(until_copied) == 1, "it was sent back for the two others only"
         assert place.units()["reader"]["pid"] == pid
         place.hw("down").good()

@@ -282,3 +282,13 @@ def test_events_are_read_from_the_home_also_beside_another_kafka_and_around_dama
     assert found == [b'"first"', b'"last"']
     assert source.read("0", 3) == ([], 3) and source.ends(["0"], 0) == {"0": 3}
     source.close()
+
+
+def test_a_dead_letter_that_is_sent_back_triggers_only_its_unit(log: Log, tmp_path: Path) -> None:
+    log.create("raw", partitions=1)
+    trigger = Trigger(tmp_path)
+    assert trigger.offsets() == []
+    records = [Record(None, b"1", (("hw-redriven-for", one),), NOW_MS) for one in (b"raw main.b", b"raw main.a")]
+    log.partition("raw", 0).write(records, now_ms=NOW_MS)
+    log.flush()
+    assert trigger.offsets() == [("0", 1)]

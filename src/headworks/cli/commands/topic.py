@@ -322,15 +322,19 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
 @click.option(
     "--every", "every_s", type=click.FloatRange(min=0), default=0.0, metavar="SECONDS", help="Wait between two."
 )
+@click.option("--all-readers", is_flag=True, help="Send them also to the readers that have had them.")
+@click.option(
+    "--skip-undeliverable", is_flag=True, help="Give up those of a table, or of a stage that reads elsewhere now."
+)
 @of_platform
 @click.pass_obj
-def redrive(cli: CliContext, name: str, limit: int | None, every_s: float) -> None:
-    """Send dead letters of a topic back to it, each once."""
-    from headworks.cli.topics.records import redrive_records
+def redrive(cli: CliContext, /, name: str, **choice: Any) -> None:
+    """Send dead letters back to the readers that gave them up."""
+    from headworks.cli.topics.redrive import RedriveOptions, redrive_records
 
     name = _own_name(cli, name)
     with connected(cli) as (cluster, _):
-        redrive_records(cli, cluster, name, limit, every_s)
+        cli.message(redrive_records(cluster, name, RedriveOptions(**choice)))
 
 
 @topic.command()

@@ -1,13 +1,12 @@
-"""How `hw topic` reads and writes records: `tail`, `produce`, `redrive`. Called by `cli/commands/topic.py`."""
+"""How `hw topic` reads and writes records: `tail` and `produce`. Called by `cli/commands/topic.py`."""
 
 from __future__ import annotations
 
 import codecs
 import json
 import sys
-import time
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from io import BufferedReader
@@ -20,7 +19,7 @@ from headworks.cli.broken_pipe import check_output, until_output_closes
 from headworks.cli.context import CliContext, print_lines
 from headworks.cli.text import Display, clock, cut, many, spelled, spelled_json
 from headworks.cli.topics.as_read import TopicReader
-from headworks.cli.topics.tables import dead_letters_left, parse_position, partitions_of
+from headworks.cli.topics.tables import parse_position, partitions_of
 from headworks.client import Answer
 from headworks.errors import NotFound, Refused, Unavailable
 from headworks.model.predicate import parse
@@ -29,13 +28,11 @@ from headworks.stage.dead_letters import DeadLetters
 from headworks.streams.client import dead_letters, group_offsets
 from headworks.streams.client.consumer import instance_of_run
 from headworks.streams.client.conversion import ReadRecords
-from headworks.streams.client.group_offsets import REDRIVE_GROUP
-from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition, Transactions
-from headworks.streams.log.record_batch import Record, header_text
+from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
+from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
 
 NEWEST, WAIT_MS, READ_BYTES_MAX = 10, 1000, 1 << 16
-REDRIVE_TOGETHER = 100
 ONE_A_LINE = "each line becomes a record: `jq -c '.[]'` writes each entry of a list on a line of its own"
 Test = Callable[[int, Record], bool]
 
@@ -192,8 +189,10 @@ def _read_as_member(cli: CliContext, where: tuple[KafkaClient, Answer], name: st
     with cluster.consumer(group, [name], START, instance_of_run(group)) as member:
         while left:
             came = False
-            for _, partition, written in member.read(WAIT_MS):
+            for _, partition, found in member.read(WAIT_MS):
                 came = True
+                if (written := dead_letters.for_group(found, name, group)) is None:
+                    continue
                 try:
                     record = reader.convert(written)
                 except Refused as error:
@@ -333,44 +332,3 @@ def _without_marks(lines: list[bytes], is_first: bool) -> list[bytes]:
     if is_first:
         lines[0] = lines[0].removeprefix(codecs.BOM_UTF8)
     return [line.removesuffix(b"\r") for line in lines]
-
-
-def redrive_records(cli: CliContext, cluster: KafkaClient, name: str, limit: int | None, every_s: float) -> None:
-    """Send dead letters back to where they were. A group of its own remembers how far this has come, and moves on in
-    the transaction that writes them: each is sent once, whatever is killed on the way.
-    """
-    topic = name.removesuffix(dead_letters.DEAD) + dead_letters.DEAD
-    if topic not in cluster.topics():
-        cli.message(f"there are no dead letters of {name}")
-        return
-    writer = cluster.transactions(f"{REDRIVE_GROUP}.{topic}")  # ends what another one may have left half done
-    places = dead_letters_left(cluster, topic)
-    waiting: Iterator[tuple[int, Record]] = islice(
-        follow_records(cluster, places, cluster.offsets(list(places), END)), limit
-    )
-    count = 0
-    together = 1 if every_s else REDRIVE_TOGETHER
-    while some := list(islice(waiting, together)):
-        if every_s and count:
-            time.sleep(every_s)
-        try:
-            _redrive(writer, topic, some)
-            count += len(some)
-        except Refused as error:
-            if len(some) == 1:
-                raise Refused(f"{error.message}; {many(count, 'record')} before it are sent back") from error
-            waiting = chain(some, waiting)  # one of them is not what its topic takes any more: find it
-            together = 1
-    cli.message(f"{many(count, 'record')} sent back to {topic.removesuffix(dead_letters.DEAD)}")
-
-
-def _redrive(writer: Transactions, topic: str, some: Sequence[tuple[int, Record]]) -> None:
-    """All of these or none."""
-    try:
-        for _, record in some:
-            target = header_text(record, f"{dead_letters.DEAD_HEADER}topic") or topic.removesuffix(dead_letters.DEAD)
-            writer.append(target, [dead_letters.redriven(record)])
-        writer.commit(REDRIVE_GROUP, {(topic, partition): record.offset + 1 for partition, record in some})
-    except Refused:
-        writer.abort()
-        raise

@@ -49,7 +49,7 @@ def dead_letters_left(cluster: KafkaClient, topic: str) -> dict[TopicPartition, 
     """Where the dead letters begin that were not sent back yet."""
     own = partitions_of(cluster, topic)
     done = group_offsets.committed_offsets(cluster, group_offsets.REDRIVE_GROUP)
-    return {**cluster.offsets(own, START), **{one: at for one, at in done.items() if one in own}}
+    return {one: max(start, done.get(one, 0)) for one, start in cluster.offsets(own, START).items()}
 
 
 def unhandled(cluster: KafkaClient, only: Container[str] | None = None) -> Iterator[tuple[str, str]]:

@@ -6,7 +6,7 @@ Callers use `connect` and get a `KafkaClient`, for the embedded broker and for e
     interface.py       what a client can do
     topics.py          create and change topics as they are declared
     group_offsets.py   lag of groups, and where they would go on
-    dead_letters.py    records that could not be processed
+    dead_letters.py    records that could not be processed; `dead_letter_topics.py` writes them
     retry.py        repeated attempts
 
 Our own client serves the embedded broker, so that topics need no further package. External clusters are served by

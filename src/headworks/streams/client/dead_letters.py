@@ -11,11 +11,17 @@ schema, or one that failed too often goes to `<topic>.dlq`, with its own headers
 
     hw-dead-topic, hw-dead-partition, hw-dead-offset   where it was
     hw-dead-group, hw-dead-attempts, hw-dead-reason    who gave it up, after how many attempts, and why
+    hw-dead-table                                      only for a row: the table that a stage read it from
+
+One that is sent back has `hw-redriven-for: TOPIC GROUP`, and the other groups leave it out. The header names the topic
+so that it means nothing in a copy that a program writes elsewhere.
 
 Pure. Used by `headworks/unit/topics.py`, `hw topic produce` and `redrive`.
 """
 
 from __future__ import annotations
+
+import re
 
 from headworks.model.record_schema import record_schema
 from headworks.model.schema_versions import converters_for
@@ -25,7 +31,15 @@ from headworks.streams.log.record_batch import Headers, Record, header_text
 DEAD = ".dlq"
 DEAD_HEADER = "hw-dead-"
 REDRIVEN = "hw-redriven"  # how often it was sent back
+REDRIVEN_FOR = "hw-redriven-for"
+TABLE = f"{DEAD_HEADER}table"
 REASON_BYTES_MAX = 2000
+_NOT_IN_TOPICS = re.compile(r"[^A-Za-z0-9._-]")
+
+
+def topic_for(source: str) -> str:
+    """The topic for the dead letters of a topic or table."""
+    return _NOT_IN_TOPICS.sub("_", source) + DEAD
 
 
 def signed(record: Record, producer: str, spec: TopicSpec | None) -> Record:
@@ -68,18 +82,39 @@ def dead(record: Record, place: tuple[str, int], group: str, attempts: int, reas
         "topic": place[0], "partition": place[1], "offset": record.offset, "group": group, "attempts": attempts,
         "reason": reason,
     }  # fmt: skip
-    more: Headers = tuple((DEAD_HEADER + name, str(value).encode()[:REASON_BYTES_MAX]) for name, value in told.items())
+    more: Headers = tuple(
+        (DEAD_HEADER + name, str(value).encode(errors="backslashreplace")[:REASON_BYTES_MAX])
+        for name, value in told.items()
+    )
     return record._replace(headers=(*alive(record).headers, *more))
 
 
 def alive(record: Record) -> Record:
     """The record without what was said about its death."""
-    return record._replace(headers=tuple(one for one in record.headers if not one[0].startswith(DEAD_HEADER)))
+    kept = (one for one in record.headers if not one[0].startswith(DEAD_HEADER) and one[0] != REDRIVEN_FOR)
+    return record._replace(headers=tuple(kept))
 
 
-def redriven(record: Record) -> Record:
-    """The record as it is sent back to its topic."""
+def redriven(record: Record, topic: str = "", group: str = "") -> Record:
+    """The record as it is sent back to its topic: for one group, or without one for all readers."""
     times = header_text(record, REDRIVEN)
     others = tuple(one for one in alive(record).headers if one[0] != REDRIVEN)
     count = int(times) + 1 if times.isdecimal() else 1
-    return record._replace(headers=(*others, (REDRIVEN, str(count).encode())), timestamp_ms=0)
+    address = ((REDRIVEN_FOR, f"{topic} {group}".encode()),) if group else ()
+    return record._replace(headers=(*others, (REDRIVEN, str(count).encode()), *address), timestamp_ms=0)
+
+
+def recipient(record: Record, topic: str) -> str:
+    """The only group that gets this record of a topic; empty when all do."""
+    for name, value in record.headers:
+        if name == REDRIVEN_FOR and value:
+            where, _, group = value.decode("utf-8", "replace").partition(" ")
+            return group if where == topic else ""
+    return ""
+
+
+def for_group(record: Record, topic: str, group: str) -> Record | None:
+    """The record as a group gets it; None when it was sent back for another one."""
+    if not record.headers or not (only := recipient(record, topic)):
+        return record
+    return alive(record) if only == group else None

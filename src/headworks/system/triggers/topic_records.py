@@ -21,10 +21,12 @@ from headworks.errors import Error, NotFound, Refused
 from headworks.host.process_log import log
 from headworks.model.events import DataArrived, HistoryEvent
 from headworks.model.predicate import parse
+from headworks.model.stages import units_of_group
 from headworks.model.state import Now
 from headworks.model.trigger_input import INPUT_ITEMS_MAX, InputItem, TriggerInput, WatchedInput
 from headworks.model.triggers import Data
 from headworks.streams.client.conversion import ReadRecords
+from headworks.streams.client.dead_letters import recipient
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
 from headworks.system.triggers.streams_engine import StreamsEngine
@@ -208,6 +210,8 @@ class TopicWatch:
                 self._points[place] = point
                 return found, offset
             for record in records:
+                if (group := recipient(record, self._trigger.topic)) and self._unit not in units_of_group(group):
+                    continue  # a dead letter of another reader
                 if matches(self._trigger, RecordFields(int(place), self._as_read.of(record)), self.ignored):
                     found.append(InputItem(place, record.offset, min(record.timestamp_ms / 1000, latest)))
                     if len(found) == room and self._trigger.absent_s is None:

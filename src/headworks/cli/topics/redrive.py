@@ -1,0 +1,143 @@
+"""`hw topic redrive`: sends dead letters back to their topic, each addressed to the group that gave it up.
+
+A group of its own remembers how far this has come, and moves on in the transaction that writes the records: each is
+sent once, whatever is killed on the way. All letters are checked before the first is sent.
+
+Read next: `streams/client/dead_letters.py`.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from functools import cache
+from itertools import chain, islice
+from typing import NamedTuple
+
+from headworks.cli.text import many
+from headworks.cli.topics.records import follow_records
+from headworks.cli.topics.tables import dead_letters_left
+from headworks.errors import Refused, Unavailable
+from headworks.model.stages import stage_of_group
+from headworks.stage import notes
+from headworks.streams.client import dead_letters
+from headworks.streams.client.dead_letter_topics import AFTER_REFUSAL
+from headworks.streams.client.dead_letters import DEAD, DEAD_HEADER
+from headworks.streams.client.group_offsets import REDRIVE_GROUP, short_id
+from headworks.streams.client.interface import END, KafkaClient, Transactions
+from headworks.streams.log.record_batch import Record, header_text
+
+TRANSACTION_RECORDS_MAX = 100
+SKIP = "--skip-undeliverable gives up such dead letters, and sends the others"
+
+
+class RedriveOptions(NamedTuple):
+    """The options of the command."""
+
+    limit: int | None = None
+    every_s: float = 0.0
+    all_readers: bool = False
+    skip_undeliverable: bool = False
+
+
+class Route(NamedTuple):
+    """Where a dead letter goes. `group`: empty for all readers."""
+
+    topic: str
+    group: str
+
+
+class Routes:
+    """Finds the routes for the dead letters in `topic`."""
+
+    def __init__(self, cluster: KafkaClient, topic: str, options: RedriveOptions) -> None:
+        self._topic, self._options = topic, options
+        self._known = cluster.topics()
+        self._committed, self._configs = cache(cluster.committed), cache(cluster.topic_configs)
+
+    def of(self, letter: Record) -> Route | None:
+        """Refused if it would not arrive; None if it is skipped for that."""
+        source, group, offset = (header_text(letter, DEAD_HEADER + name) for name in ("topic", "group", "offset"))
+        source = source or self._topic.removesuffix(DEAD)
+        if header_text(letter, dead_letters.TABLE):
+            problem = f"it is row {offset} of the table {source}"
+            hint = f"insert the rows again with new numbers: `hw topic tail {self._topic}` shows them"
+        elif self._options.all_readers:
+            return Route(source, "")
+        elif stage_of_group(group) and not self._stage_reads(group, source):
+            problem = f"it is for {group}, which does not read the topic {source}"
+            hint = "--all-readers sends it to those that do"
+        else:
+            return Route(source, "" if self._is_compacted(source) else group)
+        if self._options.skip_undeliverable:
+            return None
+        told = f"cannot send back record {letter.offset} of {self._topic}: {problem}; nothing was changed"
+        raise Refused(told, hint=f"{hint}; {SKIP}")
+
+    def _is_compacted(self, topic: str) -> bool:
+        """There the record replaces the original, so a reader that left it out might never see its key."""
+        return topic in self._known and "compact" in self._configs(topic).get("cleanup.policy", "")
+
+    def _stage_reads(self, group: str, topic: str) -> bool:
+        if topic not in self._known:
+            return False
+        id = short_id(self._known[topic].id)
+        noted = (notes.parse(one) for (name, _), one in self._committed(group).items() if name == topic)
+        return any(not one.kind or (one.kind == notes.HERE and one.id == id) for one in noted)
+
+
+def redrive_records(cluster: KafkaClient, name: str, options: RedriveOptions) -> str:
+    """Send the dead letters of a topic back. The result tells what was done."""
+    name = name.removesuffix(DEAD)
+    topic = dead_letters.topic_for(name)
+    if topic not in cluster.topics():
+        return f"there are no dead letters of {name}"
+    writer = cluster.transactions(f"{REDRIVE_GROUP}.{topic}")  # ends what another one may have left half done
+    places = dead_letters_left(cluster, topic)
+    ends = cluster.offsets(list(places), END)
+    routes, planned, checked = Routes(cluster, topic, options), Counter[Route | None](), dict(places)
+    for partition, letter in islice(follow_records(cluster, dict(places), ends), options.limit):
+        planned[routes.of(letter)] += 1
+        checked[topic, partition] = letter.offset + 1
+    waiting: Iterator[tuple[int, Record]] = follow_records(cluster, places, checked)
+    count, together = 0, 1 if options.every_s else TRANSACTION_RECORDS_MAX
+    while some := list(islice(waiting, together)):
+        if options.every_s and count:
+            time.sleep(options.every_s)
+        try:
+            count += _send(writer, topic, some, routes)
+        except Refused as error:
+            if len(some) == 1:
+                told = f"{error.message}; {many(count, 'record')} before it are sent back"
+                raise Refused(told, hint=error.hint) from error
+            waiting = chain(some, waiting)  # one of them is not what its topic takes any more: find it
+            together = 1
+    parts = ", ".join(
+        f"{number:,} for {route.group or 'all readers'}" if route else f"{number:,} skipped"
+        for route, number in planned.items()
+    )
+    return f"{many(count, 'record')} sent back to {name}{parts and ': '}{parts}"
+
+
+def _send(writer: Transactions, topic: str, some: Sequence[tuple[int, Record]], routes: Routes) -> int:
+    """All of these or none. The result: how many were not skipped."""
+    routed = [(letter, route) for _, letter in some if (route := routes.of(letter))]
+
+    def append() -> None:
+        for letter, route in routed:
+            writer.append(route.topic, [dead_letters.redriven(letter, *route)])
+
+    try:
+        try:
+            append()
+        except Unavailable as error:
+            if error.code != AFTER_REFUSAL:
+                raise
+            writer.abort()
+            append()
+        writer.commit(REDRIVE_GROUP, {(topic, partition): letter.offset + 1 for partition, letter in some})
+    except Refused:
+        writer.abort()
+        raise
+    return len(routed)

@@ -1,0 +1,96 @@
+"""Writes dead letters, for units, stages and `hw topic tail --group`.
+
+Their topic must take what others have refused for its size or its time: otherwise one record would stop its reader.
+
+Read next: `dead_letters.py`, for what a dead letter is.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+
+from headworks.errors import Conflict, Refused, Unavailable
+from headworks.streams.client.dead_letters import DEAD_HEADER
+from headworks.streams.client.interface import KafkaClient, RecordProducer, Transactions
+from headworks.streams.client.topics import create
+from headworks.streams.log.record_batch import Record
+from headworks.streams.protocol import error_codes
+
+SPARE_BYTES = 64 * 1024  # for what a batch has beside its record
+HEADER_BYTES = 10  # for the lengths of a name and a value
+LIMIT_BYTES_MIN = 1024 * 1024  # producers make batches of small records up to this size
+PAUSES_S = (0.0, 0.0, 0.0, 0.5, 1.0, 2.0)  # after each failure: nodes learn of a new limit with a delay
+TOO_LARGE, WRONG_TIME = (f"kafka_{code}" for code in (error_codes.MESSAGE_TOO_LARGE, error_codes.INVALID_TIMESTAMP))
+# librdkafka skips the sequence numbers of refused records, so the next transaction fails, too. The one after it works.
+AFTER_REFUSAL = "librdkafka-152"
+Letters = Mapping[str, Sequence[Record]]  # by their topic
+
+
+class DeadLetterTopics:
+    """Those of one cluster. Missing ones are created, and keep their records until these are dealt with."""
+
+    def __init__(self, client: KafkaClient) -> None:
+        self._client = client
+        self._producer: RecordProducer | None = None
+        self._there: set[str] = set()
+
+    def write(self, topic: str, letter: Record) -> None:
+        """It is durable when this returns."""
+        self._write({topic: [letter]}, self._append, self.reset)
+
+    def write_in(self, transaction: Transactions, letters: Letters) -> None:
+        """They count with this transaction. It must be empty so far, because a refusal aborts it."""
+        self._write(letters, transaction.append, transaction.abort)
+
+    def reset(self) -> None:
+        """The next letter gets a new producer, and looks for its topic again."""
+        self._producer, self._there = None, set()
+
+    def _append(self, topic: str, letters: Sequence[Record]) -> None:
+        if self._producer is None:
+            self._producer = self._client.producer()
+        self._producer.append(topic, letters)
+
+    def _write(
+        self, letters: Letters, append: Callable[[str, Sequence[Record]], object], undo: Callable[[], None]
+    ) -> None:
+        for topic in letters.keys() - self._there:
+            self._client.persist(partial(self._create, topic))
+        pauses_s = {topic: list(PAUSES_S) for topic in letters}
+        while True:
+            try:
+                for topic, some in letters.items():
+                    append(topic, some)
+            except (Refused, Unavailable) as error:
+                undo()
+                if error.code not in (TOO_LARGE, WRONG_TIME, AFTER_REFUSAL) or not pauses_s[topic]:
+                    raise
+                if error.code == TOO_LARGE:
+                    limit = max(LIMIT_BYTES_MIN, *map(_size_bytes, some)) + SPARE_BYTES
+                    self._client.persist(partial(self._client.change_configs, topic, {"max.message.bytes": str(limit)}))
+                elif error.code == WRONG_TIME:
+                    letters = {**letters, topic: [_with_time_as_header(one) for one in some]}
+                time.sleep(pauses_s[topic].pop(0))
+            else:
+                return
+
+    def _create(self, topic: str) -> None:
+        if topic not in self._client.topics():
+            with suppress(Conflict):
+                create(self._client, topic, 1, {"retention.ms": "-1"})
+        self._there.add(topic)
+
+
+def _with_time_as_header(letter: Record) -> Record:
+    if not letter.timestamp_ms:
+        return letter
+    header = (f"{DEAD_HEADER}time", str(letter.timestamp_ms).encode())
+    return letter._replace(headers=(*letter.headers, header), timestamp_ms=0)
+
+
+def _size_bytes(record: Record) -> int:
+    headers = sum(HEADER_BYTES + len(name) + len(value or b"") for name, value in record.headers)
+    return len(record.key or b"") + len(record.value or b"") + headers
