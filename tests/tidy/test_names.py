@@ -23,7 +23,6 @@ SAME_NAME = {"Shared": "units import one for threads or one for asyncio, and bot
 
 # A short module may have one user for the reason behind it.
 ON_ITS_OWN = {
-    "headworks/system/api/stages.py": "each resource of the API has the module with its name",
     "headworks/streams/log/retention.py": "engineers who know Kafka look for this name",
 }
 

@@ -39,6 +39,7 @@ from headworks.model.specs import (
     TopicSpec,
     UnitSpec,
 )
+from headworks.model.stages import StageSpec, shown_address
 from headworks.model.triggers import After, Cron, Data, Every, File, Hours, StoreChange, Trigger
 from headworks.schedules.calendar import Calendar, DayRule
 from headworks.streams.kafka.connection import ClusterConnection
@@ -64,6 +65,8 @@ _PARTS = {  # parts of fields by their names in the file
 }
 _DAILY = re.compile(r"(?:(\d+) )?(\d+) (\d+) \* \* \*")  # the cron expression of a time of day
 _TOPIC_WORDS = {"retention_s": "retention", "retention_bytes": "retention.size", "backoff_s": "backoff"}
+_STAGE_WORDS = {"source": "from", "targets": "to", "program": "command"}
+_BYPASSED = ("sql", "program", "plugin", "window_s")  # what `bypass: true` takes out of a stage
 _FIRST_FIELDS = frozenset({  # those that units had in 423e72b
     "app", "name", "kind", "command", "directory", "env", "vars", "instances", "depends_on", "triggers", "ready",
     "health", "restart", "stop", "user", "group", "umask", "limits", "nice", "cpus", "stdin", "stderr", "success_exit",
@@ -261,16 +264,47 @@ def _change(old: UnitSpec | None, new: UnitSpec) -> Change:
         return Change(new.full_name, "create", (), ("it is new",))
     same = _NOT_COMPARED | ({"version"} if old.content and new.content else set())  # releases have names of their own
     fields = [name for name in new.__struct_fields__ if name not in same and getattr(old, name) != getattr(new, name)]
-    reasons = (reason for name in fields for reason in _explain_change(name, getattr(old, name), getattr(new, name)))
-    why = tuple(dict.fromkeys(reasons))
+    why = tuple(dict.fromkeys(_explain_unit(old, new, fields)))
+    given = {name for name in fields if name != "stage" or not _only_chain_differs(old.stage, new.stage)}
     step: Step = "none"
     if "kind" in fields or _is_numbered(old) != _is_numbered(new):
         step = "recreate"
-    elif new.kind == "service" and any(name in RUN_FIELDS for name in fields):
+    elif new.kind == "service" and any(name in RUN_FIELDS for name in given):
         step = "restart"
     elif fields:
         step = "reload"
     return Change(new.full_name, step, tuple(_WORDS.get(name, name) for name in fields), why)
+
+
+def _only_chain_differs(old: StageSpec | None, new: StageSpec | None) -> bool:
+    """A running stage asks for the wiring of its chain, so it needs no restart for that."""
+    return old is not None and new is not None and msgspec.structs.replace(old, wiring=new.wiring) == new
+
+
+def _explain_unit(old: UnitSpec, new: UnitSpec, fields: list[str]) -> Iterator[str]:
+    if (old.stage is None) != (new.stage is None):
+        yield "it becomes a stage" if new.stage else "it is no longer a stage"
+        fields = [name for name in fields if name not in ("stage", "command")]
+    for name in fields:
+        if name == "stage" and old.stage and new.stage:
+            yield from _explain_stage(old.stage, new.stage, _BYPASSED if "bypass" in fields else ())
+        else:
+            yield from _explain_change(name, getattr(old, name), getattr(new, name))
+
+
+def _explain_stage(old: StageSpec, new: StageSpec, left_out: tuple[str, ...]) -> Iterator[str]:
+    """By the keys of the file, without what only follows from them."""
+    if _only_chain_differs(old, new):
+        yield "other stages of its chain change"
+    for name in new.__struct_fields__:
+        word, before, now = _STAGE_WORDS.get(name, name), getattr(old, name), getattr(new, name)
+        if before == now or name in ("wiring", "instances", *left_out):
+            continue
+        if word in ("from", "to"):
+            before, now = (" ".join(map(shown_address, one if word == "to" else [one])) for one in (before, now))
+            yield f"{word}: other settings for {now}" if before == now else f"{word}: {before} → {now}"
+        else:
+            yield from _explain_change(word, before, now)
 
 
 def _is_numbered(unit: UnitSpec) -> bool:

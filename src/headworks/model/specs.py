@@ -192,6 +192,7 @@ class UnitSpec(msgspec.Struct, frozen=True):
     pool: str = ""  # each run of a task needs a slot of this pool
     skip: bool = False  # triggers of a task start no program, and each of their starts counts as a successful run
     tty: bool = False  # its standard streams are a pseudo terminal
+    bypass: bool = False  # only to be shown: `stage` then has no query, program or plugin
 
     @property
     def full_name(self) -> str:

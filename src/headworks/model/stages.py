@@ -189,6 +189,14 @@ def parse_address(text: str) -> Address:
     return Address("sqlite" if kind == "sqlite" else "parquet", unquote(place), name, ours)
 
 
+def shown_address(address: str) -> str:
+    """Without passwords. An address whose variables stand for several of its parts cannot be taken apart yet."""
+    try:
+        return parse_address(address).shown
+    except ValueError:
+        return without_login(address)
+
+
 def shared_name(text: str) -> str | None:
     """The topic in `shared:TOPIC`; None for other addresses. ValueError for what is meant as one, but mistyped."""
     found = _LIKE_SHARED.fullmatch(text)

@@ -55,6 +55,7 @@ class UnitShape(Struct, frozen=True):
     late: str = ""  # by when a task should have finished, and why it had not
     hangs: str = ""  # why a task counts as hanging: its schedule cannot start it, since it still runs
     backlog: str = ""  # of a stage: how many records wait for which target, and why
+    bypass: bool = False  # a stage with `bypass: true`
     failures: int = 0  # ends in a row of a service that is wanted, since it last ran for a while
     node: str | UnsetType = UNSET  # where it is, in answers of several nodes
     here: bool | UnsetType = UNSET  # whether that is the node that answers

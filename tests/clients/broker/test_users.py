@@ -20,6 +20,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from headworks.errors import Error
 from headworks.model.specs import BrokerSpec, BrokerUserSpec
 from headworks.model.stages import StageSpec, quoted
 from headworks.streams.access import BrokerUser
@@ -446,3 +447,19 @@ def test_a_password_that_is_changed_during_a_login_does_not_count(secured: Any, 
         secured.change()
         AdminClient(secured.settings()).list_topics(timeout=TIMEOUT_S)
         assert answer.error_code == (KafkaError.SASL_AUTHENTICATION_FAILED if is_changed else 0)
+
+
+@pytest.mark.parametrize(
+    ("without", "told"),
+    [
+        ("bootstrap", r"transactional id main\.uplink\.0: .*`groups:`"),
+        ("ssl.ca", "look at the `kafka://` address"),
+        ("security", "wanted TLS .`security.protocol=SSL`"),
+    ],
+)
+def test_an_uplink_is_told_which_setting_is_missing(secured: Secured, without: str, told: str) -> None:
+    given = {name: value for name, value in secured.settings().items() if not name.startswith(without)}
+    query = "&".join(f"{name}={quoted(value)}" for name, value in given.items())
+    with connect(f"kafka://127.0.0.1:{secured.port}?{query}", 2.0) as client, pytest.raises(Error, match=told):
+        client.topics()
+        client.transactions("main.uplink.0")

@@ -8,12 +8,11 @@ from typing import NamedTuple
 
 import click
 
-from headworks.addresses import without_login
 from headworks.cli.context import CliContext, print_lines
 from headworks.cli.options import answer_options
 from headworks.cli.text import Display
 from headworks.client import Answer
-from headworks.model.stages import parse_address
+from headworks.model.stages import shown_address
 from headworks.names import short
 
 WORDS = {"after": "after ", "feeds": "through "}  # before a condition
@@ -60,23 +59,20 @@ def edges(config: Answer) -> Answer:
         if other["source"] in stage["targets"]
     ]
     ends = {
-        name: {"from": _shown(one["source"]), "to": list(map(_shown, one["targets"]))} for name, one in stages.items()
+        name: {
+            "from": shown_address(one["source"]),
+            "to": list(map(shown_address, one["targets"])),
+            "bypass": bool(units[name].get("bypass")),
+        }
+        for name, one in stages.items()
     }
     return {"schema": "hw.graph/1", "units": list(units), "edges": found, "stages": ends}
-
-
-def _shown(address: str) -> str:
-    """Without passwords. An address whose variables stand for several of its parts cannot be taken apart yet."""
-    try:
-        return parse_address(address).shown
-    except ValueError:
-        return without_login(address)
 
 
 def _flow(answer: Answer, name: str, gap: str) -> str:
     """What a stage reads and writes; empty for other units."""
     ends = answer.get("stages", {}).get(name)
-    return f"{gap}{ends['from']} → {', '.join(ends['to'])}" if ends else ""
+    return f"{gap}{ends['from']} → {', '.join(ends['to'])}{' (bypassed)' * ends['bypass']}" if ends else ""
 
 
 def tree(answer: Answer, display: Display) -> list[str]:

@@ -95,7 +95,7 @@ def _row(unit: Answer, display: Display) -> list[str]:
 def info(unit: Answer, display: Display) -> str:
     """What a person wants to know beside the state: why it does not run, when it is tried again, how it last
     ended, and what it is for if all is well."""
-    parts = []
+    parts = ["bypassed"] if unit.get("bypass") else []
     reason = unit.get("reason") if unit["found"] not in ("ready", "done") else ""
     next_at = None if unit.get("pid") or unit["found"] not in ("inactive", "done") else unit.get("next_at")
     if next_at and reason == NEVER:

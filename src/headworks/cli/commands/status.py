@@ -20,10 +20,10 @@ from headworks.client.find_home import label
 from headworks.durations import span
 from headworks.errors import Error, Refused
 from headworks.home import Layout
-from headworks.names import instance_of, short, short_names, split_node
+from headworks.names import instance_of, short, short_names, split_node, unit_of
 
 EVENTS, LINES = 5, 5
-POOLS_MAX, SKIPPED_MAX = 3, 3
+POOLS_MAX, SKIPPED_MAX, TARGETS_MAX = 3, 3, 3
 BROKER_S = 2.0  # for the numbers of dead letters
 NODES_MAX = 10  # named with their instances
 UNMET_MAX, REASON_LINES, WORDS = 5, 2, 2  # so that all fits on a screen of 24 lines
@@ -144,6 +144,8 @@ def platform_view(answer: Answer, display: Display, more: Answer) -> list[str]:
         good, colour = f"{len(unmet)} of {many(count, 'instance')} not as wanted", "red"
     elif nowhere := answer.get("without_node"):
         good, colour = f"{many(count, 'instance')}, and {len(nowhere)} without a node", "red"
+    elif stages := {unit_of(told.partition(" ")[0]) for told in answer.get("stage_problems") or ()}:
+        good, colour = f"{many(count, 'instance')}; {many(len(stages), 'stage')} cannot deliver", "yellow"
     else:
         good, colour = f"{many(count, 'instance')}, all as wanted", "green"
     called = more.get("label") or answer["platform"]
@@ -162,7 +164,7 @@ def platform_view(answer: Answer, display: Display, more: Answer) -> list[str]:
         more_words = f"; its units share {', '.join(map(short, shared))}" if shared else ""
         lines.append(display.paint(f"  listens at {answer['socket']}{more_words}", "dim"))
     lines += _pools(answer.get("pools") or [], len(instances or ()) > 1)
-    lines += _unmet(answer, display)
+    lines += _unmet(answer, display) + _stage_problems(answer.get("stage_problems") or [], display)
     if answer.get("topics_trouble"):
         lines += ["", *(f"  {display.paint('✗', 'red')} {told}" for told in answer["topics_trouble"].splitlines())]
     if machine := [*filter(None, [answer.get("shared_store")]), *(answer.get("machine") or ())]:
@@ -217,6 +219,16 @@ def _unmet(answer: Answer, display: Display) -> list[str]:
     return [*lines, f"  … and {len(unmet) - UNMET_MAX} more: hw ps"] if len(unmet) > UNMET_MAX else lines
 
 
+def _stage_problems(problems: list[str], display: Display) -> list[str]:
+    """Only warnings: records wait in the source, and at the edge that is normal."""
+    lines = [""] if problems else []
+    for told in problems[:TARGETS_MAX]:
+        marked = f"  {display.paint('!', 'yellow')} {short(without_controls(told))}"
+        lines += wrapped(marked, display.width, hang=4)[:REASON_LINES]
+    more = len(problems) - TARGETS_MAX
+    return [*lines, f"  … and {more} more: hw ps"] if more > 0 else lines
+
+
 def _causes_first(answer: Answer) -> list[str]:
     """What is not as wanted. Units that only wait for others stand last."""
     return sorted(answer.get("unmet") or (), key=lambda reason: reason.split(" ", 3)[2] in ("waiting:", "skipped:"))
@@ -239,6 +251,8 @@ def _worth_trying(answer: Answer) -> str:
         return "hw app ls"
     if answer.get("machine"):
         return "hw health"
+    if problems := answer.get("stage_problems"):
+        return f"hw why {short(problems[0].partition(' ')[0])}"
     return "hw top" if answer["counts"] else "hw up FOLDER"
 
 
@@ -254,6 +268,7 @@ def unit_view(answer: Answer, display: Display, more: Answer) -> list[str]:
         lines.append(f"  needs   {short(unit)} {condition}")
     lines += [f"  needs   a slot of the pool {spec['pool']}"] if spec.get("pool") else []
     lines += [display.paint("  skip    its triggers start no program", "yellow")] if spec.get("skip") else []
+    lines += [display.paint("  bypass  records pass unchanged", "yellow")] if spec.get("bypass") else []
     for firing in answer["next"][:3]:
         left = span(max(0.0, firing["at"] - display.now))
         lines.append(f"  next    {clock(firing['at'], now=display.now)}, in {left}: {firing['trigger']}")

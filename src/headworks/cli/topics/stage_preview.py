@@ -11,10 +11,10 @@ from contextlib import chdir, closing
 import msgspec
 
 from headworks.cli.commands.topic import connected
-from headworks.cli.context import CliContext
-from headworks.cli.text import many
+from headworks.cli.context import CliContext, print_lines
+from headworks.cli.text import Display, many
 from headworks.cli.topics.as_read import TopicReader
-from headworks.cli.topics.records import newest_records, print_records
+from headworks.cli.topics.records import line_of, newest_records, print_records
 from headworks.config.run_environment import Launch, RunFacts, expand_unit
 from headworks.errors import NotFound, Refused
 from headworks.model.specs import UnitSpec
@@ -49,15 +49,25 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
     if cli.form == "json":
         told = [json.loads(RecordFields(0, record).line(name)) for record in made]
         cli.show({"schema": "hw.records/1", "records": told}, lambda *_: [])
-    else:
+    elif cli.form == "jsonl":
         numbered = [(0, record._replace(offset=number)) for number, record in enumerate(made)]
         print_records(cli, name, numbered, raw=False)
+    else:
+        display = cli.display()
+        print_lines([_line(record, display) for record in made])
     sys.stdout.flush()
     cli.message(f"{many(len(found), 'record')} of {source.name} became {len(made)}; nothing was written")
+    if unit.bypass and sql is None:
+        cli.message("records pass unchanged, because of `bypass: true`", "yellow")
     for reason in failed[:3]:
         cli.message(f"would be a dead letter: {reason}", "yellow")
     if transform.doubt:
         cli.message(transform.doubt, "yellow")
+
+
+def _line(record: Record, display: Display) -> str:
+    """As in `hw topic tail`, without partition and offset: a record gets them only when it is written."""
+    return line_of(0, record._replace(offset=0), display).replace(f"  {'0@0':8}", "", 1)
 
 
 def _newest(cli: CliContext, source: Address, limit: int, *, moves: bool) -> list[Record]:

@@ -13,7 +13,8 @@ import time
 from headworks.config.building.cluster import server_problem
 from headworks.config.building.declared import Declared
 from headworks.config.building.host_checks import Checks
-from headworks.config.building.private_files import pem_problems, secret_reference
+from headworks.config.building.pem_files import pem_problems
+from headworks.config.building.private_files import secret_reference
 from headworks.config.schema.broker import Broker, BrokerUser, ListenerTls
 from headworks.errors import Refused
 from headworks.model.specs import BrokerSpec, BrokerUserSpec

@@ -79,6 +79,7 @@ def build_unit(declared: Declared) -> UnitSpec:
         origin=str(declared.location),
         concurrency=_concurrency(declared),
         stage=build_stage(declared),
+        bypass=isinstance(settings, Stage) and settings.bypass,
         zone=zone,
     )
 

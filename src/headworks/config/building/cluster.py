@@ -15,7 +15,8 @@ import re
 from headworks.config.building.addresses import is_host, is_port
 from headworks.config.building.declared import Declared
 from headworks.config.building.host_checks import Checks
-from headworks.config.building.private_files import pem_problems, secret_reference
+from headworks.config.building.pem_files import pem_problems
+from headworks.config.building.private_files import secret_reference
 from headworks.config.reading.yaml_nodes import MappingNode, SequenceNode
 from headworks.config.schema.streams import Sasl, Streams, Tls
 from headworks.config.schema.validate import find_node

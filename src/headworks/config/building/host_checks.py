@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
+from headworks.config.building.pem_files import pem_problems
 from headworks.config.env_files import env_files_of, read_beforehand
 from headworks.config.reading.variables import late_references, secrets_in
 from headworks.config.run_environment import SYSTEM_PATH, Finder, ProgramFinder, search_path, user_path
@@ -105,6 +106,9 @@ def _check_stage_files(declared: Declared, spec: UnitSpec) -> None:
         for path in (os.path.join(spec.directory, name) for name in names if name):
             if "${" not in path and not os.path.exists(path):
                 declared.warn(at, f"there is no file {path}", f"`{declared.name}` moves no records without it")
+            elif text.startswith(SCHEME) and os.path.isfile(path):  # authorities may also be in a folder
+                for problem, hint in pem_problems(path):
+                    declared.warn(at, f"`{declared.name}` cannot use {path}: {problem}", hint)
 
 
 def _check_plugin(declared: Declared, name: str, home: str) -> None:

@@ -1,10 +1,10 @@
-"""Files that a configuration names and whose content never becomes a part of it: secrets, certificates and keys."""
+"""Files that a configuration names and whose content never becomes a part of it: secrets.
+
+Read next: `pem_files.py`, for certificates and keys.
+"""
 
 from __future__ import annotations
 
-import os
-import re
-from collections.abc import Iterator
 from pathlib import Path
 
 from headworks.config.building.declared import Declared
@@ -12,26 +12,6 @@ from headworks.config.building.host_checks import Checks
 from headworks.config.reading.variables import Reference, VariableError, parse
 from headworks.config.secrets import private_problem, secret_problem
 from headworks.home import Layout
-
-_PEM = re.compile(rb"-----BEGIN [A-Z ]+-----")
-
-
-def pem_problems(path: str) -> Iterator[tuple[str, str]]:
-    """What is wrong with a PEM file, and what to do; nothing without a path."""
-    if not path:
-        return
-    try:
-        data = Path(path).read_bytes()
-    except OSError as error:
-        yield f"cannot read this file: {(error.strerror or 'it failed').lower()}", f"looked for {path}"
-        return
-    if not _PEM.search(data):
-        is_java = data.startswith(b"\xfe\xed\xfe\xed") or path.endswith((".jks", ".p12", ".pfx"))
-        more = f"keytool -exportcert -rfc -keystore {os.path.basename(path)} -alias NAME > ca.pem"
-        yield (
-            "this is no PEM file",
-            f"to make one of a Java keystore: {more}" if is_java else "it has no -----BEGIN line",
-        )
 
 
 def secret_reference(declared: Declared, text: str, at: tuple[str, ...], checks: Checks, example: str) -> str:

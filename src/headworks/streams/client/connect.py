@@ -26,7 +26,8 @@ def connect(place: Place, patience_s: float = PATIENCE_S, home: Path | None = No
     or the address of an embedded broker; several addresses are always those of a cluster. `home`: where an embedded
     broker keeps its files, if they can be read.
     """
-    if isinstance(place, str) and (place.startswith(SCHEME) or "," in place):
+    is_address = isinstance(place, str) and place.startswith(SCHEME)
+    if isinstance(place, str) and (is_address or "," in place):
         place = ClusterConnection.from_url(place)
     if isinstance(place, str):
         return EmbeddedClient(place, patience_s, home)
@@ -40,7 +41,7 @@ def connect(place: Place, patience_s: float = PATIENCE_S, home: Path | None = No
             hint="pip install 'headworks[kafka]'",
             code="missing_package",
         ) from error
-    return ClusterClient(place, patience_s)
+    return ClusterClient(place, patience_s, is_address=is_address)
 
 
 class LastingClient:

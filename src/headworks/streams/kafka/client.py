@@ -39,7 +39,7 @@ from headworks.streams.client.interface import END, PATIENCE_S, START, OffsetAnd
 from headworks.streams.client.retry import persist
 from headworks.streams.kafka.connection import ClusterConnection
 from headworks.streams.kafka.consumer import SESSION_MS, ClusterConsumer
-from headworks.streams.kafka.errors import Reports, ours
+from headworks.streams.kafka.errors import IN_ADDRESS, IN_ENGINES, Reports, ours
 from headworks.streams.kafka.fetcher import LONG_POLL, ClusterBatch, Fetcher, as_batches
 from headworks.streams.kafka.handles import make
 from headworks.streams.kafka.producer import ClusterProducer, ClusterTransactions
@@ -63,13 +63,15 @@ COMMON = {  # settings of all our clients; those of the connection come with the
 
 
 class ClusterClient:
-    """`KafkaClient` for an external cluster."""
+    """`KafkaClient` for an external cluster. `is_address`: its settings are in an address, as for a stage."""
 
     on_wait: Callable[[Unavailable], object] | None = None
     home: Path | None = None  # others look after the files
 
-    def __init__(self, connection: ClusterConnection, patience_s: float = PATIENCE_S) -> None:
-        self.connection, self.patience_s = connection, patience_s
+    def __init__(
+        self, connection: ClusterConnection, patience_s: float = PATIENCE_S, *, is_address: bool = False
+    ) -> None:
+        self.connection, self.patience_s, self._is_address = connection, patience_s, is_address
         self.id, self.node_ids = "", tuple[int, ...]()
         self._reports = Reports()
         self._made: AdminClient | None = None
@@ -84,7 +86,7 @@ class ClusterClient:
 
     def another(self, patience_s: float) -> ClusterClient:
         """See `KafkaClient`."""
-        other = ClusterClient(self.connection, patience_s)
+        other = ClusterClient(self.connection, patience_s, is_address=self._is_address)
         other.on_wait = self.on_wait
         return other
 
@@ -100,6 +102,7 @@ class ClusterClient:
 
     def settings(self, reports: Reports) -> dict[str, Any]:
         """What each of our clients of librdkafka needs."""
+        reports.names = IN_ADDRESS if self._is_address else IN_ENGINES
         return {**COMMON, **self.connection.librdkafka(), "error_cb": reports, "logger": reports}
 
     @property

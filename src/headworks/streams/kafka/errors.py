@@ -7,6 +7,7 @@ negative ones.
 from __future__ import annotations
 
 import re
+from typing import NamedTuple
 
 from confluent_kafka import KafkaError
 
@@ -36,12 +37,29 @@ _PERMISSIONS = {
     error_codes.CLUSTER_AUTHORIZATION_FAILED: _LACKING.format("cluster"),
     error_codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: _LACKING.format("transactional id"),
 }
+_BY_GROUPS = (error_codes.GROUP_AUTHORIZATION_FAILED, error_codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
 _PASSING = ("Local: ", "Disconnected")  # a node that ended while it asked for the password
 _DOORS = {  # how librdkafka logs that a node hangs up at once, and why it may do so
-    re.compile(r"^(?!\w*ssl://).*Disconnected.* in state APIVERSION_QUERY"): "as if it wanted TLS (`tls: true`)",
-    re.compile(r"^(?!sasl).*Disconnected.*after \d{1,3}ms in state UP"): "as if it wanted a password (`sasl: …`)",
+    re.compile(r"^(?!\w*ssl://).*Disconnected.* in state APIVERSION_QUERY"): "as if it wanted TLS ({0.tls})",
+    re.compile(r"^(?!sasl).*Disconnected.*after \d{1,3}ms in state UP"): "as if it wanted a password ({0.sasl})",
 }
 _NODE = re.compile(r"^(?:\w+://)?(?P<node>[^/ ]+)/\S+: (?P<text>.*?)(?: \(after .*\))?$", re.S)
+
+
+class SettingNames(NamedTuple):
+    """For hints: where users write the settings of a connection, and how they turn on TLS and a login there."""
+
+    place: str
+    tls: str
+    sasl: str
+
+
+IN_ENGINES = SettingNames("`engines: {streams: …}`", "`tls: true`", "`sasl: …`")
+IN_ADDRESS = SettingNames(
+    "the `kafka://` address",
+    "`security.protocol=SSL` or `SASL_SSL` in the address",
+    "`security.protocol=SASL_SSL` and `sasl.…` in the address",
+)
 
 
 def ours(error: KafkaError, what: str, away: str = "") -> Error:
@@ -51,6 +69,8 @@ def ours(error: KafkaError, what: str, away: str = "") -> Error:
         try:
             errors.check(code, what, _broker_message(error))
         except Error as known:
+            if code in _BY_GROUPS:
+                known.hint = "if the broker is that of Headworks, allow it in `groups:` of the user in `broker.users`"
             return known
     if away and code in _CONNECTION:
         return Unavailable(away, code="broker_away")
@@ -81,6 +101,7 @@ class Reports:
 
     def __init__(self) -> None:
         self.is_down = False
+        self.names = IN_ENGINES
         self._last: KafkaError | None = None
         self._hung_up = ""  # the node that did, and why it may have done so
 
@@ -95,7 +116,7 @@ class Reports:
         _, __, text = str(words[-1]).partition("]: ")
         found, reason = _NODE.match(text), next((why for sign, why in _DOORS.items() if sign.match(text)), "")
         if found is not None and reason:
-            self._hung_up = f"{found['node']}: it hung up, {reason}"
+            self._hung_up = f"{found['node']}: it hung up, {reason.format(self.names)}"
 
     def clear(self) -> None:
         """Something has worked."""
@@ -119,7 +140,5 @@ class Reports:
         code, text = self._last.code(), self._last.str()
         is_denied = code == KafkaError._AUTHENTICATION and not any(word in text for word in _PASSING)
         if is_denied or (code == KafkaError._SSL and "verif" in text):
-            hint = (
-                "look at `engines: {streams: …}`: its user and password, or the authority that signed the certificates"
-            )
+            hint = f"look at {self.names.place}: its user and password, or the authority that signed the certificates"
             raise Denied(self.away, hint=hint, code="broker_denied")

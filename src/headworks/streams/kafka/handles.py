@@ -54,7 +54,8 @@ def make(kind: type[T], settings: Mapping[str, Any]) -> T:
         made = kind(settings)  # type: ignore[call-arg]
     except KafkaException as error:
         told = f"cannot connect to the Kafka cluster: {sentence(error.args[0].str())}"
-        raise Refused(told, hint="look at `engines: {streams: …}` and the files that it names") from error
+        reports: Reports = settings.get("error_cb") or Reports()
+        raise Refused(told, hint=f"look at {reports.names.place} and the files that it names") from error
     _alive.add(made)
     return made
 

@@ -247,6 +247,8 @@ class ClusterTransactions(ClusterProducer):
         error = self._cause(error)
         if error.code() in _FENCED:
             return Conflict(f"cannot {what}: another program does the same just now", code="kafka_90")
+        if error.code() == error_codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
+            what = f"use the transactional id {self._settings['transactional.id']}"
         return ours(error, what, self._reports.away)
 
 

@@ -19,7 +19,7 @@ from headworks.model.joined_answer import JoinedAnswer, on_the_node
 from headworks.model.state import Status
 from headworks.model.triggers import OnStart
 from headworks.names import instance_of
-from headworks.system.api import why_in_words
+from headworks.system.api import stages, why_in_words
 from headworks.system.api.apps import upgrade_notes
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
@@ -76,6 +76,7 @@ class Platform(JoinedAnswer, frozen=True):
     instances: dict[str, int] | msgspec.UnsetType = msgspec.UNSET
     pools: list[PoolShape] = NONE
     skipped: list[str] = NONE  # tasks with `skip: true`
+    stage_problems: list[str] = NONE  # not in `unmet`: a cut uplink must not fail a start, a deploy or an upgrade
     schema: str = "hw.status/1"
 
     @classmethod
@@ -94,6 +95,7 @@ class Platform(JoinedAnswer, frozen=True):
             next(iter(answers.values())),
             counts=dict(counts),
             unmet=[text for one in answers.values() for text in one.unmet],
+            stage_problems=[text for one in answers.values() for text in one.stage_problems],
             stopped=[name for one in answers.values() for name in one.stopped],
             skipped=sorted({name for one in answers.values() for name in one.skipped}),
             topics_trouble="\n".join(of_all_nodes(lambda one: one.topics_trouble.splitlines())),
@@ -164,6 +166,7 @@ async def platform(context: ApiContext, http: Http) -> Platform:
         upgrades=upgrades,
         shared_store=removal(context.nodes) or context.nodes.store_trouble() or "",
         pools=pool_shapes(state),
+        stage_problems=stages.problems(context),
         skipped=sorted(name for name, unit in spec.units.items() if unit.skip) if spec is not None else [],
     )
 

@@ -1,6 +1,6 @@
 """Stages: for each target whether it can be reached, and what waits for it, as the running stages have said last.
 
-Who says it: `stage/__main__.py`, over the units' channel. Who shows it: `hw topic lag` and `metrics.py`.
+Who says it: `stage/__main__.py`, over the units' channel. Who shows it: `hw status`, `hw topic lag`, `metrics.py`.
 """
 
 from __future__ import annotations
@@ -36,6 +36,16 @@ class Stages(msgspec.Struct, frozen=True):
 async def stages(context: ApiContext, http: Http) -> Stages:
     """The targets of running stages: their problems, and the records that wait."""
     return Stages(context.unit_data.stage_targets())
+
+
+def problems(context: ApiContext) -> list[str]:
+    """A sentence for each target that gets no records now. Its first word is the instance."""
+    return [
+        f"{instance} cannot deliver to {one.target}{f' (lag {one.waiting:,})' * bool(one.waiting)}: {one.problem}"
+        for instance, targets in context.unit_data.stage_targets().items()
+        for one in targets
+        if one.problem
+    ]
 
 
 def samples(context: ApiContext) -> Iterator[Sample]:

@@ -248,6 +248,7 @@ def unit_shape(snapshot: Snapshot, instance: Instance) -> UnitShape:
         on_start=instance.unit in snapshot.state.index.with_platform,
         description=spec.description if spec is not None else "",
         backlog=run.status if run is not None and spec is not None and spec.stage is not None else "",
+        bypass=spec is not None and spec.bypass,
         failures=instance.failures,
         hangs=hangs,
         late=late,
