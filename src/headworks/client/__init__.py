@@ -148,7 +148,10 @@ class Client:
 
     def resolve(self, *words: str) -> list[str]:
         """The full names of the instances that these short forms mean. Raises NotFound, or Refused."""
-        return list(self.call("GET", "/v1/units", names=1, name=words)["names"])
+        answer = self.call("GET", "/v1/units", names=1, name=words)
+        if "names" not in answer:  # an older system process still runs
+            return list(resolve_all(words, map(name_of, answer["units"])))
+        return list(answer["names"])
 
     def unit(self, name: str) -> Answer:
         """One unit with its instances (`hw.unit/1`)."""
