@@ -221,6 +221,8 @@ class RequestHandler:
         """End when the home was moved or removed: `hw` does not reach what runs here, and would start it once more."""
         if self._follow_home():
             self.shutdown()
+        elif not self._shutdown.has_begun:
+            self._server.restore_file()
 
     def _follow_home(self) -> bool:
         """Its old path may be another boot's by now: touch nothing there."""

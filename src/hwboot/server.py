@@ -40,6 +40,18 @@ class Client:
         self.closing = True
 
 
+def _listen(path: str) -> socket.socket:
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+    folder = os.open(os.path.dirname(path), os.O_PATH)
+    try:
+        listener.bind(f"/proc/self/fd/{folder}/{os.path.basename(path)}")  # the path may be too long for a socket
+    finally:
+        os.close(folder)
+    os.chmod(path, 0o600)
+    listener.listen(128)
+    return listener
+
+
 class Server:
     """`answer(client, message)` returns the fields of the reply, or raises Trouble.
 
@@ -49,14 +61,23 @@ class Server:
     def __init__(self, path: str, loop: Loop, answer: Callable[[Client, dict[str, Any]], dict[str, Any]]) -> None:
         self._loop, self._answer = loop, answer
         self._clients: set[Client] = set()
-        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         remove(path)
-        folder = os.open(os.path.dirname(path), os.O_PATH)
-        self._socket.bind(f"/proc/self/fd/{folder}/{os.path.basename(path)}")  # the path may be too long for a socket
-        os.close(folder)
-        os.chmod(path, 0o600)
-        self._socket.listen(128)
+        self._path, self._socket = path, _listen(path)
         loop.listen(self._socket, self._accept)
+
+    def restore_file(self) -> None:
+        """Listen again if the file of the socket was removed, as cleaners of temporary files do. Clients stay."""
+        if os.path.lexists(self._path):
+            return
+        with suppress(OSError):  # the next call tries again
+            old, self._socket = self._socket, _listen(self._path)
+            self._loop.unlisten(old)
+            old.close()
+            self._resume()
+            log(f"{self._path} was removed: it is created again")
+
+    def _resume(self) -> None:
+        self._loop.listen(self._socket, self._accept)
 
     def _accept(self) -> None:
         try:
@@ -64,7 +85,7 @@ class Server:
         except OSError as problem:  # no descriptor is free: look again later, not at once and for ever
             log(f"cannot accept a client: {problem.strerror}")
             self._loop.unlisten(self._socket)
-            self._loop.after(1.0, self._loop.listen, self._socket, self._accept)
+            self._loop.after(1.0, self._resume)
             return
         connection.setblocking(False)
         client = Client(connection)

@@ -30,7 +30,14 @@ from headworks import files
 from headworks.cli.context import CliContext
 from headworks.cli.machine_hints import folders_of, missing_folders, other_cases, patterns_of
 from headworks.client import Answer, Client
-from headworks.config.reading.applied_from import AppliedFrom, FileState, applied_from, as_typed, state_of
+from headworks.config.reading.applied_from import (
+    AppliedFrom,
+    FileState,
+    applied_from,
+    as_typed,
+    shortest_path,
+    state_of,
+)
 from headworks.errors import Error
 from headworks.home import Layout
 from headworks.host import installed_code
@@ -91,16 +98,16 @@ def layers_of(home: Path, digest: str) -> list[str]:
 def edited(home: Path, digest: str) -> str | None:
     """A sentence when the files no longer say what runs, with the command that applies them; else None."""
     noted = _noted(home, digest)
-    changed = [_from_here(file) for file, mark in noted.files.items() if _mark(file) != mark]
+    changed = [shortest_path(file) for file, mark in noted.files.items() if _mark(file) != mark]
     has_moved = noted.release_in(noted.folder) != noted.release  # the folder is a link
     if not (changed or has_moved) or _says_the_same(home, noted):
         return None
-    first, *more = map(_from_here, noted.layers)
+    first, *more = map(shortest_path, noted.layers)
     if not os.path.exists(noted.layers[0]):
         return f"{first} is gone: what it described still runs; put it back, or name its new place: `hw up FOLDER`"
     what = f"{changed[0]} was changed and not applied" if changed else ""
     if has_moved:
-        first = _from_here(noted.folder)
+        first = shortest_path(noted.folder)
         what = f"{first} leads to another folder now"
     named = " ".join([shlex.quote(first), *(f"-f {shlex.quote(layer)}" for layer in more)])
     return f"{what}: the old version still runs; to apply it: `hw apply {named}`"
@@ -126,10 +133,6 @@ def _says_the_same(home: Path, noted: AppliedFrom) -> bool:
         return load(noted.layers, checks=Checks.here(str(home))).spec.digest == noted.digest
     except Error:
         return False
-
-
-def _from_here(file: str) -> str:
-    return min(file, os.path.relpath(file), key=len)
 
 
 def _mark(file: str) -> str:
@@ -198,7 +201,7 @@ def sentences(noted: AppliedFrom, units: Iterable[Answer], restarted: Collection
         if old:
             named = ", ".join(old[:NAMED_MAX]) + (f" and {len(old) - NAMED_MAX} more" if len(old) > NAMED_MAX else "")
             runs = "runs" if len(old) == 1 else "run"
-            shown = min(path, os.path.relpath(path), key=len)
+            shown = shortest_path(path)
             yield f"{shown} was changed: {named} still {runs} with the old text; `hw restart {' '.join(old)}` reads it"
 
 

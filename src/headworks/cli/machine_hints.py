@@ -14,6 +14,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from headworks.config.reading.applied_from import shortest_path
 from headworks.names import short
 
 if TYPE_CHECKING:
@@ -47,7 +48,7 @@ def missing_folders(folders: Mapping[str, Sequence[str]], unit: str = "") -> Ite
         if found is False:
             names = [short(name) for name in folders[folder]]
             more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
-            shown = min(folder.rstrip("/"), os.path.relpath(folder), key=len)
+            shown = shortest_path(folder.rstrip("/"))
             waits = f"{', '.join(names[:NAMED_MAX])}{more} {'wait' if len(names) > 1 else 'waits'}"
             remedy = f"`mkdir {'-p ' if '/' in shown else ''}{shlex.quote(shown)}`"
             if meant := _OF_A_SHELL.search(folder):  # a folder of this name is not what the user wants

@@ -194,7 +194,19 @@ def main(argv: Sequence[str] | None = None) -> int:
         reason = (error.strerror or str(error)).lower()
         unwritten = "write the answer" if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EIO) else "continue"
         about = f"use {error.filename}" if error.filename else unwritten
-        return report(_of_another_user(cli, error) or Error(f"cannot {about}: {reason}"))
+        return report(_of_another_user(cli, error) or _in_removed_folder(error) or Error(f"cannot {about}: {reason}"))
+
+
+def _in_removed_folder(error: OSError) -> Error | None:
+    """The cause, for a command that needed the current folder and found none."""
+    from headworks.config.reading.applied_from import current_folder
+
+    if isinstance(error, FileNotFoundError) and not os.path.isabs(error.filename or ""):
+        try:
+            current_folder()
+        except Error as cause:
+            return cause
+    return None
 
 
 def _of_another_user(cli: CliContext, error: OSError) -> Error | None:

@@ -20,6 +20,7 @@ from headworks.cli.context import terminal_width, wants_colour
 from headworks.cli.progress import retry_while_away
 from headworks.client import Client
 from headworks.client.calls import connect
+from headworks.config.reading.applied_from import current_folder
 from headworks.errors import Error, Unavailable
 from headworks.host.processes import stat
 
@@ -39,7 +40,7 @@ class SessionConnection:
         self.id = ""
         self.ended: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._client, self._hear, self._tell = client, hear, tell
-        self._token = ""
+        self._token, self._folder = "", current_folder()
         self._asked: dict[str, tuple[str, asyncio.Future[int]]] = {}  # by id: what was typed, its exit code
         self._number = 0
         self._names: asyncio.Future[Message] | None = None
@@ -78,7 +79,7 @@ class SessionConnection:
     async def _greet(self, path: str) -> asyncio.StreamReader:
         reader, writer = await asyncio.open_unix_connection(sock=connect(path, 5.0), limit=MESSAGE_BYTES_MAX)
         colour = wants_colour(sys.stdout)
-        hello = {"token": self._token, "folder": os.getcwd(), "columns": terminal_width(sys.stdout), "colour": colour}
+        hello = {"token": self._token, "folder": self._folder, "columns": terminal_width(sys.stdout), "colour": colour}
         writer.write(json.dumps(hello).encode() + b"\n")
         if not await reader.readline():  # it was just ending
             writer.close()

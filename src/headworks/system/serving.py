@@ -60,6 +60,7 @@ async def serve(context: ApiContext, closing: AsyncExitStack) -> None:
     closing.callback(context.controller.release_waiters)
     for door in context.api_sockets.open:
         await server.listen(door.sock)
+    closing.callback(start_task(context.api_sockets.restore_files(server.listen)).cancel)
 
 
 def server_for_nodes(context: ApiContext) -> Server:

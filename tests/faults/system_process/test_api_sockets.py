@@ -108,3 +108,20 @@ def test_a_new_boot_keeps_them_too() -> None:
         api_sockets.close()
 
     _scenario(scenario)
+
+
+def test_a_running_process_creates_removed_files_again() -> None:
+    async def scenario(node: Node, installation: Installation) -> None:
+        api_sockets, served = ApiSockets(installation), asyncio.Queue[socket.socket]()
+        restoring = asyncio.create_task(api_sockets.restore_files(served.put, every_s=0.01))
+        for place, old in enumerate(list(api_sockets.open)):
+            mode = old.path.stat().st_mode
+            old.path.unlink()
+            assert await asyncio.wait_for(served.get(), 30) is api_sockets.open[place].sock
+            assert old.path.stat().st_mode == mode
+            with old.sock, _call(old.path):
+                assert _heard(api_sockets.open[place]) == b"hello"
+        restoring.cancel()
+        api_sockets.close()
+
+    _scenario(scenario)

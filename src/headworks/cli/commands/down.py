@@ -59,14 +59,18 @@ def stop_platform(cli: CliContext, timeout_s: float | None = None) -> None:
         os.kill(pid, signal.SIGCONT)
     try:
         ended = _follow(cli, timeout_s, began)
-    except Unavailable:  # it ended while we asked
-        ended = 0
+    except Unavailable:  # it ended while we asked, or its socket is gone: the signal asks for the same
+        ended = None
+        if pid_of(home) == pid:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGTERM)
     left_s = LONGEST_S if timeout_s is None else max(0.0, began + timeout_s - time.monotonic())
     if not wait_gone(pid, left_s):
         cli.message("still stopping; it continues without this command")
         raise click.exceptions.Exit(Exit.TIMEOUT)
     what = "this node of" if others else "the platform"
-    cli.message(f"stopped {many(ended, 'run')} and {what} {cli.platform} in {span(time.monotonic() - began)}")
+    runs = "" if ended is None else f"{many(ended, 'run')} and "
+    cli.message(f"stopped {runs}{what} {cli.platform} in {span(time.monotonic() - began)}")
     if others:
         cli.message(others)
 

@@ -180,9 +180,24 @@ def _instances(
     if chosen and not (chosen := fitting(client, choice, chosen)):
         cli.message(NO_UNIT)
     written = set(written_by)
-    for name in set(chosen) - written:
-        cli.message(f"{short(name)} has not run yet")
+    if missing := set(chosen) - written:
+        _explain_missing(cli, missing)
     return [name for name in chosen if name in written]
+
+
+def _explain_missing(cli: CliContext, missing: set[str]) -> None:
+    """Say why these instances have no folder with output."""
+    from headworks.host.output.files import instances
+
+    running: set[str] = set()
+    with suppress(Error):
+        running = {name_of(unit) for unit in cli.client().at_once().units()["units"] if unit["pid"]}
+        running -= set(instances(cli.home))  # these have started just now
+    for name in sorted(missing):
+        if name in running:
+            cli.message(f"the output of {short(name)} was removed; it is kept again after `hw restart {short(name)}`")
+        else:
+            cli.message(f"{short(name)} has not run yet")
 
 
 def _run(names: tuple[str, ...], chosen: list[str]) -> str | None:

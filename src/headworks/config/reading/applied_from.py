@@ -15,6 +15,7 @@ import os
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from headworks.errors import Error
 from headworks.home import Layout
 
 
@@ -90,9 +91,26 @@ def state_of(path: str) -> FileState:
     return FileState(found.st_ctime, found.st_mtime_ns, found.st_size, found.st_ino)
 
 
+def current_folder() -> str:
+    """The folder of this process. Raises Error when it was removed, as a deployment does under an open shell."""
+    try:
+        return os.getcwd()
+    except FileNotFoundError:
+        hint = 'go to another one; `cd "$PWD"` if it was created again'
+        raise Error("cannot use the current folder: it was removed", hint=hint) from None
+
+
+def shortest_path(path: str) -> str:
+    """An absolute path for people: from the current folder, if there is one and that is shorter."""
+    try:
+        return min(path, os.path.relpath(path), key=len)
+    except FileNotFoundError:
+        return path
+
+
 def as_typed(path: str | os.PathLike[str]) -> str:
     """The absolute path of a file or folder with its symbolic links, as typed: shells keep that form in PWD."""
-    for start in (os.environ.get("PWD", ""), os.getcwd()):
+    for start in (os.environ.get("PWD", ""), "/" if os.path.isabs(path) else current_folder()):
         found = os.path.normpath(os.path.join(start, path))
         if os.path.isabs(found) and is_same(found, path):
             return found

@@ -85,6 +85,9 @@ class Drain:
         """Move a piece of each raw file. `Unavailable` when the journal takes nothing: then nothing was moved."""
         if self._is_untouched():
             return Step([], False, None)
+        if self._journal is not None and self._journal.is_removed():  # continue from what is left, as a new process
+            self.close()
+            self._read = None
         files = self._listed()
         read = self._positions(files)
         newest = max((file.number for file in files), default=0)

@@ -199,6 +199,11 @@ class Journal:
                     self._write_point()
             self._counts["syncs"] += 1
 
+    def is_removed(self) -> bool:
+        """Whether the file that takes the appends was removed, so that no reader will find them."""
+        with self._lock:
+            return os.fstat(self._active.fd).st_nlink == 0
+
     def _check(self) -> None:
         if self._broken:
             raise Unavailable(

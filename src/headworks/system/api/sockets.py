@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -22,11 +23,13 @@ from headworks import files
 from headworks.errors import Error
 from headworks.host.boot_client import BootClient
 from headworks.host.boot_client_blocking import ask, return_listener, take_listener
+from headworks.host.process_log import log
 from headworks.sockets import listen
 from headworks.system.boot.messages import API_SOCKET
 from headworks.system.runs.spawn_request import Installation
 
 BOOT_S = 5.0  # a boot process that does not answer for so long keeps nothing for us
+LOOK_EVERY_S = 15.0
 
 
 class ApiSocket(NamedTuple):
@@ -34,6 +37,7 @@ class ApiSocket(NamedTuple):
 
     path: Path
     sock: socket.socket
+    mode: int
 
     @property
     def name(self) -> str:
@@ -73,6 +77,22 @@ class ApiSockets:
             while self._lost:
                 await boot.call("unlisten", name=self._lost.pop())
 
+    async def restore_files(
+        self, serve: Callable[[socket.socket], Awaitable[None]], every_s: float = LOOK_EVERY_S
+    ) -> None:
+        """Listen again whenever the file of a socket was removed, as cleaners of temporary files do.
+
+        Boot gets a duplicate only with the next connection to it; without one, the next process opens a new socket.
+        """
+        while True:
+            await asyncio.sleep(every_s)
+            for place, (path, _, mode) in enumerate(self.open):
+                if not os.path.lexists(path):
+                    with suppress(OSError):  # as when the home is gone: boot ends the platform then
+                        self.open[place] = ApiSocket(path, listen(str(path), mode), mode)
+                        await serve(self.open[place].sock)
+                        log(f"{path} was removed: it is created again")
+
     def close(self) -> None:
         """This process serves no longer. The files stay for the next one, unless the platform ends."""
         for door in self.open:
@@ -91,5 +111,5 @@ def _open(home: str, path: Path, mode: int, kept: set[str]) -> ApiSocket:
         if name in kept:
             sock = take_listener(home, name)
             sock.setblocking(False)
-            return ApiSocket(path, sock)
-    return ApiSocket(path, listen(str(path), mode))
+            return ApiSocket(path, sock, mode)
+    return ApiSocket(path, listen(str(path), mode), mode)
