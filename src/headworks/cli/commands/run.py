@@ -88,6 +88,8 @@ def run(cli: CliContext, /, name: str, detach: bool, timeout_s: float | None, **
         if again is not None:
             raise click.UsageError("`--again` uses the arguments of that run: it takes no others")
         args["arguments"] = [readable(one) for one in how["arguments"]]
+    if again is not None or how["arguments"]:
+        _require_run_input(cli.client())
     request = ask(cli, client, "run", [name], **args)
     turn = _Turn(cli, client, name, request)
     if detach or at is not None:
@@ -108,6 +110,15 @@ def run(cli: CliContext, /, name: str, detach: bool, timeout_s: float | None, **
     cli.message(request["result"], "red" if bad else "")
     if bad:
         raise click.exceptions.Exit(Exit.FAILED)
+
+
+def _require_run_input(client: Client) -> None:
+    """A system process of 423e72b would run the task without its input. It is known by its answer without `names`."""
+    if "names" not in client.call("GET", "/v1/units", names=1, limit=1):
+        raise Refused(
+            "cannot pass arguments or `--again`: the system process runs older code, which ignores them",
+            hint="`hw upgrade --installed` replaces it, units run on",
+        )
 
 
 def readable(argument: str) -> str:

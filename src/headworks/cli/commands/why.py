@@ -50,7 +50,11 @@ def why(cli: CliContext, name: str) -> None:
 def _without_node(client: Client, name: str) -> dict[str, str]:
     """The instances of this name that fit on no node, with the reasons. Only apps on several nodes have any."""
     found = dict[str, str]()
-    for app in client.call("GET", "/v1/apps")["apps"] if "/" in name else ():
+    try:
+        apps = client.call("GET", "/v1/apps")["apps"] if "/" in name else []
+    except NotFound:  # a system process of 423e72b has no deployed apps
+        return found
+    for app in apps:
         missing = {f"{app['name']}/{one}": reason for one, reason in app.get("reasons", {}).items()}
         runs = {f"{app['name']}/{one}" for one in app.get("instances", ())}
         found |= {one: reason for one, reason in missing.items() if one not in runs and name in (one, unit_of(one))}
