@@ -20,7 +20,7 @@ Scripts outlive units. So for what changes something, the name of a unit that wa
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property
 
 from headworks.errors import NotFound, Refused
@@ -30,6 +30,7 @@ EVERY = "every"  # in place of a node: `web@every`
 LISTED_MAX = 8
 CANDIDATES_MAX = 50
 NO_GUESS = "`hw ps` lists all"
+NO_PATTERNS = "names are not patterns: name each unit, or select units with `--label` or `--app`"
 
 
 def split_node(name: str) -> tuple[str, str]:
@@ -152,10 +153,22 @@ def resolve_all(
     return tuple(dict.fromkeys(name for word in asked for name in known.resolve(word)))
 
 
-def resolve_one(word: str, instances: Iterable[str]) -> str:
+def resolve_one(word: str, instances: Iterable[str], was_unit: Callable[[str], bool] = never) -> str:
     """The unit, or the one instance of it, that a short form names: `main/web` for `web`, `main/web.2` for `we.2`."""
-    found = resolve(word, instances)
+    found = resolve(word, instances, was_unit)
     return unit_of(found[0]) if number_of(word) is None else found[0]
+
+
+def named_run(words: Sequence[str], chosen: Sequence[str]) -> str | None:
+    """`main/web#12` when one run was named. `chosen`: the instances that the words mean."""
+    runs = [word for word in words if "#" in word]
+    if not runs:
+        return None
+    if len(chosen) > 1 or len({split_run(run)[1] for run in runs}) > 1:
+        alone = f"{short(chosen[0])}#{runs[0].partition('#')[2]}" if len(words) == 1 else runs[0]
+        raise Refused("cannot show one run together with others", hint=f"name one of one instance: `hw logs '{alone}'`")
+    name, node = split_node(chosen[0])
+    return on_node(f"{name}#{split_run(runs[0])[1]}", node)
 
 
 def abbreviations(words: Iterable[str], instances: Collection[str]) -> dict[str, str]:
@@ -278,7 +291,11 @@ class _Units:
     def _near(self, word: str) -> str:
         from difflib import get_close_matches  # slow to import, needed only when something is wrong
 
-        near = get_close_matches(short(word), [short(unit) for unit in self._by_unit], n=2, cutoff=0.5)
+        if any(sign in word for sign in "*?["):
+            return NO_PATTERNS
+        known = [short(unit) for unit in self._by_unit]
+        near = [unit for unit in known if unit.lower() == short(word.lower())]
+        near = near or get_close_matches(short(word), known, n=2, cutoff=0.5)
         return f"did you mean {' or '.join(near)}?" if near else ""
 
 

@@ -18,7 +18,7 @@ from headworks.cli.text import Display, clock, columns, without_controls
 from headworks.cli.times import instant
 from headworks.client import Answer, Client
 from headworks.errors import Error, Refused
-from headworks.names import instance_of, number_of, on_node, short, short_names, split_node, unit_of
+from headworks.names import instance_of, number_of, on_node, short, short_names, spellings, split_node, unit_of
 
 KIND_COLOURS = (
     ("Fail", "red"),
@@ -121,8 +121,14 @@ def _check_kind(kind: str) -> None:
 
 def _about(client: Client, name: str | None) -> str | None:
     """A unit's events are those of all its instances; what is no unit may be the id of a request."""
+    from headworks.host.output.files import was_unit
+
     if name is None or re.fullmatch(r"[0-9a-f]{12}|platform", name):
         return name
+    if was_unit(client.home, unit_of(name)) and not any(
+        unit_of(name) in spellings(split_node(one)[0]) for one in client.names()
+    ):
+        return instance_of(name)  # the events of a removed unit stay
     found, node = client.resolve(name)[0], split_node(name)[1]
     found = found if number_of(name) is not None else unit_of(found)
     return on_node(split_node(found)[0], node) if node else found

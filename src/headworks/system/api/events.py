@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from functools import partial
 from operator import attrgetter
 from typing import Any
 
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 
 from headworks import names
 from headworks.errors import Error, Refused
+from headworks.host.output.files import was_unit
 from headworks.model.events import HistoryEvent
 from headworks.model.joined_answer import JoinedAnswer, counted
 from headworks.system.api.context import ApiContext
@@ -76,7 +78,7 @@ async def events(context: ApiContext, http: Http) -> Events:
     limit = int(number(http, "limit", LIMIT, EVENTS_MAX))
     since = number(http, "since", 0, float("inf"))
     kinds, known = set(query.getlist("kind")), context.controller.state.instances
-    abouts = {_meant(word, known) for word in query.getlist("about")}
+    abouts = {_meant(word, known, context.home) for word in query.getlist("about")}
 
     def wanted(note: HistoryEvent) -> bool:
         return (
@@ -107,10 +109,10 @@ def _is_about(note: HistoryEvent, abouts: set[str]) -> bool:
     return not abouts.isdisjoint(names.spellings(note.about))
 
 
-def _meant(word: str, known: Iterable[str]) -> str:
+def _meant(word: str, known: Iterable[str], home: str) -> str:
     """The unit or instance that a word means; else the word, for units that are gone and what is no unit."""
     try:
-        return names.resolve_one(word, known)
+        return names.resolve_one(word, known, partial(was_unit, home))
     except Error:
         return word
 

@@ -17,6 +17,7 @@ from headworks import names
 from headworks.errors import NotFound, Refused, Unavailable
 from headworks.host.output.pages import PART_LINES_MAX, LogLine, LogPart, LogRange, part_query, read_part, shape
 from headworks.host.output.reader import LogQuery, ReadBudget, read_logs
+from headworks.host.output.removed_units import resolve_with_removed
 from headworks.model.joined_answer import JoinedAnswer, counted
 from headworks.names import instance_of
 from headworks.system.api.context import ApiContext
@@ -67,7 +68,7 @@ async def logs(context: ApiContext, http: Http) -> LogLines:
     The newest `tail` lines, or the first ones since an instant.
     """
     query = http.query_params
-    found = names.resolve_all(query.getlist("name"), context.controller.state.instances)
+    found = resolve_with_removed(context.home, query.getlist("name"), context.controller.state.instances)
     try:
         grep = re.compile(query["grep"].encode()) if "grep" in query else None
     except re.error as error:
@@ -78,7 +79,7 @@ async def logs(context: ApiContext, http: Http) -> LogLines:
         tail=int(number(http, "tail", TAIL, LINES_MAX)) if "tail" in query or "since" not in query else None,
         grep=grep,
         stream=query.get("stream"),
-        run=query.get("run"),
+        run=query.get("run") or names.named_run(query.getlist("name"), found),
         previous=is_set(http, "previous"),
         redact=await redactor_for(context, http),
     )
@@ -99,7 +100,7 @@ async def log_part(context: ApiContext, http: Http) -> LogPart:
     `level`: only lines that name this level or a graver one.
     """
     query, home = http.query_params, Path(context.home)
-    name = names.resolve(http.path_params["name"], context.controller.state.instances)[0]
+    name = resolve_with_removed(home, [http.path_params["name"]], context.controller.state.instances)[0]
     wanted = part_query(query.get("find"), query.get("stream"), query.get("level"), await redactor_for(context, http))
     place = LogRange(
         before=int(number(http, "before", 0, 2**62)) if "before" in query else None,

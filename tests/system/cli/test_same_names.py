@@ -1,0 +1,56 @@
+"""A name means the same in commands, in the API and in the client: also that of a run, or of a removed unit."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from headworks.client import Client
+from headworks.errors import NotFound, Refused
+from support.cli import Site, site
+from support.waiting import wait_for
+
+UNITS = "tasks:\n  db-backup: {command: [echo]}\n"
+
+
+@pytest.fixture(scope="module")
+def here() -> Iterator[Site]:
+    with site() as place:
+        place.up(UNITS + "  db: {command: [echo]}\n")
+        for name, text in (("db", "removed"), ("db-backup", "first"), ("db-backup", "second")):
+            place.hw("run", name, "--", text).good()
+        wait_for(lambda: len(output(place)) == 3, "all output")
+        place.up(UNITS)
+        wait_for(lambda: "db" not in place.units(), "db to be removed")
+        yield place
+
+
+def output(here: Site, *names: str) -> list[str]:
+    return [line["text"] for line in Client(here.home).call("GET", "/v1/logs", name=names)["lines"]]
+
+
+@pytest.mark.parametrize(
+    ("name", "lines"), [("db", ["removed"]), ("db-b", ["first", "second"]), ("db-backup#1", ["first"])]
+)
+def test_output_is_that_of_the_same_runs(here: Site, name: str, lines: list[str]) -> None:
+    assert here.hw("logs", name, "--raw").good().out.split() == lines
+    assert output(here, name) == lines
+
+
+def test_a_second_run_is_not_left_out_silently(here: Site) -> None:
+    with pytest.raises(Refused, match="one run together with others"):
+        output(here, "db-backup#1", "db-backup#2")
+
+
+def test_events_of_a_removed_unit_are_its_own(here: Site) -> None:
+    events = Client(here.home).events(about="db", kind="RunEnded")["events"]
+    assert [event["about"].partition("#")[0] for event in events] == ["main/db"]
+    assert here.hw("events", "db", "--kind", "RunEnded", "--json").good().json["events"] == events
+
+
+@pytest.mark.parametrize(("name", "hint"), [("db*", "not patterns"), ("DB-BACKUP", "did you mean db-backup")])
+def test_patterns_and_capitals_are_explained(here: Site, name: str, hint: str) -> None:
+    assert hint in here.hw("restart", name).err
+    with pytest.raises(NotFound, match=hint):
+        output(here, name)
