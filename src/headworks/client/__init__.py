@@ -24,10 +24,10 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from headworks.client.calls import exchange
-from headworks.errors import Corrupt, NotFound, Unavailable, from_dict
+from headworks.errors import Corrupt, Unavailable, from_dict
 from headworks.home import Layout
 from headworks.http_client import with_query
-from headworks.names import EVERY, is_instance, on_node, resolve_all, split_node
+from headworks.names import EVERY, is_instance, named_run, on_node, resolve_all, split_node
 
 if TYPE_CHECKING:
     from headworks.host.output.lines import Line
@@ -88,7 +88,10 @@ class Client:
         except ValueError as error:
             raise Corrupt(f"cannot read the platform's answer (HTTP {status})") from error
         if status >= 400:
-            raise from_dict(answer.get("error", answer) if isinstance(answer, dict) else {})
+            refusal = from_dict(answer.get("error", answer) if isinstance(answer, dict) else {})
+            if refusal.code == "no_such_call":
+                refusal.hint += "; if the system process runs older code, `hw upgrade --installed` replaces it"
+            raise refusal
         return answer if isinstance(answer, dict) else {"items": answer}
 
     def exchange(
@@ -150,7 +153,8 @@ class Client:
         """The full names of the instances that these short forms mean. Raises NotFound, or Refused."""
         answer = self.call("GET", "/v1/units", names=1, name=words)
         if "names" not in answer:  # an older system process still runs
-            return list(resolve_all(words, map(name_of, answer["units"])))
+            known = [name_of(unit) for unit in answer["units"]]
+            return list(resolve_all(words, known)) if words else known
         return list(answer["names"])
 
     def unit(self, name: str) -> Answer:
@@ -200,7 +204,28 @@ class Client:
         """Lines of output, merged in time, also when nothing runs; `wanted`: fields of `host.output.reader.Wanted`."""
         from headworks.host.output.reader import LogQuery, read_logs
 
-        return read_logs(self.home, resolve_all(names, self.names()) if names else (), LogQuery(**wanted))
+        chosen = self._resolve_for_output(names) if names else ()
+        wanted["run"] = wanted.get("run") or named_run(names, chosen)
+        return read_logs(self.home, chosen, LogQuery(**wanted))
+
+    def _resolve_for_output(self, words: Sequence[str]) -> tuple[str, ...]:
+        """The instances whose output these names mean, also when nothing runs."""
+        from headworks.host.output.files import instances
+        from headworks.host.output.removed_units import resolve_with_removed
+
+        try:
+            current = self.at_once().resolve() or self.names()
+        except Unavailable:
+            current = instances(self.home)
+        return resolve_with_removed(self.home, words, current)
+
+    def _expand(self, name: str) -> tuple[str, ...]:
+        """The same for one name. The whole name of an instance needs no call, and need not have output."""
+        from headworks.host.output.files import has_folder, was_unit
+
+        if is_instance(name) and (has_folder(self.home, name) or not was_unit(self.home, name)):
+            return (name,)
+        return self._resolve_for_output([name])
 
     def log_part(
         self,
@@ -223,8 +248,7 @@ class Client:
             query = {"find": find or None, "stream": stream or None, "level": level or None, **place}
             query["redacted"] = 1  # no other node gets secrets, so it must not find them either
             return self.call("GET", f"/v1/logs/{quote(instance, errors=ANY_BYTES)}", None, node=None, **query)
-        if not is_instance(instance):
-            raise NotFound(f"cannot find logs of {instance!r}", hint="`hw ps` lists the units")
+        instance = self._expand(instance)[0]
         found: Answer = to_builtins(
             read_part(self.home, instance, part_query(find, stream, level, redact), LogRange(**place))
         )
@@ -248,7 +272,8 @@ class Client:
         from headworks.host.output.pages import part_query
         from headworks.host.output.search import search
 
-        found = search(self.home, names, part_query(find, stream, level, redact), **place)
+        chosen = {one for name in names for one in self._expand(name)}
+        found = search(self.home, chosen, part_query(find, stream, level, redact), **place)
         return dict(to_builtins(found))
 
     def log_lines(
@@ -275,7 +300,7 @@ class Client:
             addresses = {one["name"]: one["address"] for one in self.call("GET", "/v1/nodes", node=None)["nodes"]}
             lines = all_lines(self.home, instance, addresses, find=find, stream=stream or None, level=level or None)
         else:
-            lines = read_logs(self.home, [instance], replace(wanted, effort=ReadBudget(), unread=True))
+            lines = read_logs(self.home, self._expand(instance)[:1], replace(wanted, effort=ReadBudget(), unread=True))
         for line in lines:
             yield line.at, wanted.shown(line).data
 

@@ -35,3 +35,12 @@ def here() -> Iterator[Site]:
 def test_a_task_does_not_run_without_its_input(here: Site, words: tuple[str, ...]) -> None:
     assert "hw upgrade --installed" in here.hw("run", "report", *words).err
     assert not (here.folder / "ran").exists()
+
+
+@pytest.mark.parametrize("command", ["why", "events", "next"])
+def test_commands_take_names(here: Site, command: str) -> None:
+    here.hw(command, "main/report").good()
+
+
+def test_a_new_command_names_the_upgrade(here: Site) -> None:
+    assert "hw upgrade --installed" in here.hw("disk").err

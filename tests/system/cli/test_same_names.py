@@ -54,3 +54,12 @@ def test_patterns_and_capitals_are_explained(here: Site, name: str, hint: str) -
     assert hint in here.hw("restart", name).err
     with pytest.raises(NotFound, match=hint):
         output(here, name)
+
+
+def test_the_client_takes_the_same_names(here: Site) -> None:
+    client = Client(here.home)
+    assert [line.data for line in client.logs(["db"])] == [b"removed"]
+    assert [line.data for line in client.logs(["db-backup#1"])] == [b"first"]
+    assert list(client.log_lines("db-b")) == [b"first", b"second"]
+    assert client.log_part("db-b") == client.log_part("main/db-backup")
+    assert client.search_logs(["db-b"], find="s") == client.search_logs(["main/db-backup"], find="s")

@@ -31,7 +31,7 @@ from headworks.client.find_home import not_running
 from headworks.errors import Error, NotFound, Refused
 from headworks.host.output.levels import LEVELS, LevelPattern
 from headworks.model.selection import Selector
-from headworks.names import EVERY, on_node, resolve_all, run_number, short, split_node, split_run, unit_of
+from headworks.names import EVERY, named_run, resolve_all, run_number, short, split_node, split_run, unit_of
 
 if TYPE_CHECKING:
     from headworks.client.node_output import AllFollower
@@ -68,7 +68,7 @@ def logs(cli: CliContext, /, names: tuple[str, ...], follow: bool, raw: bool, ti
     chosen = _instances(cli, names, choice_of, others)
     if not chosen:
         return
-    run = _run(names, chosen)
+    run = named_run(names, chosen)
     if run is not None and not follow:
         from headworks.host.output.written import wait_for_output
 
@@ -198,16 +198,6 @@ def _explain_missing(cli: CliContext, missing: set[str]) -> None:
             cli.message(f"the output of {short(name)} was removed; it is kept again after `hw restart {short(name)}`")
         else:
             cli.message(f"{short(name)} has not run yet")
-
-
-def _run(names: tuple[str, ...], chosen: list[str]) -> str | None:
-    """`main/web#12` when one run was named."""
-    runs = [name for name in names if "#" in name]
-    if runs and len(chosen) > 1:
-        alone = f"{short(chosen[0])}#{runs[0].partition('#')[2]}" if len(names) == 1 else runs[0]
-        raise Refused("cannot show one run together with others", hint=f"name one of one instance: `hw logs '{alone}'`")
-    name, node = split_node(chosen[0])
-    return on_node(f"{name}#{split_node(runs[0])[0].partition('#')[2]}", node) if runs else None
 
 
 def _see_that_it_was(cli: CliContext, run: str) -> None:
