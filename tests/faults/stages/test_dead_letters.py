@@ -75,20 +75,20 @@ def test_only_the_target_that_refused_gets_it(broker: Running, client: KafkaClie
     assert consume(broker.address, strict)[0][1].headers == (("hw-redriven", b"2"),)
 
 
-@pytest.mark.parametrize("case", ["usual", "all readers", "compacted"])
+@pytest.mark.parametrize("case", ["usual", "failed reader", "compacted"])
 def test_which_units_get_it(broker: Running, client: KafkaClient, raw: str, case: str) -> None:
     if case == "compacted":
         client.change_configs(raw, {"cleanup.policy": "compact"})
     give_up(broker, raw)
-    redrive_records(client, raw, RedriveOptions(all_readers=case == "all readers"))
+    redrive_records(client, raw, RedriveOptions(failed_reader=case != "usual"))
     Topics(broker.address).write(raw, "next", "other")
     assert first(broker, raw, "cook") == "again"
-    assert first(broker, raw, "waiter") == ("next" if case == "usual" else "again")
+    assert first(broker, raw, "waiter") == ("next" if case == "failed reader" else "again")
 
 
 def test_a_copy_in_another_topic_is_for_all(broker: Running, client: KafkaClient, raw: str) -> None:
     give_up(broker, raw)
-    redrive_records(client, raw, RedriveOptions())
+    redrive_records(client, raw, RedriveOptions(failed_reader=True))
     client.producer().append(f"{raw}-copy", [consume(broker.address, raw)[0][1], Record(b"k", b"0")])
     assert first(broker, f"{raw}-copy", "waiter") == "again"
 

@@ -64,7 +64,7 @@ def test_U7_readers_that_run_get_converted_records() -> None:
         assert "would be a dead letter: cannot convert it" in shown.err
 
         apply(place, "1.1", ["price", "currency"], {"1.0": WORKS})
-        assert "sent back" in place.hw("topic", "redrive", "orders").good().err
+        assert "sent back" in place.hw("topic", "redrive", "orders", "--failed-reader").good().err
         until_read('{"price":7,"currency":"EUR"} 1.1')
         until_copied = '{"price":7,"currency":"EUR"}'
         wait_for(lambda: until_copied in place.hw("topic", "tail", "copied", "--raw").out, "the record from the stage")

@@ -322,14 +322,15 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
 @click.option(
     "--every", "every_s", type=click.FloatRange(min=0), default=0.0, metavar="SECONDS", help="Wait between two."
 )
-@click.option("--all-readers", is_flag=True, help="Send them also to the readers that have had them.")
+@click.option("--all-readers", is_flag=True, help="Send those of stages to all readers, as those of programs.")
+@click.option("--failed-reader", is_flag=True, help="Send those of programs only to the group that gave them up.")
 @click.option(
     "--skip-undeliverable", is_flag=True, help="Give up those of a table, or of a stage that reads elsewhere now."
 )
 @of_platform
 @click.pass_obj
 def redrive(cli: CliContext, /, name: str, **choice: Any) -> None:
-    """Send dead letters back to the readers that gave them up."""
+    """Send dead letters back to their topic."""
     from headworks.cli.topics.redrive import RedriveOptions, redrive_records
 
     name = _own_name(cli, name)

@@ -1,4 +1,4 @@
-"""`hw topic redrive`: sends dead letters back to their topic, each addressed to the group that gave it up.
+"""`hw topic redrive`: sends dead letters back to their topic; those of a stage only for the target that lacks them.
 
 A group of its own remembers how far this has come, and moves on in the transaction that writes the records: each is
 sent once, whatever is killed on the way. All letters are checked before the first is sent.
@@ -39,6 +39,7 @@ class RedriveOptions(NamedTuple):
     every_s: float = 0.0
     all_readers: bool = False
     skip_undeliverable: bool = False
+    failed_reader: bool = False
 
 
 class Route(NamedTuple):
@@ -63,7 +64,7 @@ class Routes:
         if header_text(letter, dead_letters.TABLE):
             problem = f"it is row {offset} of the table {source}"
             hint = f"insert the rows again with new numbers: `hw topic tail {self._topic}` shows them"
-        elif self._options.all_readers:
+        elif self._options.all_readers or not (stage_of_group(group) or self._options.failed_reader):
             return Route(source, "")
         elif stage_of_group(group) and not self._stage_reads(group, source):
             problem = f"it is for {group}, which does not read the topic {source}"
@@ -89,6 +90,8 @@ class Routes:
 
 def redrive_records(cluster: KafkaClient, name: str, options: RedriveOptions) -> str:
     """Send the dead letters of a topic back. The result tells what was done."""
+    if options.all_readers and options.failed_reader:
+        raise Refused("cannot combine --all-readers and --failed-reader; nothing was changed", hint="choose one")
     name = name.removesuffix(DEAD)
     topic = dead_letters.topic_for(name)
     if topic not in cluster.topics():
