@@ -48,7 +48,7 @@ from headworks.streams.client import dead_letters
 from headworks.streams.client.connect import Place, connect
 from headworks.streams.client.consumer import instance_of_run
 from headworks.streams.client.conversion import ReadRecords
-from headworks.streams.client.dead_letter_topics import DeadLetterTopics
+from headworks.streams.client.dead_letter_topics import DeadLetterTopics, create_dead_letter_topic
 from headworks.streams.client.embedded_cluster import SEVERAL_NODES
 from headworks.streams.client.interface import (
     END,
@@ -386,6 +386,11 @@ class Topics:
         told = f"the record {message.offset} of {message.topic} is a dead letter: {why[1]}"
         log.error("%s; `hw topic redrive %s` sends it back", told, message.topic)
         this_run.status(told)  # for `hw why` and `hw status`
+
+
+def make_dead(cluster: KafkaClient, topic: str) -> None:
+    """A topic for dead letters, which are kept until they are dealt with; nothing when it is there."""
+    create_dead_letter_topic(cluster, topic)
 
 
 def _declared(answer: bytes, key: str = "topics") -> dict[str, TopicSpec]:

@@ -102,9 +102,8 @@ def test_callers_that_wait_for_events_do_not_delay_the_next_system_process(tmp_p
 
         controller = SimpleNamespace(state=SimpleNamespace(spec=""), release_waiters=lambda: None)
         history = History(tmp_path)
-        parts: Any = SimpleNamespace(
-            controller=controller, history=history, unit_data=Channel(), api_sockets=SimpleNamespace(open=[])
-        )
+        sockets = SimpleNamespace(open=[], restore_files=lambda _: asyncio.sleep(0))
+        parts: Any = SimpleNamespace(controller=controller, history=history, unit_data=Channel(), api_sockets=sockets)
         http = Http({"type": "http", "method": "GET", "headers": [], "query_string": b"wait=300"})
 
         async def look() -> list[str]:

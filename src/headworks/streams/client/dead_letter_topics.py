@@ -58,7 +58,8 @@ class DeadLetterTopics:
         self, letters: Letters, append: Callable[[str, Sequence[Record]], object], undo: Callable[[], None]
     ) -> None:
         for topic in letters.keys() - self._there:
-            self._client.persist(partial(self._create, topic))
+            self._client.persist(partial(create_dead_letter_topic, self._client, topic))
+            self._there.add(topic)
         pauses_s = {topic: list(PAUSES_S) for topic in letters}
         while True:
             try:
@@ -77,11 +78,12 @@ class DeadLetterTopics:
             else:
                 return
 
-    def _create(self, topic: str) -> None:
-        if topic not in self._client.topics():
-            with suppress(Conflict):
-                create(self._client, topic, 1, {"retention.ms": "-1"})
-        self._there.add(topic)
+
+def create_dead_letter_topic(client: KafkaClient, topic: str) -> None:
+    """Nothing when it is there."""
+    if topic not in client.topics():
+        with suppress(Conflict):
+            create(client, topic, 1, {"retention.ms": "-1"})
 
 
 def _with_time_as_header(letter: Record) -> Record:
