@@ -63,3 +63,26 @@ def test_the_client_takes_the_same_names(here: Site) -> None:
     assert list(client.log_lines("db-b")) == [b"first", b"second"]
     assert client.log_part("db-b") == client.log_part("main/db-backup")
     assert client.search_logs(["db-b"], find="s") == client.search_logs(["main/db-backup"], find="s")
+
+
+def test_names_in_logs_do_not_depend_on_who_has_output(here: Site) -> None:
+    assert here.hw("logs", "d", "--raw").good().out.split() == output(here, "d") == ["first", "second"]
+    here.up(UNITS + "  db-back: {command: [echo]}\n")
+    try:
+        shown = here.hw("logs", "db-back")
+        assert not shown.out
+        assert "has not run yet" in shown.err
+    finally:
+        here.up(UNITS)
+        wait_for(lambda: "db-back" not in here.units(), "db-back to be removed")
+
+
+def test_why_explains_the_instance_that_fails() -> None:
+    with site() as place:
+        command = "[sh, -c, 'printenv HEADWORKS_INSTANCE | grep -q 1 && exec sleep 600']"
+        place.write(f"services:\n  web: {{command: {command}, instances: 2, restart: never}}\n")
+        place.hw("up", str(place.folder), "-d").good()
+        place.until("web.1", "ready")
+        place.until("web.2", "failed")
+        assert place.hw("why", "web", "--json").json["instance"] == "main/web.2"
+        assert Client(place.home).why("web")["instance"] == "main/web.2"

@@ -25,13 +25,24 @@ from headworks.cli.exit_codes import Exit
 from headworks.cli.node_logs import OtherNodes, wanted_there
 from headworks.cli.options import NO_UNIT, answer_options, fitting, selection_options, unit_names, which_node
 from headworks.cli.text import Display, clock, json_text, without_controls
-from headworks.client import name_of
+from headworks.client import Client, name_of
 from headworks.client.boot import pid_of
 from headworks.client.find_home import not_running
-from headworks.errors import Error, NotFound, Refused
+from headworks.errors import Error, NotFound, Refused, Unavailable
 from headworks.host.output.levels import LEVELS, LevelPattern
 from headworks.model.selection import Selector
-from headworks.names import EVERY, named_run, resolve_all, run_number, short, split_node, split_run, unit_of
+from headworks.names import (
+    EVERY,
+    Names,
+    instance_of,
+    named_run,
+    run_number,
+    short,
+    spellings,
+    split_node,
+    split_run,
+    unit_of,
+)
 
 if TYPE_CHECKING:
     from headworks.client.node_output import AllFollower
@@ -171,10 +182,7 @@ def _instances(
         raise NotFound(why.message, hint=why.hint)
     client = cli.all_nodes()
     written_by += [] if others is None else others.instances
-    try:
-        chosen = resolve_all(names, written_by, here=here) if names else written_by
-    except NotFound:
-        chosen = client.resolve(*names)  # it may exist without ever having run
+    chosen = _resolve(client, names, written_by, here) if names else written_by
     if len(names) == 1 and "#" in names[0]:  # each node numbers its own runs
         chosen = [name for name in chosen if not split_node(name)[1]] or chosen
     if chosen and not (chosen := fitting(client, choice, chosen)):
@@ -183,6 +191,23 @@ def _instances(
     if missing := set(chosen) - written:
         _explain_missing(cli, missing)
     return [name for name in chosen if name in written]
+
+
+def _resolve(client: Client, words: Sequence[str], written_by: Sequence[str], here: str) -> list[str]:
+    """Whole names with output need no platform. It says which unit another word means, as for all commands."""
+    whole = {spelling for name in written_by for spelling in spellings(split_node(name)[0])}
+    with_output, found = Names(written_by, here=here), list[str]()
+    for word in words:
+        known = with_output
+        if instance_of(split_node(word)[0]) not in whole:
+            with suppress(NotFound, Unavailable):
+                unit = split_node(unit_of(client.at_once().resolve(word)[0]))[0]
+                known = Names([name for name in written_by if split_node(unit_of(name))[0] == unit], here=here)
+        try:
+            found += known.resolve(word)
+        except NotFound:
+            found += client.resolve(word)  # it may exist without ever having run
+    return list(dict.fromkeys(found))
 
 
 def _explain_missing(cli: CliContext, missing: set[str]) -> None:

@@ -36,13 +36,15 @@ def why(cli: CliContext, name: str) -> None:
         found = {"instance": instance, "wanted": "up", "found": "waiting", "because": [f"it has no node: {reason}"]}
         cli.show({"schema": "hw.why/1", **found}, view, lambda shown: [shown["instance"]])
         return
-    answer = client.why(instances[0])
-    cli.show(answer, view, lambda shown: [shown["instance"]])
     unit = unit_of(instances[0])
+    is_whole_unit = len(instances) > 1 and not any("@" in one for one in instances)  # the API picks one that fails
+    answer = client.why(unit if is_whole_unit else instances[0])
+    cli.show(answer, view, lambda shown: [shown["instance"]])
     for line in (*without_folder(client.home, unit), *missed_files(client.home, unit)) if "@" not in unit else ():
         cli.message(line, "yellow")
     if len(instances) > 1:
-        cli.message(f"there are {len(instances)} instances; this is the first: `hw why {short(instances[1])}`", "dim")
+        other = instances[0] if is_whole_unit and answer["instance"] != instances[0] else instances[1]
+        cli.message(f"there are {len(instances)} instances; another one: `hw why {short(other)}`", "dim")
     for one, reason in _without_node(client, name).items():
         cli.message(f"{one} has no node: {reason}", "yellow")
 
