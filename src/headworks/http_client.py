@@ -10,6 +10,7 @@ Clients with connections of their own (other nodes, etcd, probes) write and read
 from __future__ import annotations
 
 import socket
+import sys
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import suppress
@@ -115,21 +116,50 @@ def status_of(line: bytes) -> int | None:
     return int(words[1]) if len(words) > 1 and words[0].startswith(b"HTTP/") and words[1].isdigit() else None
 
 
+def is_interim(status: int) -> bool:
+    """Whether the final answer follows this one, as after `103 Early Hints` (RFC 9110, 15.2)."""
+    return 100 <= status < 200 and status != 101
+
+
 def read_head(file: IOBase) -> tuple[int, Fields]:
-    """The status of an answer, and its header fields."""
+    """The status of the final answer, and its header fields."""
+    while True:
+        status, fields = _next_head(file)
+        if not is_interim(status):
+            return status, fields
+
+
+def _next_head(file: IOBase) -> tuple[int, Fields]:
     lines, left_bytes = [], HEAD_BYTES_MAX
     while (line := file.readline(left_bytes)) not in (b"\r\n", b""):
         lines.append(line)
         left_bytes -= len(line)
     if not line or not lines or (status := status_of(lines[0])) is None:
         raise _broken_off()
-    fields = (line.partition(b":") for line in lines[1:])
-    return status, {name.lower(): value.strip() for name, _, value in fields}
+    return status, _fields_of(lines[1:])
+
+
+def _fields_of(lines: list[bytes]) -> Fields:
+    fields = (line.partition(b":") for line in lines)
+    return {name.lower(): value.strip() for name, _, value in fields}
 
 
 async def receive_head(reader: StreamReader) -> tuple[int, Fields]:
     """`read_head` for asyncio. Raises EOFError when the connection ends before."""
-    return read_head(BytesIO(await reader.readuntil(b"\r\n\r\n")))
+    while True:
+        status, fields = _next_head(BytesIO(await reader.readuntil(b"\r\n\r\n")))
+        if not is_interim(status):
+            return status, fields
+
+
+async def receive_fields(reader: StreamReader) -> Fields:
+    """The fields up to the next empty line, or the end of the connection. Raises ValueError when they are too long."""
+    lines, left_bytes = [], HEAD_BYTES_MAX
+    while (line := await reader.readline()).strip():
+        lines.append(line)
+        if (left_bytes := left_bytes - len(line)) < 0:
+            raise ValueError("the header fields are too long")
+    return _fields_of(lines)
 
 
 def is_chunked(fields: Fields) -> bool:
@@ -148,7 +178,11 @@ def read_chunks(file: BufferedIOBase) -> Iterator[bytes]:
         line = file.readline(LINE_BYTES_MAX)
         if not line.endswith(b"\n"):
             raise _broken_off()
-        if not (size_bytes := _chunk_size(line)):
+        try:
+            size_bytes = _chunk_size(line)
+        except ValueError:
+            raise _broken_off() from None
+        if not size_bytes:
             return
         chunk = file.read(size_bytes)
         if len(chunk) < size_bytes:
@@ -165,12 +199,13 @@ async def receive_chunks(reader: StreamReader, part_bytes_max: int = ANSWER_BYTE
         for at in range(0, size_bytes, part_bytes_max):
             yield await reader.readexactly(min(part_bytes_max, size_bytes - at))
         await reader.readexactly(2)
-    while (await reader.readline()).strip():
-        pass  # fields after the body
+    await receive_fields(reader)  # those after the body
 
 
 def _chunk_size(line: bytes) -> int:
-    return int(line.partition(b";")[0], 16)
+    if not 0 <= (size_bytes := int(line.partition(b";")[0], 16)) <= sys.maxsize:
+        raise ValueError("this is not the size of a chunk")
+    return size_bytes
 
 
 def _broken_off() -> Unavailable:

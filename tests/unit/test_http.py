@@ -163,3 +163,22 @@ def test_an_answer_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
         server.shutdown(socket.SHUT_WR)
         with pytest.raises(Corrupt, match="cannot take an answer of more than"):
             http_client.exchange(client, b"request", 60.0)
+
+
+def test_interim_answers_are_skipped() -> None:
+    received = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" + CHUNKED
+
+    async def status() -> int:
+        reader = asyncio.StreamReader()
+        reader.feed_data(received)
+        return (await http_client.receive_head(reader))[0]
+
+    assert answer_of(received) == (200, b'{"a": [1]}')
+    assert asyncio.run(status()) == 200
+    assert answer_of(b"HTTP/1.1 101 Switching Protocols\r\n\r\nframe") == (101, b"frame")
+
+
+@pytest.mark.parametrize("size", [b"", b"z", b"-1", b"f" * 20])
+def test_an_invalid_chunk_size_is_no_answer(size: bytes) -> None:
+    with pytest.raises(Unavailable):
+        answer_of(CHUNKED.replace(b"\n4\r", b"\n%s\r" % size))

@@ -21,19 +21,28 @@ import socket
 import ssl
 import subprocess
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from string import punctuation
 from typing import NamedTuple
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 from headworks.errors import Error
 from headworks.host.port_owners import CheckedRun, Processes
 from headworks.host.process_exit import wait_for_exit
 from headworks.host.queries import query
 from headworks.host.run_connection import Address, connect, connect_to_run
-from headworks.http_client import request_head, status_of
+from headworks.http_client import (
+    LINE_BYTES_MAX,
+    is_chunked,
+    is_interim,
+    receive_chunks,
+    receive_fields,
+    request_head,
+    status_of,
+)
 from headworks.model.specs import Probe
 from hwboot.linux import memory_file
 
-STATUS_BYTES_MAX = 4096
 WORDS_MAX = 300  # of a program's output
 QUERY_ENVIRONMENT = frozenset({"PATH", "HOME", "LANG", "TZ", "JAVA_HOME"})
 
@@ -150,16 +159,18 @@ async def _http(probe: Probe, link: socket.socket, *, reads_text: bool = False) 
     try:
         name = parts.hostname if secure else None
         reader, writer = await asyncio.open_connection(
-            sock=link, ssl=secure, server_hostname=name, limit=STATUS_BYTES_MAX
+            sock=link, ssl=secure, server_hostname=name, limit=LINE_BYTES_MAX
         )
     except BaseException:
         link.close()
         raise
     try:
         path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
-        fields = {"Host": parts.netloc, "User-Agent": "headworks", "Connection": "close"}
-        writer.write(request_head("GET", path, fields))
-        if (code := status_of(await reader.readuntil(b"\n"))) is None:
+        fields = {"Host": parts.netloc.rpartition("@")[2], "User-Agent": "headworks", "Connection": "close"}
+        writer.write(request_head("GET", quote(path, safe=punctuation), fields))
+        while (code := status_of(await reader.readuntil(b"\n"))) and is_interim(code) and code != status:
+            await receive_fields(reader)
+        if code is None:
             return ProbeResult(False, "what answers does not speak HTTP")
         ok = code == status if status is not None else 200 <= code < 400
         text = await _text(reader) if reads_text and not ok else ""
@@ -171,9 +182,11 @@ async def _http(probe: Probe, link: socket.socket, *, reads_text: bool = False) 
 async def _text(reader: asyncio.StreamReader) -> str:
     """The beginning of an answer without its head, as a part of a sentence."""
     received = b""
-    while len(received) < STATUS_BYTES_MAX and (more := await reader.read(STATUS_BYTES_MAX)):
-        received += more
-    text = " ".join(received.partition(b"\r\n\r\n")[2][:WORDS_MAX].decode("utf-8", "replace").split())
+    with suppress(EOFError, ValueError):  # the status counts, also with an incomplete text
+        chunks = receive_chunks(reader, WORDS_MAX) if is_chunked(await receive_fields(reader)) else None
+        while len(received) < WORDS_MAX and (more := await (anext(chunks, b"") if chunks else reader.read(WORDS_MAX))):
+            received += more
+    text = " ".join(received[:WORDS_MAX].decode("utf-8", "replace").split())
     return f": {text}" if text else ""
 
 

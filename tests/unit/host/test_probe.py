@@ -33,3 +33,38 @@ def test_a_program_that_does_not_answer_is_named() -> None:
 def test_an_address_that_a_variable_made_impossible_is_a_bad_answer(target: str) -> None:
     kind = "http" if "://" in target else "tcp"
     assert not asyncio.run(run_probe(Probe(kind, target, timeout_s=60.0), AROUND)).ok
+
+
+def _probed(answer: bytes, url: str = "http://{}/") -> tuple[ProbeResult, bytes]:
+    """The result for a server with this answer, and the request that it got."""
+    requests = []
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        requests.append(await reader.readuntil(b"\r\n\r\n"))
+        writer.write(answer)
+        writer.close()
+
+    async def ask() -> ProbeResult:
+        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+            target = url.format(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
+            return await run_probe(Probe("http", target, timeout_s=60.0), AROUND._replace(reads_text=True))
+
+    return asyncio.run(ask()), requests[0]
+
+
+@pytest.mark.parametrize("links", [1, 1000])
+def test_the_answer_after_early_hints_counts(links: int) -> None:
+    hints = b"HTTP/1.1 103 Early Hints\r\nLink: %s\r\n\r\n" % (b"</a.css>, " * links)
+    assert _probed(hints * 2 + b"HTTP/1.1 200 OK\r\n\r\n")[0] == ProbeResult(True, "HTTP 200")
+    assert not _probed(hints)[0].ok
+
+
+def test_a_url_becomes_a_valid_request() -> None:
+    _, request = _probed(b"HTTP/1.1 200 OK\r\n\r\n", "http://ann:secret@{}/größe/a%20b?q=SELECT 1&x[]=+")
+    assert request.startswith(b"GET /gr%C3%B6%C3%9Fe/a%20b?q=SELECT%201&x[]=+ HTTP/1.1\r\nHost: 127.0.0.1:")
+    assert b"secret" not in request
+
+
+def test_the_text_of_a_bad_answer_has_no_chunk_sizes() -> None:
+    answer = b"HTTP/1.1 503 No\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nno \r\n8\r\ndatabase\r\n0\r\n\r\n"
+    assert _probed(answer)[0] == ProbeResult(False, "HTTP 503: no database")
