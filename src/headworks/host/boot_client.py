@@ -114,7 +114,7 @@ class BootClient:
         self._listeners.add(writer)
         try:
             writer.write(encode(0, "subscribe", {"after": after}))
-            while line := await reader.readline():
+            while (line := await reader.readline()).endswith(b"\n"):  # a killed boot may leave half a line
                 message = _decoded(line)
                 if "event" in message:
                     yield message
@@ -139,7 +139,7 @@ class BootClient:
     async def _read(self) -> None:
         problem: object = "it hung up"
         try:
-            while line := await self._reader.readline():
+            while (line := await self._reader.readline()).endswith(b"\n"):
                 message = _decoded(line)
                 future = self._waiting.get(message.get("id") or 0)
                 if future and not future.done():

@@ -170,3 +170,21 @@ def test_a_refusal_counts_when_boot_has_hung_up_before_the_question() -> None:
         theirs.sendall(b'{"id": null, "ok": false, "error": {"kind": "Denied", "message": "cannot serve you"}}\n')
     with BootConnection("/home", ours, 60.0) as boot, pytest.raises(Denied, match="cannot serve you"):
         boot.call("list")
+
+
+def test_a_boot_that_ends_in_the_middle_of_an_event_has_hung_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    (ours, theirs), (events, sender) = socket.socketpair(), socket.socketpair()
+    monkeypatch.setattr(boot_client, "open_connection", lambda *_: events)
+
+    async def follow() -> None:
+        boot = BootClient("/home", *await asyncio.open_connection(sock=ours))
+        heard = boot.events()
+        assert await anext(heard) == {"event": "ready"}
+        with pytest.raises(Unavailable, match="it hung up"):
+            await anext(heard)
+        await boot.close()
+
+    with theirs, sender:
+        sender.sendall(b'{"event": "ready"}\n{"event": "en')
+        sender.shutdown(socket.SHUT_WR)
+        asyncio.run(follow())
