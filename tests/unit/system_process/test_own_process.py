@@ -111,3 +111,20 @@ async def test_a_start_that_failed_is_tried_again(tmp_path: Path, monkeypatch: p
         await one.process._turn()
     await one.process._turn()
     assert one.started == ["@console#2"]
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+@asynchronous
+async def test_a_stop_is_a_failure_only_after_a_hang(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hangs: bool
+) -> None:
+    one, waits_s = _Supervised(tmp_path, monkeypatch), []
+    one.connection.boot = SimpleNamespace(call=lambda *_, **__: asyncio.sleep(0))
+    for _ in range(3):
+        await one.process._turn()
+        one.boot_says("watchdog" if hangs else "ready", one.process.run)
+        await one.process.stop()
+        waits_s.append(await one.wait_after_a_run_of(1.0))
+    await one.process._turn()
+    assert ("does not start" in one.process.trouble()) == hangs
+    assert waits_s == ([2.0, 4.0, 8.0] if hangs else [1.0, 1.0, 1.0])

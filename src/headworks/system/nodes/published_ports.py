@@ -93,9 +93,8 @@ class PublishedPorts:
 
     async def stop(self) -> None:
         """This home is no node any more."""
-        if self._process.run:
-            with suppress(Error):
-                await self._node.boot.boot.call("stop", run=self._process.run)
+        with suppress(Error):
+            await self._process.stop()
 
     async def _turn(self) -> float | None:
         ready = self._ready(self._node.controller.state)

@@ -146,7 +146,10 @@ class OwnProcess:
             self._ended_at = time.monotonic()
             if not self._is_stopped:
                 self.crashed_at = self._ended_at
-            self._failures = 0 if self._ended_at - self._started_at > STEADY_S else self._failures + 1
+            if self._ended_at - self._started_at > STEADY_S:
+                self._failures = 0
+            elif not self._is_stopped or self._spec is None:  # a stop on request or for new settings is no failure
+                self._failures += 1
         self.wake.set()
 
     def _serves(self) -> None:
