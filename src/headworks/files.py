@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -88,7 +89,8 @@ def _fresh(path: str | Path, shared: bool) -> str | Path:
 
 def own_name(path: Path) -> Path:
     """A name beside this path that no other process or thread uses."""
-    return path.with_name(f".{path.name[:200]}.{os.getpid()}.{threading.get_ident()}")
+    beginning = os.fsencode(path.name)[:200].decode(sys.getfilesystemencoding(), "ignore")
+    return path.with_name(f".{beginning}.{os.getpid()}.{threading.get_ident()}")
 
 
 def sync(path: Path) -> None:

@@ -119,9 +119,10 @@ def apps_folder(home: str | os.PathLike[str]) -> str:
     """The folder of the deployed apps: `modules` in the home, or where this link leads (`apps_directory`)."""
     modules = f"{os.fspath(home)}/{Layout.APPS}"
     try:
-        return os.readlink(modules)
+        target = os.readlink(modules)
     except OSError:
         return modules
+    return target if os.path.isabs(target) else os.path.realpath(modules)
 
 
 def watched_path(home: str | os.PathLike[str], folder: str) -> str:

@@ -17,3 +17,9 @@ def test_a_watched_folder_of_an_app_moves_with_the_apps(tmp_path: Path) -> None:
     (tmp_path / Layout.APPS).symlink_to(tmp_path / "apps")
     assert watched_path(tmp_path, "modules/shop/data/in/") == f"{tmp_path}/apps/shop/data/in/"
     assert watched_path(tmp_path, "/srv/modules/in/") == "/srv/modules/in/"
+
+
+def test_a_relative_link_starts_at_the_home(tmp_path: Path) -> None:
+    (home := tmp_path / "home").mkdir()
+    (home / "modules").symlink_to("../apps")
+    assert apps_folder(home) == str(tmp_path / "apps")

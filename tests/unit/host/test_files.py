@@ -122,3 +122,10 @@ def test_a_link_is_replaced_after_an_attempt_that_was_killed(tmp_path: Path) -> 
     (tmp_path / "stdout.new").symlink_to("12.out")
     files.link(link, "13.out")
     assert {one.name: os.readlink(one) for one in tmp_path.iterdir()} == {"stdout": "13.out"}
+
+
+def test_the_limit_of_a_name_is_in_bytes(tmp_path: Path) -> None:
+    path = tmp_path / ("水" * 85)
+    with files.creating(path) as file:
+        file.write(b"new")
+    assert list(tmp_path.iterdir()) == [path]
