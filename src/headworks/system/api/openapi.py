@@ -40,7 +40,10 @@ def document() -> bytes:
             "operationId": f"{method}{re.sub('[{}]', '', path).replace('/', '_')}",
             "parameters": [
                 *(_parameter(name, "query", kind) for name, kind in one.query.items()),
-                *(_parameter(name, "path", "string") for name in re.findall(r"{(\w+)}", path)),
+                *(
+                    _parameter(name, "path", "integer" if kind == "int" else "string")
+                    for name, kind in re.findall(r"{(\w+):?(\w*)}", one.path)
+                ),
             ],
         }
         if one.body is not None:
