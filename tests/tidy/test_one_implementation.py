@@ -46,6 +46,24 @@ CONCERNS = {
     "relaying a connection": Concern(r"while \w+ := await \w+\.read\(.*\n +\w+\.write\(", ("streams/relay.py",)),
     "renewing a lease": Concern(r"engine\.lease\(KeepAlive\(", ("store/kept_lease.py",)),
     "keys of the store": Concern(r'key\.split\("/"', ("model/keys.py",)),
+    "having boot start or stop a process": Concern(  # own processes, units, and an example in a docstring
+        r'(\.call\(|\bask\([^,()]+,)\s*"(spawn|stop)"|\.spawn_many\(',
+        ("system/processes/own_process.py", "system/runs/effects.py", "host/boot_client.py"),
+    ),
+    "watching an own process": Concern(  # a job runs once
+        r"\.on_own(\.append\(| \+=)", ("system/processes/own_process.py", "system/processes/release_jobs.py")
+    ),
+    "requests to boot on the wire": Concern(  # the second encodes faster, the third only records them
+        r'"op":', ("host/boot_protocol.py", "host/boot_client.py", "system/journals/boot_journal.py")
+    ),
+    "connecting to boot": Concern(  # the second has errors for people; the others only look at the file
+        r"Layout\.BOOT_SOCKET",
+        ("host/boot_protocol.py", "client/boot.py", "cli/checks/homes.py", "cli/backup/selection.py"),
+    ),
+    "routes of the API": Concern(  # the console is another server
+        r"starlette\.(routing|applications)|\.add_(websocket_)?route\(",
+        ("system/api/application.py", "console/application.py"),
+    ),
 }
 SOURCES = sources(ROOT / "src/headworks")
 
@@ -54,3 +72,14 @@ SOURCES = sources(ROOT / "src/headworks")
 def test_it_is_implemented_once(name: str) -> None:
     sign, places = CONCERNS[name]
     assert {path for path, text in SOURCES.items() if re.search(sign, text)} == set(places), f"use {places[0]}"
+
+
+def test_journals_are_written_through_the_journal_writer() -> None:
+    direct = {path for path, text in SOURCES.items() if "Journal.open(" in text and "JournalWriter(" not in text}
+    assert direct == {
+        "streams/log/journal.py",  # the example in its docstring
+        "system/journals/damage_scan.py",  # appends nothing
+        "system/journals/process_folders.py",  # a table without a queue
+        "system/unit_data/shared_data_files.py",  # callers wait for the result
+        "host/output/drain.py",  # the output files are its queue
+    }, "use streams/log/journal_writer.py"
