@@ -58,7 +58,7 @@ class FileSystem(msgspec.Struct, frozen=True):
     error: str = ""
 
 
-class Link(msgspec.Struct, frozen=True):
+class NetworkInterface(msgspec.Struct, frozen=True):
     """A network interface. The counters have grown since it exists."""
 
     name: str
@@ -81,5 +81,5 @@ class Machine(msgspec.Struct, frozen=True):
     files: tuple[Stock, ...] = ()
     processes: tuple[Stock, ...] = ()
     file_systems: tuple[FileSystem, ...] = ()
-    links: tuple[Link, ...] | None = None
+    links: tuple[NetworkInterface, ...] | None = None
     unreadable: dict[str, str] = {}  # by the field above: why

@@ -7,7 +7,7 @@ import pytest
 from headworks.core.health.machine import machine_parts
 from headworks.core.health.readings_over_time import Course, with_reading
 from headworks.model.health import HealthPart, HealthState, all_parts, group, part
-from headworks.model.readings import FileSystem, Link, Machine, Memory, Pressure, Processors, Stock
+from headworks.model.readings import FileSystem, Machine, Memory, NetworkInterface, Pressure, Processors, Stock
 from headworks.model.specs import HealthSettings
 
 GB = 10**9
@@ -136,7 +136,7 @@ def test_a_slow_disk() -> None:
 
 def test_lost_packets_count_as_a_rate_not_since_the_start_of_the_machine() -> None:
     def link(at_s: float, packets: int, dropped: int) -> Machine:
-        return Machine(at_s, links=(Link("eth0", up=True, packets=packets, dropped=dropped),))
+        return Machine(at_s, links=(NetworkInterface("eth0", up=True, packets=packets, dropped=dropped),))
 
     assert judged(link(0, 10**9, 10**7), link(5, 10**9, 10**7))["network"].state is HealthState.OK
     found = judged(link(0, 10**9, 10**7), link(5, 10**9 + 1000, 10**7 + 100))["network"]
@@ -151,7 +151,7 @@ def test_lost_packets_count_as_a_rate_not_since_the_start_of_the_machine() -> No
 
 def test_an_interface_that_was_never_connected_is_not_in_use() -> None:
     def links(at_s: float, up: bool, kind: str = "") -> Machine:
-        return Machine(at_s, links=(Link("eth0", up=up, kind=kind),))
+        return Machine(at_s, links=(NetworkInterface("eth0", up=up, kind=kind),))
 
     assert judged(links(0, False), links(1, False))["network"].state is HealthState.OK
     assert judged(links(0, True), links(1, False), links(2, False))["network"].reason == "eth0 has lost its connection"

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from headworks.core.health.readings_over_time import LINGER_S, RECENT_S, Course
 from headworks.model.health import HealthPart, HealthState, group, part
-from headworks.model.readings import Link, Machine
+from headworks.model.readings import Machine, NetworkInterface
 from headworks.sizes import percent, size
 
 NETWORK = "network"
@@ -28,7 +28,7 @@ def network(course: Course) -> HealthPart:
     return group("", NETWORK, parts, f"connected: {', '.join(connected[:5])}" if connected else "no network is in use")
 
 
-def _link(course: Course, link: Link) -> HealthPart:
+def _link(course: Course, link: NetworkInterface) -> HealthPart:
     above = f"{NETWORK}:{link.name}"
     parts = [_connection(course, link), *(_lost(course, link, field) for field in ("errors", "dropped"))]
     received, sent = (_rate(course, link, field) or 0.0 for field in ("received_bytes", "sent_bytes"))
@@ -39,7 +39,7 @@ def _link(course: Course, link: Link) -> HealthPart:
     return group(NETWORK, link.name, parts, fine, **whole)
 
 
-def _connection(course: Course, link: Link) -> HealthPart:
+def _connection(course: Course, link: NetworkInterface) -> HealthPart:
     above = f"{NETWORK}:{link.name}"
     before = course.previous.get(f"{above}:link")
     was_up = before is not None and (before.values.get("up") == 1.0 or before.state is HealthState.FAILED)
@@ -50,7 +50,7 @@ def _connection(course: Course, link: Link) -> HealthPart:
     return part(above, "link", HealthState.OK, f"{link.name} is not connected", up=0.0)
 
 
-def _lost(course: Course, link: Link, field: str) -> HealthPart:
+def _lost(course: Course, link: NetworkInterface, field: str) -> HealthPart:
     """Packets with errors, or dropped ones. A burst counts for a minute."""
     above = f"{NETWORK}:{link.name}"
     told = {"errors": "has errors in", "dropped": "drops"}[field]
@@ -67,7 +67,7 @@ def _lost(course: Course, link: Link, field: str) -> HealthPart:
     return part(above, field, state, reason, packets_per_second=lost, ratio=share)
 
 
-def _rate(course: Course, link: Link, field: str, age_s: float = RECENT_S) -> float | None:
+def _rate(course: Course, link: NetworkInterface, field: str, age_s: float = RECENT_S) -> float | None:
     value: Callable[[Machine], float | None] = lambda one: next(  # noqa: E731
         (getattr(each, field) for each in one.links or () if each.name == link.name), None
     )

@@ -10,7 +10,7 @@ import socket
 import struct
 from collections.abc import Iterator
 
-from headworks.model.readings import Link
+from headworks.model.readings import NetworkInterface
 
 _GET_LINKS, _NEW_LINK, _DONE, _ERROR = 18, 16, 3, 2
 _REQUEST_ALL = 0x301
@@ -25,13 +25,13 @@ TIMEOUT_S = 2.0
 LINKS_MAX = 100
 
 
-def links() -> tuple[Link, ...]:
+def links() -> tuple[NetworkInterface, ...]:
     """Those that are switched on, without the loopback interface."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         kernel.settimeout(TIMEOUT_S)
         size = _HEADER.size + _LINK.size
         kernel.sendto(_HEADER.pack(size, _GET_LINKS, _REQUEST_ALL, 1, 0) + _LINK.pack(0, 0, 0, 0, 0), (0, 0))
-        found: list[Link] = []
+        found: list[NetworkInterface] = []
         while True:
             for kind, body in _messages(kernel.recv(_BYTES_MAX)):
                 if kind in (_DONE, _ERROR):
@@ -57,7 +57,7 @@ def _attributes(data: bytes) -> dict[int, bytes]:
     return found
 
 
-def _link(body: bytes) -> Link | None:
+def _link(body: bytes) -> NetworkInterface | None:
     flags = _LINK.unpack_from(body)[3]
     if not flags & _IS_ON or flags & _IS_LOOPBACK:
         return None
@@ -65,7 +65,7 @@ def _link(body: bytes) -> Link | None:
     state = told.get(_STATE, b"\0")[0]
     numbers = _STATISTICS.unpack_from(told.get(_COUNTERS, b"").ljust(_STATISTICS.size, b"\0"))
     received, sent, received_bytes, sent_bytes, bad, unsendable, ignored, unsent, *_, missed = numbers
-    return Link(
+    return NetworkInterface(
         told.get(_NAME, b"?").rstrip(b"\0").decode("utf-8", "replace"),
         up=state in _UP,
         packets=received + sent + bad + unsendable + unsent + missed,  # `received` has those that were ignored

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from headworks.model.health import HealthPart, HealthReport, HealthState
-from headworks.model.readings import FileSystem, Link, Machine
+from headworks.model.readings import FileSystem, Machine, NetworkInterface
 from headworks.system.health.units import UNITS
 
 METRICS = {
@@ -94,7 +94,7 @@ def _file_system(found: FileSystem) -> Iterator[Sample]:
         yield "headworks_filesystem_operation_seconds_total", {"mountpoint": found.path}, found.operations_s
 
 
-def _link(link: Link) -> Iterator[Sample]:
+def _link(link: NetworkInterface) -> Iterator[Sample]:
     for name, value in {
         "up": link.up,
         "packets_total": link.packets,
