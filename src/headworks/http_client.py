@@ -136,6 +136,8 @@ def _next_head(file: IOBase) -> tuple[int, Fields]:
         left_bytes -= len(line)
     if not line or not lines or (status := status_of(lines[0])) is None:
         raise _broken_off()
+    if len({line.partition(b":")[2].strip() for line in lines if line.lower().startswith(b"content-length:")}) > 1:
+        raise Unavailable("cannot read an answer that states two different lengths", hint="try again")
     return status, _fields_of(lines[1:])
 
 

@@ -123,7 +123,7 @@ def short_names(text: str) -> str:
 def split_instance(name: str) -> tuple[str, str]:
     """The unit and the number of an instance, which may be empty: the name of a unit has no dot."""
     whole = instance_of(name)
-    if "@" in whole:
+    if "@" in whole[1:]:
         (unit, number), node = split_instance((parts := split_node(whole))[0]), parts[1]
         return on_node(unit, node), number
     unit, dot, number = whole.rpartition(".")

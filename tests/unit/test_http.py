@@ -182,3 +182,8 @@ def test_interim_answers_are_skipped() -> None:
 def test_an_invalid_chunk_size_is_no_answer(size: bytes) -> None:
     with pytest.raises(Unavailable):
         answer_of(CHUNKED.replace(b"\n4\r", b"\n%s\r" % size))
+
+
+def test_an_answer_with_two_lengths_is_an_error() -> None:
+    with pytest.raises(Unavailable, match="two different lengths"):
+        answer_of(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 1\r\n\r\n12")

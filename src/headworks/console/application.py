@@ -45,12 +45,12 @@ from headworks.console.tab import Tab
 from headworks.errors import Denied, Error, NotFound
 from headworks.http_client import with_query
 from headworks.http_server import json_response
+from headworks.model.limits import CONSOLE_SESSION_S
 from headworks.model.unit_list import UnitQuery, select
 from headworks.names import EVERY
 from headworks.redact import digest_of
 
 TABS_MAX = 200
-SESSION_S = 30 * 86400
 KNOWN_S = 0.5  # a page that waits longer comes without the name of its user, and asks for it
 Handler = Callable[[Request], Awaitable[Response]]
 
@@ -115,7 +115,7 @@ class Application:
         response = json_response(self._hello(Visitor(access["name"], access["role"]), http))
         is_https = http.headers.get("origin", "").startswith("https:")
         response.set_cookie(  # for the path of this address, as the browser sees it
-            self._visitors.cookie(http), answer["secret"], max_age=SESSION_S, path=None, secure=is_https,
+            self._visitors.cookie(http), answer["secret"], max_age=CONSOLE_SESSION_S, path=None, secure=is_https,
             httponly=True, samesite="strict",
         )  # fmt: skip
         return response

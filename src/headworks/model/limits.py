@@ -23,3 +23,4 @@ REASON_CHARS_MAX = 200  # of `hw pause --reason`: the banner of the console show
 REQUEST_ARGS_BYTES_MAX = 256 * 1024  # of the `args` of one request, as JSON
 DISK_LIMIT_MIN = 200_000_000  # bytes: what the journals of the platform itself may need, and a little output
 EVERY_S_MIN = 0.1  # nothing is started or asked more often
+CONSOLE_SESSION_S = 30 * 86400  # of a login, and of its cookie

@@ -182,3 +182,9 @@ def test_a_change_reaches_other_nodes_by_whole_names_only(word: str) -> None:
     assert resolve(word.replace("db", "db-backup"), known, was_unit, "here") == ("main/db-backup@edge-1",)
     with pytest.raises(NotFound):
         resolve(word, known, was_unit, "here")
+
+
+@pytest.mark.parametrize("word", ["@", "@edge", "@@edge"])
+def test_a_node_alone_names_no_unit(word: str) -> None:
+    with pytest.raises(NotFound):
+        resolve(word, ["main/web", "main/web@edge"])

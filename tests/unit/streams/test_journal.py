@@ -97,6 +97,13 @@ def test_threads_share_their_syncs(tmp_path: Path) -> None:
         assert journal.statistics()["syncs"] <= 20
 
 
+def test_retention_needs_no_time_index(tmp_path: Path) -> None:
+    filled(tmp_path)
+    with Journal.open(tmp_path, Keep(segment_bytes_max=20_000, bytes_max=50_000)) as journal:
+        min(tmp_path.glob("*.timeindex")).unlink()
+        assert journal.retain(0) > 0
+
+
 def test_retention_by_size_removes_the_oldest_first(tmp_path: Path) -> None:
     filled(tmp_path)
     with Journal.open(tmp_path, Keep(segment_bytes_max=20_000, bytes_max=50_000)) as journal:

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from headworks.errors import Unavailable
+from headworks.streams.log.journal_reader import JournalReader
 from headworks.streams.log.reader import Reader
 from headworks.system.journals.boot_journal import BootJournal
 
@@ -30,3 +31,14 @@ def test_a_disk_that_is_full_for_one_journal_does_not_double_the_other(
     for name, keys in (("data", [b"1"]), ("requests", [b"main/a#1"])):
         with Reader(tmp_path / name) as reader:
             assert [record.key for record in reader.read(0)] == keys
+
+
+def test_more_requests_than_one_batch_holds_are_all_kept(tmp_path: Path) -> None:
+    journal = BootJournal(tmp_path)
+    for number in range(1000):
+        journal.record_request("spawn", f"main/a#{number}", argv=["x" * 9000])
+    journal.close()
+    with JournalReader(tmp_path / "requests") as reader:
+        last = reader.last_record()
+    assert last is not None
+    assert (last.offset, last.key) == (999, b"main/a#999")

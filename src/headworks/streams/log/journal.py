@@ -286,7 +286,10 @@ class Journal:
             sizes = {base: path_of(self.folder, base).stat().st_size for base in known}
             total, removed = sum(sizes.values()), 0
             for base in known[:-1]:
-                newest_ms = index.last_timestamp(path_of(self.folder, base, TIMES).read_bytes())
+                try:
+                    newest_ms = index.last_timestamp(path_of(self.folder, base, TIMES).read_bytes())
+                except FileNotFoundError:
+                    newest_ms = path_of(self.folder, base).stat().st_mtime_ns // 1_000_000
                 aged = 0 < self.keep.ms_max < now_ms - newest_ms
                 if not aged and not 0 < self.keep.bytes_max < total:
                     break

@@ -18,6 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from headworks.errors import Refused
 from headworks.host.process_log import log
 from headworks.model.escaping import encode_json
 from headworks.streams.log.journal import Journal, Keep
@@ -74,5 +75,12 @@ def _record(key: str, value: Mapping[str, Any]) -> Record:
 
 
 def _append(journal: Journal, records: list[Record]) -> None:
-    journal.append(records, durable=False)
+    """In halves if one batch cannot hold them, as with long commands. A full disk may then repeat a half."""
+    try:
+        journal.append(records, durable=False)
+    except Refused:
+        if not (half := len(records) // 2):
+            raise
+        _append(journal, records[:half])
+        _append(journal, records[half:])
     journal.retain(int(time.time() * 1000))

@@ -23,13 +23,12 @@ from headworks import files
 from headworks.errors import Conflict, Denied, NotFound, Refused
 from headworks.home import Layout
 from headworks.host.process_log import log
-from headworks.model.limits import NAME
+from headworks.model.limits import CONSOLE_SESSION_S, NAME
 from headworks.redact import digest_of
 
 Kind = Literal["link", "token", "session"]
 Role = Literal["viewer", "operator"]
 LINK_S = 600.0
-SESSION_S = 30 * 86400.0
 TOKENS_MAX = 1000
 SESSIONS_MAX = 1000  # then the oldest ends
 FOREVER = 0.0
@@ -118,7 +117,9 @@ class ConsoleAccess:
             hint = "a link works once, and for 10 minutes: `hw console` prints a new one"
             raise Denied("cannot log in: this link or token is not valid", hint=hint, code="bad_token")
         token = known.name if known.kind == "token" else ""
-        return self._add(Grant("", "session", known.name, known.role, token=token), SESSION_S, self._others(known))
+        return self._add(
+            Grant("", "session", known.name, known.role, token=token), CONSOLE_SESSION_S, self._others(known)
+        )
 
     def _others(self, used: Grant) -> dict[str, Grant]:
         """What stays beside a new session: all but a used link, and the oldest sessions when there are too many."""
