@@ -111,6 +111,6 @@ def remove(path: str | Path) -> None:
 def lines_of(path: Path) -> list[str]:
     """The lines of a small file; none when it cannot be read."""
     try:
-        return path.read_text().splitlines()
+        return path.read_text(errors="replace").splitlines()
     except OSError:
         return []

@@ -176,7 +176,14 @@ def abbreviations(words: Iterable[str], instances: Collection[str]) -> dict[str,
     plain = {split_node(name)[0] for name in instances}
     whole = {spelling for name in plain for spelling in spellings(name)}
     typed = {word: split_node(word)[0] for word in words}
-    return {word: resolve_one(name, plain) for word, name in typed.items() if instance_of(name) not in whole}
+    found = dict[str, str]()
+    for word in (word for word, name in typed.items() if instance_of(name) not in whole):
+        on_its_node = [name for name, node in map(split_node, instances) if node == split_node(word)[1]]
+        try:
+            found[word] = resolve_one(typed[word], on_its_node)
+        except NotFound:
+            found[word] = resolve_one(typed[word], plain)
+    return found
 
 
 class Names:

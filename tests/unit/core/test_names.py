@@ -188,3 +188,7 @@ def test_a_change_reaches_other_nodes_by_whole_names_only(word: str) -> None:
 def test_a_node_alone_names_no_unit(word: str) -> None:
     with pytest.raises(NotFound):
         resolve(word, ["main/web", "main/web@edge"])
+
+
+def test_a_unit_of_another_node_makes_no_abbreviation_ambiguous() -> None:
+    assert abbreviations(["we", "webhook@edge"], ["main/web", "main/webhook@edge"]) == {"we": "main/web"}

@@ -129,3 +129,8 @@ def test_the_limit_of_a_name_is_in_bytes(tmp_path: Path) -> None:
     with files.creating(path) as file:
         file.write(b"new")
     assert list(tmp_path.iterdir()) == [path]
+
+
+def test_a_damaged_line_does_not_hide_the_others(tmp_path: Path) -> None:
+    (tmp_path / "lines").write_bytes(b"a\xff\nb\n")
+    assert files.lines_of(tmp_path / "lines")[1:] == ["b"]
