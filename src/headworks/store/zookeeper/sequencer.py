@@ -42,7 +42,7 @@ from headworks.store.zookeeper.session import (
     refusal,
 )
 from headworks.store.zookeeper.tree import ReadableTree
-from headworks.store.zookeeper.turn import Turn
+from headworks.store.zookeeper.write_priority import WritePriority
 
 WAITING_MAX = 100_000
 GROUP_MAX = 256
@@ -85,7 +85,7 @@ class Sequencer:
         self._is_new_here = True  # nothing was read over it yet
         self._has_changed = False
         self._ended: set[int] = set()  # leases
-        self._turn = Turn(session, f"{log.folder}/turn")
+        self._turn = WritePriority(session, f"{log.folder}/turn")
         self._waiting: deque[Request] = deque()
         self._doing: list[Request] = []
         self._again: list[Request] = []  # the last group, which has to be worked out again

@@ -23,7 +23,7 @@ TURN_S = 2.0
 HOLD_S_MAX = 5.0  # with `TURN_S` well below the time for which the callers of other processes wait
 
 
-class Turn:
+class WritePriority:
     def __init__(self, session: ZookeeperSession, path: str) -> None:
         self._session = session
         self.path = path
