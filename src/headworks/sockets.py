@@ -28,7 +28,9 @@ def short_address(path: str) -> Iterator[str]:
 
 
 def connect(path: str, timeout_s: float) -> socket.socket:
-    """A stream connection to the socket at `path`. Raises OSError."""
+    """A stream connection to the socket at `path`. Raises OSError, at once if its backlog is full: so an event loop
+    may call this.
+    """
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     connection.settimeout(timeout_s)
     try:

@@ -131,7 +131,7 @@ class BootClient:
         """Close the connection. Runs are not affected."""
         self._task.cancel()
         for writer in (self._writer, *self._listeners):
-            writer.close()
+            writer.transport.abort()  # `close` would wait until a stopped boot has read what is unsent
         await asyncio.wait([self._task])  # unlike `await self._task`, this keeps apart who was cancelled
         with suppress(OSError):
             await self._writer.wait_closed()

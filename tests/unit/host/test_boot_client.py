@@ -22,7 +22,7 @@ class Torn:
     """The writing side of a connection that boot ends while a question is on its way."""
 
     def __init__(self, reader: asyncio.StreamReader) -> None:
-        self.reader = reader
+        self.reader, self.transport = reader, self
         self.reading: set[asyncio.Task[Any]] = set()
 
     def write(self, frame: bytes) -> None:
@@ -34,7 +34,7 @@ class Torn:
             await asyncio.sleep(0)
         raise ConnectionResetError("Connection lost")
 
-    def close(self) -> None:
+    def abort(self) -> None:
         """It is closed already."""
 
     async def wait_closed(self) -> None:
@@ -188,3 +188,18 @@ def test_a_boot_that_ends_in_the_middle_of_an_event_has_hung_up(monkeypatch: pyt
         sender.sendall(b'{"event": "ready"}\n{"event": "en')
         sender.shutdown(socket.SHUT_WR)
         asyncio.run(follow())
+
+
+def test_closing_does_not_wait_for_a_boot_that_reads_nothing() -> None:
+    async def ask() -> None:
+        ours, theirs = socket.socketpair()
+        ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+        with theirs:
+            boot = BootClient("/home", *await asyncio.open_connection(sock=ours))
+            asking = asyncio.create_task(boot.call("spawn", argv=["x" * 200_000]))
+            await asyncio.sleep(0)
+            await asyncio.wait_for(boot.close(), 30)
+            with pytest.raises(Unavailable):
+                await asking
+
+    asyncio.run(ask())

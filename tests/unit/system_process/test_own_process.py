@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from headworks.errors import Unavailable
 from headworks.system.processes import own_process
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 from support.store import asynchronous
@@ -35,8 +36,8 @@ class _Supervised:
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now, self.started = 1000.0, list[str]()
         self.connection: Any = SimpleNamespace(on_seen=[], on_own=[], up=True, leaving=False)
-        spec = ProcessSpec(folder, "headworks.console", (), (), 1.0, 0.0, restart_s=(1.0, 100.0))
-        self.process = OwnProcess(self.connection, "@console", lambda: spec)
+        self.spec = ProcessSpec(folder, "headworks.console", (), (), 1.0, 0.0, restart_s=(1.0, 100.0))
+        self.process = OwnProcess(self.connection, "@console", lambda: self.spec)
         monkeypatch.setattr(own_process, "time", SimpleNamespace(monotonic=lambda: self.now))
         monkeypatch.setattr(own_process, "start", self._start)
 
@@ -109,8 +110,43 @@ async def test_a_start_that_failed_is_tried_again(tmp_path: Path, monkeypatch: p
     with monkeypatch.context() as patch, pytest.raises(OSError, match="full"):
         patch.setattr(own_process, "start", fail)
         await one.process._turn()
+    assert one.process.trouble() == "the console does not start: the disk is full"
     await one.process._turn()
-    assert one.started == ["@console#2"]
+    assert (one.started, one.process.trouble()) == (["@console#2"], "")
+
+
+@pytest.mark.parametrize(("has_begun", "living"), [(True, "@console#1"), (False, "@console#2")])
+@asynchronous
+async def test_a_start_without_an_answer_makes_no_second_process(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_begun: bool, living: str
+) -> None:
+    async def fail(*_: object) -> None:
+        raise Unavailable("no answer")
+
+    one = _Supervised(tmp_path, monkeypatch)
+    one.connection.has_begun = lambda _: asyncio.sleep(0, has_begun)
+    with monkeypatch.context() as patch, pytest.raises(Unavailable):
+        patch.setattr(own_process, "start", fail)
+        await one.process._turn()
+    await one.process._turn()
+    assert (one.process.run, one.started) == (living, [] if has_begun else [living])
+
+
+@asynchronous
+async def test_on_a_full_disk_only_a_hung_process_is_stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def call(op: str, run: str) -> None:
+        asked.append((op, run))
+
+    one, asked = _Supervised(tmp_path, monkeypatch), []
+    one.connection.boot = SimpleNamespace(call=call)
+    await one.process._turn()
+    one.spec = replace(one.spec, prepare=lambda: Path("/dev/full").write_text("settings"))
+    with pytest.raises(OSError, match="space"):
+        await one.process._turn()
+    assert not asked
+    one.boot_says("watchdog", "@console#1")
+    await one.process._turn()
+    assert asked == [("stop", "@console#1")]
 
 
 @pytest.mark.parametrize("hangs", [False, True])

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from headworks.durations import backoff_s
-from headworks.errors import Error
+from headworks.errors import Error, Unavailable
 from headworks.host import installed_code
 from headworks.host.boot_client import BootClient
 from headworks.host.boot_process import preserved_environment
@@ -89,6 +89,9 @@ class OwnProcess:
         self._number = self._failures = 0
         self._started_at, self._ended_at = 0.0, -inf
         self._is_stopped = False  # we asked it to end
+        self._hung = ""  # the last run that missed its signs of life
+        self._unconfirmed = ""  # a run that boot may have started without answering
+        self._start_error = ""  # why the last start made no process
         self.crashed_at = -inf  # when it last ended by itself (monotonic)
         boot_connection.on_seen.append(self._seen)
         boot_connection.on_own.append(self._on_event)
@@ -138,7 +141,7 @@ class OwnProcess:
             self._serves()
         elif event == "watchdog":
             log(f"the {_kind(self.run)} hangs: it is replaced")
-            self._spec = None
+            self._spec, self._hung = None, self.run
         elif event == "ended":
             self.run = ""
             self.up.clear()
@@ -169,8 +172,15 @@ class OwnProcess:
             return None
         if not self._boot_connection.up:
             return BOOT_AWAY_S
+        if self._unconfirmed:
+            await self._confirm()
+        if self.run and self.run == self._hung:  # before `prepare`, which fails on a full disk
+            await self.stop()
+            return None
         spec = self._wanted()
-        if spec is not None:
+        if spec is None:
+            self._start_error = ""
+        else:
             await asyncio.to_thread(spec.prepare)
         if self.run and spec != self._spec:
             await self.stop()
@@ -194,9 +204,19 @@ class OwnProcess:
         self.run, self._spec, self._started_at = f"{self._name}#{self._number}", spec, time.monotonic()
         try:
             await start(self._boot_connection, self.run, spec)
-        except (Error, OSError):
-            self.run = ""
+        except Unavailable:
+            self._unconfirmed = self.run
             raise
+        except (Error, OSError) as error:
+            self.run, self._start_error = "", str(error)
+            raise
+        self._start_error = ""
+
+    async def _confirm(self) -> None:
+        """Ask boot whether it has started the run: another start would make a second process."""
+        if not await self._boot_connection.has_begun(self._unconfirmed) and self.run == self._unconfirmed:
+            self.run = ""
+        self._unconfirmed = ""
 
     # --- who asks
 
@@ -218,6 +238,8 @@ class OwnProcess:
 
     def trouble(self) -> str:
         """Its last words when it does not start; else empty. Reads its log."""
+        if self._start_error and not self.up.is_set():
+            return f"the {_kind(self._name)} does not start: {self._start_error}"
         if self._failures < FAILURES_TOLD or self.up.is_set() or self._spec is None:
             return ""
         log = self._spec.folder / "log"
