@@ -171,6 +171,14 @@ def named_run(words: Sequence[str], chosen: Sequence[str]) -> str | None:
     return on_node(f"{name}#{split_run(runs[0])[1]}", node)
 
 
+def refuse_runs(verb: str, words: Iterable[str]) -> None:
+    """Raises NotFound for the name of a run. A change applies to an instance, whose present run may be another one."""
+    for word in words:
+        if "#" in word:
+            hint = f"name the unit or instance: {instance_of(word)[:80]}"
+            raise NotFound(f"cannot {verb} {word!r}: this names a run", hint=hint, code="no_such_unit")
+
+
 def abbreviations(words: Iterable[str], instances: Collection[str]) -> dict[str, str]:
     """Those words that are only the beginning of a name, each with the unit or instance of these that it means."""
     plain = {split_node(name)[0] for name in instances}
@@ -227,15 +235,17 @@ class Names:
             if not found:
                 text = f"cannot find {word!r}: no units of a node {node[:80]} are known here"
                 raise NotFound(text, hint="`hw node ls` lists the nodes", code="no_such_node")
-            self._by_node[node] = _Units(found, never if self._is_lenient else lambda _: True)
+            self._by_node[node] = _Units(found, whole_only=not self._is_lenient)
         return self._by_node[node]
 
 
 class _Units:
     """The units of one node, or of several: then the instances of one name are one unit."""
 
-    def __init__(self, instances: Iterable[str], was_unit: Callable[[str], bool] = never) -> None:
-        self._was_unit = was_unit
+    def __init__(
+        self, instances: Iterable[str], was_unit: Callable[[str], bool] = never, *, whole_only: bool = False
+    ) -> None:
+        self._was_unit, self._whole_only = was_unit, whole_only
         self._by_unit: dict[str, list[str]] = {}
         for name in instances:
             self._by_unit.setdefault(split_node(unit_of(name))[0], []).append(name)
@@ -249,6 +259,8 @@ class _Units:
         told = "there is no such unit"
         if any(one in self._by_unit for one in whole):
             told = f"{short(unit)} has no instance {number}"
+        elif self._whole_only:
+            told = "there is no such unit, and a change on other nodes needs the whole name"
         elif unit and self._was_unit(unit):
             told = "this unit was removed"
         elif found := self._first(word, number, self._beginning(unit), self._of_app(unit)):

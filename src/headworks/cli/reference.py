@@ -29,7 +29,8 @@ platform · the only platform. [More about several platforms](../how-to/several-
 only will do: `hw why we`. Commands that change something then say first which unit they mean.
 In scripts write whole names: a unit that comes later may begin in the same way. The name of a removed unit means no
 other one: `hw stop db` fails when only `db-backup` is left. With `HEADWORKS_EXACT_NAMES=1`, commands that start,
-stop or run units, or change their schedules, refuse every abbreviation (exit code 4).
+stop or run units, or change their schedules, refuse every abbreviation (exit code 4). They always refuse the name
+of a run.
 
 **Forms**: `-o table|wide|json|jsonl|yaml|name`, `--json` for short. JSON is exactly what the API returns; `schema`
 names its shape, to which fields are only added.

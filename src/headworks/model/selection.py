@@ -14,7 +14,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from headworks.errors import NotFound, Refused
-from headworks.names import app_of, never, resolve_all, unit_of
+from headworks.names import app_of, never, refuse_runs, resolve_all, unit_of
 
 if TYPE_CHECKING:  # every command of `hw` imports this module, and most of them need no specifications
     from headworks.model.specs import UnitSpec
@@ -81,6 +81,7 @@ def targets(verb: str, words: Sequence[str], choice: Selector, candidates: Candi
     by_name, units, now = {_name(one): one for one in candidates.instances}, candidates.units, candidates.now
     fitting = [name for name in by_name if choice.fits(name, _labels(units, name))]
     if words:
+        refuse_runs(verb, words)
         named = set(resolve_all(words, by_name, candidates.was_unit))
         fitting = [name for name in fitting if name in named]
     if any(choice) and not fitting:

@@ -122,6 +122,14 @@ def test_an_abbreviated_name_says_first_which_unit_it_means(here: Site) -> None:
     assert "is meant" not in here.hw("restart", "web", "main/db", "db.2").good().err
 
 
+def test_the_name_of_a_run_changes_no_other_run(here: Site) -> None:
+    before = pids(here)
+    for line in ("stop web#7", "restart web#7", "hold web#7", "stop web#7 --app main", "run nightly#7", "push web#7 1"):
+        done = here.hw(*line.split())
+        assert done.code == 4 and "this names a run" in done.err, line
+    assert pids(here) == before
+
+
 def test_scripts_can_demand_whole_names(here: Site) -> None:
     exact, before = {"HEADWORKS_EXACT_NAMES": "1"}, pids(here)
     for words in (("stop", "db", "we"), ("restart", "we"), ("hold", "we"), ("run", "nigh"), ("pause", "nigh")):

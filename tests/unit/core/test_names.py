@@ -192,3 +192,9 @@ def test_a_node_alone_names_no_unit(word: str) -> None:
 
 def test_a_unit_of_another_node_makes_no_abbreviation_ambiguous() -> None:
     assert abbreviations(["we", "webhook@edge"], ["main/web", "main/webhook@edge"]) == {"we": "main/web"}
+
+
+def test_the_beginning_of_a_name_on_another_node_is_not_called_removed() -> None:
+    with pytest.raises(NotFound, match="needs the whole name") as raised:
+        resolve("we@edge", ["main/web@edge"], {"old"}.__contains__, "here")
+    assert raised.value.hint == "did you mean web?"

@@ -81,6 +81,7 @@ class _Change:
         """The names for each node; nothing when no other node is concerned."""
         if not targets:
             return {node: [] for node in (self._up() if EVERY in self._nodes else self._nodes)}
+        names.refuse_runs("change", targets)
         found, wide = dict[str, list[str]](), list[tuple[str, str]]()
         for target in targets:
             name, named = split_node(target)

@@ -62,6 +62,7 @@ async def push(context: ApiContext, http: Http) -> PushesSent:
     state = context.controller.state
     if not 0 < len(body.kind) <= KIND_MAX or not body.targets:
         raise Refused(f"cannot push that: `targets` names units, `kind` has 1 to {KIND_MAX} characters")
+    names.refuse_runs("push to", body.targets)
     found = names.resolve_all(body.targets, state.instances, partial(was_unit, context.home))
     instances = [state.instances[name] for name in found]
     runs = [instance.run.id for instance in instances if instance.run is not None]

@@ -226,6 +226,7 @@ async def ask(context: ApiContext, http: Http) -> Request:
         raise Refused(f"cannot use the id {name!r}", hint="1 to 64 letters, digits, `.`, `-`, `_`", code="bad_id")
     by, state = asked_by(body.by) or await caller_of(http), context.controller.state
     if name not in state.requests:
+        names.refuse_runs(body.verb, body.targets)
         choice = Selector(tuple(body.labels), body.app)
         everything = bool(body.args.get("everything"))
         if not body.targets and not any(choice) and not everything:
