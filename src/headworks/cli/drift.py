@@ -38,7 +38,7 @@ from headworks.config.reading.applied_from import (
     shortest_path,
     state_of,
 )
-from headworks.errors import Error
+from headworks.errors import Error, Refused
 from headworks.home import Layout
 from headworks.host import installed_code
 from headworks.host.processes import running_pid
@@ -214,6 +214,13 @@ def missed_files(home: Path, unit: str) -> list[str]:
     """A sentence for each file trigger of a unit that misses a file because of its capitals."""
     patterns = applied_from(home).patterns.get(unit)
     return list(other_cases(patterns)) if patterns else []
+
+
+def refuse_first_version(client: Client, action: str) -> None:
+    """Raises Refused if the system process is of 423e72b, which ignores newer parameters, such as `names`."""
+    if "names" not in client.call("GET", "/v1/units", names=1, limit=1):
+        hint = "`hw upgrade --installed` replaces it, units run on"
+        raise Refused(f"cannot {action}: the system process runs older code, which does not know that", hint=hint)
 
 
 def older_system(home: Path, pid: int | None) -> str:

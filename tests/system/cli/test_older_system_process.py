@@ -14,6 +14,10 @@ from support import platform_versions as versions
 from support.cli import Site, site
 
 EARLIER_HW = "from headworks.tools.cli.main import run; run()"
+TASKS = """tasks:
+  report: {command: [touch, ran], trigger: {cron: 0 0 29 2 *}}
+  sync: {command: ["true"], trigger: {cron: 0 * * * *}}
+"""
 
 
 @pytest.fixture(scope="module")
@@ -25,7 +29,7 @@ def here() -> Iterator[Site]:
         venv.create(environment, symlinks=True)
         (packages,) = environment.glob("lib/*/site-packages")
         (packages / "earlier.pth").write_text(os.linesep.join([str(source / "src"), sysconfig.get_path("purelib")]))
-        place.write("tasks:\n  report: {command: [touch, ran], trigger: {cron: 0 0 29 2 *}}\n")
+        place.write(TASKS)
         up = [str(environment / "bin/python"), "-c", EARLIER_HW, "up", str(place.folder), "--wait"]
         subprocess.run(up, env=place.environment(), check=True, timeout=60)
         yield place
@@ -42,5 +46,11 @@ def test_commands_take_names(here: Site, command: str) -> None:
     here.hw(command, "main/report").good()
 
 
-def test_a_new_command_names_the_upgrade(here: Site) -> None:
-    assert "hw upgrade --installed" in here.hw("disk").err
+@pytest.mark.parametrize("command", ["disk", "pause --all", "resume --all"])
+def test_a_new_command_names_the_upgrade(here: Site, command: str) -> None:
+    assert "hw upgrade --installed" in here.hw(*command.split()).err
+
+
+def test_coming_firings_are_told_briefly(here: Site) -> None:
+    assert here.hw("next").good().out.count("cron") == 10
+    assert "will still start sync: " in here.hw("stop", "sync").good().err

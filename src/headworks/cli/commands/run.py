@@ -13,7 +13,7 @@ import click
 from headworks.cli.commands.logs import Printer
 from headworks.cli.commands.units import answer, ask, is_about_this_node
 from headworks.cli.context import CliContext
-from headworks.cli.drift import warn_of_edits
+from headworks.cli.drift import refuse_first_version, warn_of_edits
 from headworks.cli.exit_codes import Exit
 from headworks.cli.node_logs import follower_of
 from headworks.cli.options import answer_options, other_node, timeout, unit_name
@@ -89,7 +89,7 @@ def run(cli: CliContext, /, name: str, detach: bool, timeout_s: float | None, **
             raise click.UsageError("`--again` uses the arguments of that run: it takes no others")
         args["arguments"] = [readable(one) for one in how["arguments"]]
     if again is not None or how["arguments"]:
-        _require_run_input(cli.client())
+        refuse_first_version(cli.client(), "pass arguments or `--again`")
     request = ask(cli, client, "run", [name], **args)
     turn = _Turn(cli, client, name, request)
     if detach or at is not None:
@@ -110,15 +110,6 @@ def run(cli: CliContext, /, name: str, detach: bool, timeout_s: float | None, **
     cli.message(request["result"], "red" if bad else "")
     if bad:
         raise click.exceptions.Exit(Exit.FAILED)
-
-
-def _require_run_input(client: Client) -> None:
-    """A system process of 423e72b would run the task without its input. It is known by its answer without `names`."""
-    if "names" not in client.call("GET", "/v1/units", names=1, limit=1):
-        raise Refused(
-            "cannot pass arguments or `--again`: the system process runs older code, which ignores them",
-            hint="`hw upgrade --installed` replaces it, units run on",
-        )
 
 
 def readable(argument: str) -> str:

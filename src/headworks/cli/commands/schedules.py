@@ -12,6 +12,7 @@ import click
 
 from headworks.cli.commands.units import answer, ask, nothing_selected, select
 from headworks.cli.context import CliContext
+from headworks.cli.drift import refuse_first_version
 from headworks.cli.options import (
     answer_options,
     other_node,
@@ -53,6 +54,10 @@ def _ask(cli: CliContext, verb: str, which: Mapping[str, Any], timeout_s: float 
         if not everything or error.code != "nothing_selected":
             raise
         request = nothing_selected(verb)
+    except Refused:
+        if everything and cli.node is None:
+            refuse_first_version(client, f"{verb} all")
+        raise
     else:
         request = until_closed(cli, client, request, timeout_s=timeout_s)
     answer(cli, request)
@@ -158,6 +163,9 @@ def next(cli: CliContext, /, name: str | None, count: int | None, **options: Any
     suppressed = None if options["only_real"] else 1
     if cli.is_person and name is None and count is None and since is None and until is None:
         shown = client.next(count=UNITS_MAX, suppressed=suppressed, each=1)
+        units = [(one["unit"], one.get("node")) for one in shown["firings"]]
+        if len(set(units)) < len(units):  # a system process of 423e72b ignores `each`
+            del shown["firings"][FIRINGS:]
     else:
         shown = client.next(unit, count or FIRINGS, since=since, until=until, suppressed=suppressed)
     if until is not None and is_time(options["until"]) and clock(until, now=now) == clock(until):  # not today

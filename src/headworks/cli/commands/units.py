@@ -135,7 +135,7 @@ def warn_of_schedules(cli: CliContext, client: Client, targets: Sequence[str], t
     one = next(iter(stopped)) if len(stopped) == 1 else None
     with suppress(Error):
         coming = client.with_nodes_of(targets).at_once().next(one, UNITS_MAX, each=1)["firings"]
-        if again := [short(firing["unit"]) for firing in coming if firing["unit"] in stopped]:
+        if again := list(dict.fromkeys(short(firing["unit"]) for firing in coming if firing["unit"] in stopped)):
             more = f" and {len(again) - NAMED_MAX} more" if len(again) > NAMED_MAX else ""
             named = ", ".join(again[:NAMED_MAX]) + more
             cli.message(f"schedules will still start {named}: `hw hold {typed}` prevents that, too", "yellow")
