@@ -107,7 +107,7 @@ def routes() -> Iterator[str]:
             at = f"{method.upper()} {path}"
             yield f"{at} route"
             yield from (f"{at} {one['in']} {one['name']}" for one in call.get("parameters", []))
-            if "requestBody" in call:
+            if "application/json" in call.get("requestBody", {}).get("content", {}):
                 body = call["requestBody"]["content"]["application/json"]["schema"]
                 yield from (f"{at} body {one}" for one in taken(body, whole, given=True))
             for status, answer in call["responses"].items():

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import inspect
 import json
+import re
 
+from headworks.system.api.endpoints import endpoints
 from headworks.system.api.openapi import document
 
 
@@ -11,3 +14,22 @@ def test_numbers_in_a_path_are_integers() -> None:
     call = json.loads(document())["paths"]["/v1/records/{topic}/{partition}/{offset}"]["get"]
     types = {one["name"]: one["schema"]["type"] for one in call["parameters"] if one["in"] == "path"}
     assert types == {"topic": "string", "partition": "integer", "offset": "integer"}
+
+
+def test_handlers_declare_the_body_and_the_repeated_parameters_that_they_read() -> None:
+    for one in endpoints():
+        source = inspect.getsource(one.handler)
+        if one.method != "GET" and re.search(r"(content|body_of)\(http", source):
+            assert one.body is not None, one.path
+        for name in re.findall(r'getlist\("(\w+)"', source):
+            assert one.query[name] == "array", (one.path, name)
+
+
+def test_a_generated_client_can_send_a_report_and_name_several_units() -> None:
+    api = json.loads(document())
+    report, units = api["paths"]["/v1/self/reports"]["post"], api["paths"]["/v1/units"]["get"]
+    assert list(report["requestBody"]["content"]) == ["application/octet-stream"]
+    [[scheme]] = report["security"]
+    assert api["components"]["securitySchemes"][scheme]["scheme"] == "bearer" and "security" not in units
+    [name] = [one for one in units["parameters"] if one["name"] == "name"]
+    assert name["schema"] == {"type": "array", "items": {"type": "string"}}

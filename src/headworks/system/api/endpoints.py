@@ -1,6 +1,6 @@
 """Endpoints: each is declared next to its handler, in the module that has the name of its resource.
 
-    @endpoint("GET", "/v1/units", query=("name",))
+    @endpoint("GET", "/v1/units", query=("name*",))
     async def units(parts: ApiContext, http: Http) -> Units:
         "All instances, or those of `name`."
 
@@ -34,7 +34,7 @@ class Endpoint(Struct, frozen=True):
     path: str  # as Starlette reads it: `{name:path}` takes slashes, too
     handler: Callable[[ApiContext, Http], Awaitable[Any]]
     query: Mapping[str, str]  # the parameters that it takes, with their JSON types
-    body: Any  # its shape; None when it has none, or any bytes
+    body: Any  # the shape of its JSON; `bytes`: anything; None when it has none
     status: int
     nodes: bool = False  # other nodes of the platform may call it
     guests: bool = False  # machines that want to join may call it
@@ -72,11 +72,12 @@ def endpoint(
     status: int = 200,
     **callers: bool,
 ) -> Callable[[Handler], Handler]:
-    """Declare what a function answers. `query`: parameters that are texts; `numbers`: those that are numbers.
-    `callers`: the last fields of `Endpoint`, such as `nodes=True`.
+    """Declare what a function answers. `query`: parameters that are texts, with `*` if they may be repeated;
+    `numbers`: those that are numbers. `callers`: the last fields of `Endpoint`, such as `nodes=True`.
     """
-    own = ("node",) if callers.get("anywhere") else ()
-    parameters = {**dict.fromkeys((*query, *own), "string"), **dict.fromkeys(numbers, "number")}
+    own = ("node*",) if callers.get("anywhere") else ()
+    texts = {name.removesuffix("*"): "array" if name.endswith("*") else "string" for name in (*query, *own)}
+    parameters = texts | dict.fromkeys(numbers, "number")
 
     def declare(handler: Handler) -> Handler:
         _declared.append(Endpoint(method, path, handler, parameters, body, status, **callers))

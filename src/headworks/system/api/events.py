@@ -68,7 +68,7 @@ class Events(JoinedAnswer, frozen=True):
         )
 
 
-@endpoint("GET", "/v1/events", query=("about", "kind"), numbers=("after", "limit", "since", "wait"), anywhere=True)
+@endpoint("GET", "/v1/events", query=("about*", "kind*"), numbers=("after", "limit", "since", "wait"), anywhere=True)
 async def events(context: ApiContext, http: Http) -> Events:
     """What happened.
 

@@ -58,7 +58,7 @@ class LogLines(JoinedAnswer, frozen=True):
 @endpoint(
     "GET",
     "/v1/logs",
-    query=("name", "grep", "stream", "run", "previous", "redacted"),
+    query=("name*", "grep", "stream", "run", "previous", "redacted"),
     numbers=("tail", "since", "until"),
     anywhere=True,
 )

@@ -33,7 +33,7 @@ class Next(JoinedAnswer, frozen=True):
         return cls(sorted(found, key=attrgetter("at"))[: COUNT if count is None else count])
 
 
-@endpoint("GET", "/v1/next", query=("name", "suppressed", "each"), numbers=("count", "since", "until"), anywhere=True)
+@endpoint("GET", "/v1/next", query=("name*", "suppressed", "each"), numbers=("count", "since", "until"), anywhere=True)
 async def firings(context: ApiContext, http: Http) -> Next:
     """Coming instants of schedules, `since` and `until` included; `suppressed=1`: also those that will not happen.
 

@@ -16,6 +16,7 @@ from headworks.system.api.request_body import is_for_units
 from headworks.system.api.shapes import ErrorShape
 
 _KIND = re.compile(r":\w+}")  # of a path parameter, as Starlette reads it
+_SCHEMES = {"run": {"type": "http", "scheme": "bearer", "description": "HEADWORKS_TOKEN of a run"}}
 
 
 @endpoint("GET", "/openapi.json")
@@ -27,7 +28,7 @@ async def openapi(context: ApiContext, http: Http) -> Response:
 @cache
 def document() -> bytes:
     """The OpenAPI document."""
-    types = [shape for one in endpoints() for shape in (one.body, one.answer) if shape is not None]
+    types = [shape for one in endpoints() for shape in (one.body, one.answer) if shape not in (None, bytes)]
     types.append(ErrorShape)
     refs, components = msgspec.json.schema_components(types, ref_template="#/components/schemas/{name}")
     found = iter(refs)
@@ -46,7 +47,11 @@ def document() -> bytes:
                 ),
             ],
         }
-        if one.body is not None:
+        if is_for_units(one.path):
+            call["security"] = [{"run": []}]
+        if one.body is bytes:
+            call["requestBody"] = {"content": {"application/octet-stream": {}}}
+        elif one.body is not None:
             call["requestBody"] = {"required": True, "content": _json(next(found))}
         good: dict[str, Any] = {"description": "the answer"}
         if one.answer is not None:
@@ -55,7 +60,12 @@ def document() -> bytes:
         paths.setdefault(path, {})[method] = call
     info = {"title": "Headworks", "version": headworks.__version__}
     return msgspec.json.encode(
-        {"openapi": "3.1.0", "info": info, "paths": paths, "components": {"schemas": components}}
+        {
+            "openapi": "3.1.0",
+            "info": info,
+            "paths": paths,
+            "components": {"schemas": components, "securitySchemes": _SCHEMES},
+        }
     )
 
 
@@ -64,7 +74,8 @@ def _json(schema: Any) -> dict[str, Any]:
 
 
 def _parameter(name: str, place: str, kind: str) -> dict[str, Any]:
-    return {"name": name, "in": place, "required": place == "path", "schema": {"type": kind}}
+    items = {"items": {"type": "string"}} if kind == "array" else {}
+    return {"name": name, "in": place, "required": place == "path", "schema": {"type": kind, **items}}
 
 
 def reference() -> str:

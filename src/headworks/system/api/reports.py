@@ -29,7 +29,7 @@ async def own_reports(context: ApiContext, http: Http) -> Reports:
     return await asyncio.to_thread(read, context.unit_data.reporter.path(unit_of(context, http).instance))
 
 
-@endpoint("POST", "/v1/self/reports", query=("id",))
+@endpoint("POST", "/v1/self/reports", query=("id",), body=bytes)
 async def report(context: ApiContext, http: Http) -> StoredId:
     """A report: any bytes. `id` names it, so that it may be sent again."""
     me = unit_of(context, http)

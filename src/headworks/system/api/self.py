@@ -100,7 +100,7 @@ async def ready(context: ApiContext, http: Http) -> Done:
     return Done()
 
 
-@endpoint("POST", "/v1/self/status")
+@endpoint("POST", "/v1/self/status", body=bytes)
 async def status(context: ApiContext, http: Http) -> Done:
     """The body says what you are doing."""
     me = unit_of(context, http)

@@ -139,7 +139,7 @@ async def define(context: ApiContext, http: Http) -> Shared:
     return _shape(app, name, change.head, [])
 
 
-@endpoint("POST", TABLE, query=("id",))
+@endpoint("POST", TABLE, query=("id",), body=bytes)
 async def append(context: ApiContext, http: Http) -> StoredId:
     """A new record: any bytes. `id` names it, so that it may be sent again."""
     app, key = _own(context, http), http.query_params.get("id", "")[:100]
@@ -164,7 +164,7 @@ async def record(context: ApiContext, http: Http) -> Response:
     return Response(data, media_type="application/octet-stream")
 
 
-@endpoint("PUT", RECORD)
+@endpoint("PUT", RECORD, body=bytes)
 async def replace(context: ApiContext, http: Http) -> StoredId:
     """Replace the bytes of a record."""
     app, id = _own(context, http), http.path_params["record"]

@@ -118,7 +118,7 @@ async def _whole(store: Store, key: str) -> tuple[Entry, bytes]:
     return got.entry, joined(key, got.entry.value, {chunk.key: chunk.value for chunk in listed.entries})
 
 
-@endpoint("PUT", "/v1/store/{key:path}")
+@endpoint("PUT", "/v1/store/{key:path}", body=bytes)
 async def write(context: ApiContext, http: Http) -> Entries:
     """Set an entry below /user or /shared/user to the body's bytes."""
     key = _own_key(http)

@@ -138,7 +138,7 @@ class UnitDetail(JoinedAnswer, frozen=True):
 @endpoint(
     "GET",
     "/v1/units",
-    query=("name", "label", "app", "filter", "show", "sort", "names", "brief", "redacted"),
+    query=("name*", "label*", "app", "filter", "show", "sort", "names", "brief", "redacted"),
     numbers=("offset", "limit"),
     anywhere=True,
 )

@@ -40,8 +40,8 @@ class Values(msgspec.Struct, frozen=True):
     schema: str = "hw.values/1"
 
 
-@endpoint("GET", "/v1/values", query=("name", "after"), numbers=("limit",))
-@endpoint("GET", "/v1/self/values", query=("name", "after"), numbers=("limit",))
+@endpoint("GET", "/v1/values", query=("name*", "after"), numbers=("limit",))
+@endpoint("GET", "/v1/self/values", query=("name*", "after"), numbers=("limit",))
 async def values(context: ApiContext, http: Http) -> Values:
     """Latest readings.
 
@@ -62,13 +62,13 @@ async def write(context: ApiContext, http: Http) -> SetResult:
     return SetResult(written.taken, {**unread, **written.refused})
 
 
-@endpoint("DELETE", "/v1/values", query=("name",))
+@endpoint("DELETE", "/v1/values", query=("name*",))
 async def forget(context: ApiContext, http: Http) -> SetResult:
     """Remove values."""
     return SetResult(await context.unit_data.values.forget(http.query_params.getlist("name")))
 
 
-@endpoint("GET", "/v1/values/watch", query=("name",))
+@endpoint("GET", "/v1/values/watch", query=("name*",))
 async def watch(context: ApiContext, http: Http) -> StreamingResponse:
     """Readings as they come, one JSON object a line."""
     engine = context.unit_data.values
