@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future
 from queue import Empty, SimpleQueue
 from typing import TypeVar
 
@@ -24,21 +23,10 @@ def in_time(work: Callable[[], T], timeout_s: float) -> T:
     """The result of `work`. Raises Unavailable when a file that it reads does not respond, as on an unreachable network
     drive: the thread keeps hanging, but does not keep this process from exiting.
     """
-    result: Future[T] = Future()
-
-    def do() -> None:
-        try:
-            result.set_result(work())
-        except BaseException as error:
-            result.set_exception(error)
-
-    threading.Thread(target=do, daemon=True).start()
-    try:
-        return result.result(timeout_s)
-    except TimeoutError:
-        if result.done():  # the work itself ran out of time
-            raise
-        raise _no_response(timeout_s) from None
+    [result] = each_in_time(lambda _: (work(),), [None], timeout_s)  # in a tuple: `work` may return an exception
+    if isinstance(result, Error):
+        raise result
+    return result[0]
 
 
 def each_in_time(work: Callable[[A], T], items: Sequence[A], timeout_s: float) -> Iterator[T | Error]:

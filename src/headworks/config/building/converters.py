@@ -19,10 +19,8 @@ from headworks.config.reading.suggestions import did_you_mean
 from headworks.errors import Refused
 from headworks.model.schema_versions import ordered
 from headworks.model.specs import TopicSchema
-from headworks.streams.log.record_batch import Record
 
 SQL_CHARS_MAX = 100_000
-_SAMPLE = Record(b"a key", b"{}", (("a header", b"its value"),), 1_000)
 
 
 def build_converters(
@@ -83,10 +81,11 @@ def _makes_one(declared: Declared, path: tuple[str, ...], sql: str, about: tuple
     """Whether one record with the same key can come of one, as far as a record without values tells. `about`: the
     schema of the older version, and what is required of the result.
     """
+    from headworks.streams.log.record_batch import Record
     from headworks.streams.record_sql import RecordQuery
 
     old, required = about
-    sample = _SAMPLE._replace(value=json.dumps(dict.fromkeys(_fields(old))).encode())
+    sample = Record(b"a key", json.dumps(dict.fromkeys(_fields(old))).encode(), (("a header", b"its value"),), 1_000)
     try:
         found = RecordQuery(sql).apply(sample)
     except Refused:  # for other values it may work
