@@ -23,15 +23,17 @@ from tables import Found, Row, table
 
 FIRST_STARTS, KILLS, PAUSE_S = 7, 30, 0.05
 
-ROWS = (
+RATIOS = (
     Row("start ratio", "{units} units started ÷ the loop", "{:.1f}", 3, compared=False),
     Row("back ratio", "a killed child is back ÷ the loop", "{:.1f}", 4, compared=False),
     Row("first before", "the first unit ÷ the other version", "{:.2f}", compared=False),
     Row("start before", "{units} units started ÷ the other version", "{:.2f}", compared=False),
     Row("back before", "a killed child is back ÷ the other version", "{:.2f}", compared=False),
+    Row("cpu", "processor time of the supervisor for {units} starts", "{:.2f} s", compared=False),
+)
+TIMES = (  # supervision.py reports these
     Row("first", "the first unit runs after", "{:.0f} ms", 300, compared=False),
     Row("start", "{units} units started", "{:.2f} s", compared=False),
-    Row("cpu", "… processor time of the supervisor", "{:.2f} s", compared=False),
     Row("back", "kill -9 a child → the new one's first instruction, p50", "{:.1f} ms", compared=False),
 )
 
@@ -57,6 +59,7 @@ def main() -> None:
     parser.add_argument("--units", type=int, default=1000)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--other", type=Path, metavar="HW", help="the command `hw` of another installation")
+    parser.add_argument("--times", action="store_true", help="also print the times behind the ratios")
     options = parser.parse_args()
     before, versions, of_loop = machine.describe(), [(Headworks(Path()), Found("headworks"))], Found("loop")
     if options.other:
@@ -73,7 +76,8 @@ def main() -> None:
             ours, theirs = (found.values for _, found in versions)
             versions[0][1].add({f"{key} before": ours[key][-1] / theirs[key][-1] for key in ("first", "start", "back")})
     print(f"rounds: {options.rounds}. {before}\n")
-    print(table(ROWS, [*(found for _, found in versions), of_loop], units=f"{options.units:,}"))
+    rows = (*RATIOS, *TIMES) if options.times else RATIOS
+    print(table(rows, [*(found for _, found in versions), of_loop], units=f"{options.units:,}"))
 
 
 if __name__ == "__main__":

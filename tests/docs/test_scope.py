@@ -30,7 +30,7 @@ def rows(page: str) -> dict[str, list[str]]:
 
 def test_the_first_page_has_the_figures_that_were_measured() -> None:
     said, measured = rows("README.md"), rows("docs/benchmarks.md")
-    restart = measured["kill -9 a child → the new one's first instruction, p50"][1]  # of the last table, Starts
+    restart = measured["kill -9 a child → the new one's first instruction, p50"][2]
     assert said["a killed program runs again after"] == [f"{float(restart.split()[0]):.0f} ms"]
     memory, with_topics = (
         measured[row][2].split()[0] for row in ("memory of the supervisor (PSS)", "memory while idle")
