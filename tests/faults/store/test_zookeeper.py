@@ -21,7 +21,7 @@ from headworks.errors import Denied, Refused, Unavailable
 from headworks.store import Delete, Put, Store, open_shared
 from headworks.store.errors import Compacted, HistoryLost
 from headworks.store.zookeeper import history as past
-from headworks.store.zookeeper import housekeeper, log, session, turn
+from headworks.store.zookeeper import housekeeper, log, session, write_priority
 from headworks.store.zookeeper.engine import Zookeeper, ZookeeperOptions
 from headworks.store.zookeeper.housekeeper import Housekeeper
 from headworks.store.zookeeper.log import FOLDER
@@ -256,7 +256,7 @@ async def test_a_node_far_away_gets_its_turn(
 ) -> None:
     """With 16 commits for each round trip it reads more slowly than the other node writes."""
     monkeypatch.setattr(log, "COMMITS_PER_READ", commits_per_read)
-    monkeypatch.setattr(turn, "HOLD_S_MAX", 60.0)  # on a busy machine
+    monkeypatch.setattr(write_priority, "HOLD_S_MAX", 60.0)  # on a busy machine
     async with engines.open() as near, far(engines) as (store, way):
         way.delay_s = 0.02
         writing = asyncio.create_task(asyncio.sleep(0))
@@ -280,7 +280,7 @@ async def test_a_node_that_was_too_slow_for_its_turn_takes_another(
     engines: ZookeeperEngines, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Another node writes before each of its attempts, unless it has the turn; and once in spite of that."""
-    monkeypatch.setattr(turn, "TURN_S", 0.01)
+    monkeypatch.setattr(write_priority, "TURN_S", 0.01)
     async with engines.open() as near, engines.open() as slow:
         line = slow.engine._session  # type: ignore[attr-defined]
         multi, turns, attempts = line.multi, 0, 0
@@ -296,7 +296,7 @@ async def test_a_node_that_was_too_slow_for_its_turn_takes_another(
 
         monkeypatch.setattr(line, "multi", overtaken)
         await slow.txn((), (Put("/slow", b"1"),), timeout_s=60)
-        assert (turns, attempts) == (2, turn.ATTEMPTS_MAX + 1)
+        assert (turns, attempts) == (2, write_priority.ATTEMPTS_MAX + 1)
 
 
 # What does not stay forever.
