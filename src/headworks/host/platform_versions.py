@@ -87,7 +87,7 @@ def versions_of(home: str | Path) -> Versions | None:
     """None when `hw upgrade` was never used here, or its record is gone or damaged."""
     try:
         return msgspec.convert(launcher.read(str(Path(home) / Layout.PLATFORM_VERSIONS)), Versions)
-    except (OSError, ValueError, LookupError, TypeError):
+    except (OSError, msgspec.ValidationError, ValueError, LookupError, TypeError):
         return None
 
 

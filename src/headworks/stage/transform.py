@@ -139,7 +139,7 @@ def record_of_line(line: bytes, time_ms: int) -> Record:
     """The record that a program has written. `time_ms`: its time if the program does not say one."""
     try:
         told = _decode(line)
-    except (ValueError, RecursionError) as error:
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise Refused(f"the program wrote a line that is no JSON: {line[:80].decode('utf-8', 'replace')}") from error
     if not isinstance(told, dict) or "value" not in told:
         shown = line[:80].decode("utf-8", "replace")
