@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from headworks.host.output.lines import Line
     from headworks.redact import Redactor
 
-__all__ = ["ANY_BYTES", "Answer", "Client"]
+__all__ = ["ANY_BYTES", "CHANGE_S", "Answer", "Client"]
 
 Answer = dict[str, Any]
 READ_S = 10.0  # a system process that does not answer a question for so long counts as away

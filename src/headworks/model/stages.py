@@ -79,6 +79,7 @@ class StageSpec(msgspec.Struct, frozen=True):
 class TargetState(msgspec.Struct, frozen=True):
     """How a running stage gets on with one target. `problem`: why no records move; empty while they can. `since`: the
     time of the oldest record that is `waiting`; 0 when none is. The other numbers count records of this run.
+    `joining`: this run has not found its position in the source yet.
     """
 
     target: str
@@ -91,6 +92,7 @@ class TargetState(msgspec.Struct, frozen=True):
     dead: int = 0
     late: int = 0
     lost: int = 0
+    joining: bool = False
 
 
 class Address(NamedTuple):

@@ -39,7 +39,7 @@ log = logging.getLogger("headworks")
 @dataclass(frozen=True)
 class Progress:
     """What a delivery tells about itself, in records: `lost` before it has read them, and `late` for their window.
-    `problem`: why it does not move records now.
+    `problem`: why it does not move records now. `joining`: it has not found its position yet.
     """
 
     delivered: int = 0
@@ -48,6 +48,7 @@ class Progress:
     late: int = 0
     waiting: Backlog = NOTHING
     problem: str = ""
+    joining: bool = True
 
 
 class Delivery:
@@ -100,6 +101,7 @@ class Delivery:
             self._leave(former)
         self._resume(self._target.open(self._source.name, self._source.open()))
         self._is_resumed = True
+        self._update_progress(joining=False)
         self._measure_backlog(at_once=True)
 
     def _leave(self, former: FormerSource) -> None:

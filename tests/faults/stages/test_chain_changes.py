@@ -10,6 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from headworks.client import Client
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import END
 from headworks.streams.log.record_batch import Record
@@ -111,6 +112,23 @@ def test_stages_are_inserted_reordered_renamed_bypassed_and_removed(here: Site) 
         raise AssertionError("\n".join([f"{error}", *told])) from None
     assert {name: one.faults(written) for name, one in seen.items()} == {name: {} for name in seen}, here.hw("logs").out
     assert all(len(one["via"]) == len(set(one["via"])) for one in values(bootstrap, "archive"))
+
+
+def test_a_change_waits_for_the_one_before(here: Site) -> None:
+    here.up(chain("b"))
+    bootstrap = here.hw("status", "--json").json["bootstrap"]
+    produce(bootstrap, "raw", [{"n": 1, "via": ""}])
+    wait_for(lambda: newest(bootstrap) == 1, "the first record")
+    gate = "tasks: {gate: {command: [sleep, '5'], trigger: on-start}}\n"  # `archive` moves long before `a` starts
+    here.write(gate + chain("b", "a").replace("a: {from", "a: {depends_on: {gate: succeeded}, from"))
+    here.hw("apply").good()
+    client = Client(here.home)
+    wait_for(lambda: client.call("GET", "/v1/stages")["stages"]["main/archive"][0]["source"] == "a", "its new source")
+    here.write(chain("a"))
+    assert "twice" not in here.hw("apply").good().err
+    produce(bootstrap, "raw", [{"n": 2, "via": ""}])
+    wait_for(lambda: newest(bootstrap) == 2, "the second record")
+    assert [one["n"] for one in values(bootstrap, "archive")] == [1, 2]
 
 
 def test_a_renamed_stage_writes_nothing_again(here: Site) -> None:

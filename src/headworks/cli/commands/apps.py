@@ -21,7 +21,7 @@ import headworks
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, timeout
 from headworks.cli.text import Display, clock, columns
-from headworks.client import Answer, Client
+from headworks.client import CHANGE_S, Answer, Client
 from headworks.errors import Error, NotFound, Refused
 from headworks.home import Layout
 from headworks.host.platform_versions import HEALTHY_FOR_S, note, versions_of
@@ -326,7 +326,8 @@ def rollback(cli: CliContext, /, app: str | None, release: str | None, **how: An
 def _change(cli: CliContext, app: str, what: str, body: Answer, how: Answer) -> None:
     """Show what an upgrade does, begin it, and follow it to its end."""
     client = cli.client()
-    begun = client.call("POST", target(app, what), {**body, **({"plan": True} if how["only_plan"] else {})})
+    asked = {**body, **({"plan": True} if how["only_plan"] else {})}
+    begun = client.call("POST", target(app, what), asked, timeout_s=CHANGE_S)
     if how["only_plan"]:
         cli.show(begun, plan_lines, lambda shown: [shown["to"]])
         return

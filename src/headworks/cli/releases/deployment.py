@@ -13,7 +13,7 @@ import msgspec
 from headworks.cli.context import CliContext
 from headworks.cli.releases.preparation import CompleteRelease, Listener, Source, prepare
 from headworks.cli.upgrade_progress import follow
-from headworks.client import Answer, Client
+from headworks.client import CHANGE_S, Answer, Client
 from headworks.client.find_home import shown_name
 from headworks.config.deployed_app import Surroundings
 from headworks.errors import Error, NotFound, Unavailable
@@ -51,7 +51,7 @@ def announce(client: Client, made: CompleteRelease, what: str = "releases") -> A
     """
     release = made.release
     try:
-        answer = client.call("POST", f"/v1/apps/{release.app}/{what}", msgspec.to_builtins(release))
+        answer = client.call("POST", f"/v1/apps/{release.app}/{what}", msgspec.to_builtins(release), timeout_s=CHANGE_S)
     except Error as error:
         may_be_known = isinstance(error, Unavailable) and "unsent" not in error.detail
         if made.folder is not None:
