@@ -16,7 +16,7 @@ import msgspec
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 
-from headworks.client import Client
+from headworks.client import CHANGE_S, Client
 from headworks.console import output
 from headworks.console.authentication import Visitor
 from headworks.console.secret_filter import SecretFilter
@@ -104,7 +104,7 @@ async def change(client: Client, secrets: SecretFilter, http: Request, visitor: 
     body = await body_of(http)
     asked = {**body, "by": f"{visitor.name} (console)"}
     node = http.query_params.get("node") if path == "v1/requests" else None
-    answer = await asyncio.to_thread(client.call, "POST", f"/{_quoted(path)}", asked, node=node)
+    answer = await asyncio.to_thread(client.call, "POST", f"/{_quoted(path)}", asked, timeout_s=CHANGE_S, node=node)
     _leave_out_values(answer)
     await secrets.refresh()
     return Response(secrets.body(msgspec.json.encode(answer)), 202, media_type="application/json")
