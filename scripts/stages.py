@@ -51,16 +51,16 @@ class Stage:
 
 STAGES = (
     Stage("tidy", 6, 77, fast=True, processes=2),
-    Stage("unit", 8, 3600, fast=True, processes=3),
+    Stage("unit", 8, 3600, fast=True, processes=4),
     Stage("stories", 4, 382, fast=True),
     Stage("properties", 8, 82, processes=2),
     Stage("simulation", 14, 35, processes=2),
     Stage("wire", 4, 86, fast=True),
-    Stage("contracts", 10, 383, processes=4),
-    Stage("faults", 20, 353, processes=4, whole_files=True),
-    Stage("clients", 20, 247, processes=4, whole_files=True),
-    Stage("docs", 10, 34, processes=4),
-    Stage("system", 30, 679, processes=4, whole_files=True),
+    Stage("contracts", 10, 383, processes=6),
+    Stage("faults", 20, 353, processes=6, whole_files=True),
+    Stage("clients", 20, 247, processes=6, whole_files=True),
+    Stage("docs", 10, 34, processes=6),
+    Stage("system", 30, 679, processes=6, whole_files=True),
 )
 
 
@@ -104,6 +104,7 @@ NIGHTLY = {
     "PYTEST_TIMEOUT": "14400",  # for each test that names no limit of its own: many outgrow that of every day
 }
 NIGHTLY_PATIENCE = 60
+NIGHTLY_PROCESSES_MAX = 4  # the tests of the night wait less and compute more
 FAILURES_SHOWN = 20
 SEEDS_A_DAY = 100_000
 
@@ -224,7 +225,7 @@ def parts(stage: Stage, extra: Sequence[str], nightly: bool) -> dict[str, list[s
     together = ["-m", f"not alone{today}" if stage.whole_files else today.removeprefix(" and ")]
     if stage.processes > 1:
         how = ["--dist=loadscope", "--no-loadscope-reorder"] if stage.whole_files else ["--dist=worksteal"]
-        together += ["-n", str(stage.processes), *how]
+        together += ["-n", str(min(stage.processes, NIGHTLY_PROCESSES_MAX) if nightly else stage.processes), *how]
     return {stage.name: together} | ({f"{stage.name}-alone": ["-m", f"alone{today}"]} if stage.whole_files else {})
 
 

@@ -1,10 +1,11 @@
-"""What all tests share: the settings of hypothesis and a short-lived home.
+"""What all tests share: the settings of pytest and hypothesis, and a short-lived home.
 
 Shared code of the tests of one part is in tests/support/<part>.py.
 """
 
 from __future__ import annotations
 
+import gc
 import os
 import shutil
 from collections.abc import Iterator
@@ -14,6 +15,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+from headworks import GARBAGE_OBJECTS
 from support.ports import own_folder
 
 # The same examples at every run: a test fails for a change of the code, not for bad luck. To look for new examples, run
@@ -27,10 +29,27 @@ if "HYPOTHESIS_PROFILE" not in os.environ:
     providers.is_local_module_file = lambda path: False
 
 
+def pytest_collection() -> None:
+    """Collect garbage as seldom as the product's processes do."""
+    gc.set_threshold(GARBAGE_OBJECTS)
+
+
+def pytest_collection_finish() -> None:
+    """Later collections of garbage pass over the modules and the tests."""
+    gc.freeze()
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Files with a test marked `long` begin first: else one process would still be busy when the others are done."""
     long = {item.path for item in items if item.get_closest_marker("long")}
     items.sort(key=lambda item: item.path not in long)
+
+
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    """Say at once what has failed: pytest does so only at the end of a stage, which may be hours away."""
+    if report.failed:
+        reasons = [line[:300] for line in report.longreprtext.splitlines() if line.startswith("E ")]
+        print(f"\nfailed: {report.nodeid}", *reasons[-20:], sep="\n", flush=True)
 
 
 @pytest.fixture

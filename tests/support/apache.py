@@ -22,7 +22,7 @@ from functools import cache
 from pathlib import Path
 
 from support.broker_server import Wire
-from support.foreign_clients import pom
+from support.foreign_clients import QUICK_JAVA, pom
 from support.ports import free_port
 from support.waiting import TIMEOUT_S, wait_for
 
@@ -66,8 +66,11 @@ def _fetch() -> bool:
             wanted = dict.fromkeys(("kafka_2.13", "kafka-tools"), VERSION)
             (JARS / "pom.xml").write_text(pom("org.apache.kafka", wanted))
             command = ["mvn", "-q", "-B", "dependency:copy-dependencies", f"-DoutputDirectory={JARS}"]
+            env = {"MAVEN_OPTS": " ".join(QUICK_JAVA), **os.environ}
             try:
-                subprocess.run(command, cwd=JARS, check=True, timeout=FETCH_S, stdin=subprocess.DEVNULL, stdout=2)
+                subprocess.run(
+                    command, cwd=JARS, env=env, check=True, timeout=FETCH_S, stdin=subprocess.DEVNULL, stdout=2
+                )
             except subprocess.SubprocessError:
                 return False
             (JARS / "done").touch()
@@ -84,17 +87,7 @@ def java(main: str, *arguments: str, given: str = "") -> subprocess.CompletedPro
 def command(main: str, *arguments: str, memory_mb: int = 256) -> list[str]:
     """The command line of one of Kafka's programs, made to start fast."""
     assert _fetch()
-    return [
-        "java",
-        f"-Xmx{memory_mb}m",
-        "-XX:TieredStopAtLevel=1",
-        "-XX:+UseSerialGC",
-        "-Xshare:auto",
-        "-cp",
-        f"{JARS}/*",
-        main,
-        *arguments,
-    ]
+    return ["java", f"-Xmx{memory_mb}m", *QUICK_JAVA, "-cp", f"{JARS}/*", main, *arguments]
 
 
 def answers(address: str) -> bool:

@@ -19,6 +19,13 @@ PROGRAMS = ROOT / "tests" / "clients" / "broker" / "programs"
 CACHE = ROOT / "build" / "clients"
 FETCH_S, BUILD_S = 600, 900
 RUN_S = int(os.environ.get("FOREIGN_TESTS_S", "600"))  # for those that hang: whole suites at night take longer
+# Java programs run for seconds here, so their start counts most.
+QUICK_JAVA = (
+    "-XX:TieredStopAtLevel=1",
+    "-XX:+UseSerialGC",
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
+)
 KAFKAJS = "kafkajs@2.2.4"
 PLATFORMATIC = "@platformatic/kafka@1.35.0"
 FLINK = {"flink-clients": "2.2.1", "flink-connector-base": "2.2.1", "flink-connector-kafka": "5.0.0-2.2"}
@@ -108,7 +115,7 @@ def fetch_flink() -> Journey | None:
     compiling = ["javac", "-cp", "jars/*", "-d", ".", str(PROGRAMS / "FlinkCopy.java")]
     subprocess.run(compiling, cwd=folder, check=True, timeout=BUILD_S)
     (folder / "tmp").mkdir(exist_ok=True)
-    options = ["-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Djava.io.tmpdir=tmp"]
+    options = ["-Xmx512m", *QUICK_JAVA, "-Djava.io.tmpdir=tmp"]
     opened = ["--add-opens", "java.base/java.util=ALL-UNNAMED"]  # as Flink's own scripts do
     return Journey(("java", *options, *opened, "-cp", ".:jars/*", "FlinkCopy"), folder)
 

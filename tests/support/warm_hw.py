@@ -11,6 +11,7 @@ point. It would not notice a missing import: `Site.starts` says which tests star
 
 from __future__ import annotations
 
+import gc
 import importlib
 import json
 import os
@@ -26,7 +27,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from headworks import polling
+from headworks import GARBAGE_OBJECTS, polling
 from headworks.cli.entry_point import end_quickly
 from headworks.cli.main import run
 
@@ -115,6 +116,8 @@ def serve(control: socket.socket) -> None:
             if not module.name.endswith("__main__"):
                 with suppress(ImportError):  # of an extra that is not installed
                     importlib.import_module(module.name)
+    gc.freeze()  # else a collection in a fork copies the pages of all modules
+    gc.set_threshold(10 * GARBAGE_OBJECTS)  # as the entry point
     while True:
         request, streams, *_ = socket.recv_fds(control, 2 * REQUEST_MAX, 2)
         if not request:

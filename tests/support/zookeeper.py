@@ -22,6 +22,7 @@ from pathlib import Path
 import pytest
 
 from support.debian_programs import unpacked
+from support.foreign_clients import QUICK_JAVA
 from support.kafka_cluster import PASSWORD, USER, make_certificates
 from support.ports import free_port
 from support.store import quick_folder
@@ -68,8 +69,7 @@ def command(main: str, *arguments: str, options: tuple[str, ...] = ()) -> list[s
     if not shutil.which("java"):
         pytest.skip("java not installed")
     jars = os.environ.get("TEST_ZOOKEEPER_JARS") or unpacked(*PACKAGES) / "usr/share/java"
-    quick = ("-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto")
-    return ["java", *quick, *options, "-cp", f"{jars}/*", main, *arguments]
+    return ["java", "-Xmx256m", *QUICK_JAVA, *options, "-cp", f"{jars}/*", main, *arguments]
 
 
 class Ensemble:

@@ -10,6 +10,7 @@ from support.broker_talk import batch, create, produce
 from support.foreign_clients import BUILD_S, FETCH_S, RUN_S, fetch_flink
 
 
+@pytest.mark.nightly  # Kafka's own Java client, which Flink uses, is tried every day
 @pytest.mark.long
 @pytest.mark.timeout(FETCH_S + BUILD_S + RUN_S)
 def test_flink_writes_each_record_once(broker: Running, wire: Wire) -> None:

@@ -69,6 +69,7 @@ ALONE = (
 
 
 @pytest.mark.nightly
+@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "command",

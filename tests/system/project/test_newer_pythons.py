@@ -43,6 +43,7 @@ def python(version: str, folder: Path) -> str:
 
 
 @pytest.mark.nightly
+@pytest.mark.long
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("version", VERSIONS)
 def test_a_newer_python_works(version: str, tmp_path: Path) -> None:

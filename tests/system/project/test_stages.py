@@ -39,7 +39,7 @@ def stages(tmp_path: Path) -> ModuleType:
     module = importlib.util.module_from_spec(spec)
     sys.modules["stages_copy"] = module  # dataclasses look their module up
     spec.loader.exec_module(module)
-    module.STAGES = tuple(replace(stage, tests_min=0) for stage in module.STAGES)
+    module.STAGES = tuple(replace(stage, tests_min=0, processes=1) for stage in module.STAGES)
     return module
 
 
@@ -145,6 +145,7 @@ def test_is_alone():
 def test_files_run_at_the_same_time_and_marked_tests_alone(
     stages: ModuleType, capfd: pytest.CaptureFixture[str]
 ) -> None:
+    stages.STAGES = (stages.Stage("faults", 5, processes=2, whole_files=True),)
     write(stages, MEETS.format(own="one", other="two"), "faults/test_one.py")
     write(stages, MEETS.format(own="two", other="one") + ALONE, "faults/test_two.py")
     assert stages.main(["faults", "--", "--timeout=60"]) == 0
@@ -200,6 +201,14 @@ def test_a_file_with_a_long_test_begins_first(stages: ModuleType, monkeypatch: p
     first = "from pathlib import Path\ndef test_b(): Path('begun').touch()\n@pytest.mark.long\ndef test_c(): pass\n"
     write(stages, first, "wire/test_b.py")
     assert stages.main(["wire"]) == 0
+
+
+def test_a_failure_is_shown_before_its_stage_ends(stages: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHONPATH", str(ROOT / "tests"))
+    shutil.copy(ROOT / "tests/conftest.py", stages.ROOT / "tests")
+    sees = "def test_b(): assert 'test_a\\nE   OSError: no room' in open('build/tests/wire.log').read()\n"
+    write(stages, f"def test_a(): raise OSError('no room')\n{sees}")
+    assert str(stages.run(stages.Stage("wire", 5), [], {})) == "1 passed, 1 failed, 0 skipped"
 
 
 def test_an_unknown_stage_is_refused(stages: ModuleType) -> None:
