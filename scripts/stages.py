@@ -82,6 +82,7 @@ NIGHTLY = {
     "NODE_ROUNDS": "400",
     "STAGE_KILLS": "100",
     "STAGE_CHANGES": "100",
+    "CHAIN_SEEDS": "10000",
     "CHAIN_KILLS": "500",
     "STAGE_REWIRINGS": "5",
     "BOOT_SH_MACHINES": "10",

@@ -37,6 +37,7 @@ EXAMPLES = {
     "parquet": "parquet:archive/",
 }
 READS_HERE = "stage"  # the first word of the metadata of an offset that is the position of a stage
+HANDS_OVER = ("leaving", "paused", "joining")  # likewise, while its chain is changed
 READS_NO_MORE = ("left", "closed", "retired")  # likewise, after its chain was changed: `stage/notes.py`
 _TO = ".to."  # between stage and target
 _SCHEME = re.compile(r"([a-z]+):(.*)", re.ASCII | re.DOTALL)
@@ -79,7 +80,6 @@ class StageSpec(msgspec.Struct, frozen=True):
 class TargetState(msgspec.Struct, frozen=True):
     """How a running stage gets on with one target. `problem`: why no records move; empty while they can. `since`: the
     time of the oldest record that is `waiting`; 0 when none is. The other numbers count records of this run.
-    `joining`: this run has not found its position in the source yet.
     """
 
     target: str
@@ -92,7 +92,6 @@ class TargetState(msgspec.Struct, frozen=True):
     dead: int = 0
     late: int = 0
     lost: int = 0
-    joining: bool = False
 
 
 class Address(NamedTuple):
@@ -140,12 +139,12 @@ def stage_of_group(group: str) -> str:
 
 def is_position(group: str, metadata: str) -> bool:
     """Whether an offset of this group, with this metadata, says where a stage reads."""
-    return _TO in group and metadata.startswith(f"{READS_HERE} ")
+    return _TO in group and metadata.partition(" ")[0] in (READS_HERE, *HANDS_OVER)
 
 
 def is_of_other_topic(group: str, metadata: str, topic_id: str) -> bool:
     """Whether a stage keeps this offset at the topic that it writes, while it means a place in a source elsewhere."""
-    return is_position(group, metadata) and not metadata.startswith(f"{READS_HERE} {topic_id}")
+    return is_position(group, metadata) and not metadata.partition(" ")[2].startswith(topic_id)
 
 
 def target_of_group(group: str) -> str:

@@ -6,7 +6,7 @@
     delivery.py     the loop: read, transform, write records and position together
     transform.py    SQL and programs; `plugin.py`: functions of other packages
     topics.py       a topic as the source, of this or another cluster; `topic_target.py`: as the target
-    chain.py        stages that are inserted, removed or reordered while records flow
+    chain.py        stages that are inserted, removed or reordered while records flow; `chain_steps.py`: how
     __main__.py     the process: one delivery for each target, and what it reports
 
 Each target has a delivery of its own, with its own position, so a slow one does not delay the others. Records and

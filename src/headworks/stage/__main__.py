@@ -105,8 +105,9 @@ def _updated(known: TargetState, progress: Progress) -> TargetState:
     if progress.lost > known.lost:
         logging.error("%s were removed before %s got them", many(progress.lost - known.lost), known.target)
     counts = (progress.delivered, progress.dead, progress.late, progress.lost)
-    problem = progress.problem[:DETAIL_MAX]
-    return TargetState(known.target, known.group, known.source, problem, *progress.waiting, *counts, progress.joining)
+    return TargetState(
+        known.target, known.group, known.source, progress.problem[:DETAIL_MAX], *progress.waiting, *counts
+    )
 
 
 def state(name: str, progress: Progress, now: float, delay_s: float) -> str:

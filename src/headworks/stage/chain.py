@@ -3,37 +3,42 @@
     raw ─a─► A ─b─► B ─archive─►        becomes        raw ─b─► B ─a─► A ─archive─►
 
 The notes at the offsets of the stages (`notes.py`) say how the chain is connected; the *wiring* says how it should be.
-Where they differ, inserting, removing and reordering are the same three steps:
+Where they differ, inserting, removing and reordering are the same steps:
 
-1. **Leave.** A stage that has another source now leaves its old one. If the stages before it change too, it waits until
-   they have left theirs, and reads what they have written to its end. If one of them was removed, it closes that one,
-   and reads on in its place. All stages that leave a topic do so at the same offsets.
-2. **Wait** until all stages have left. So no topic gets records of the new chain while the old one reads it.
-3. **Join.** Each stage begins where the others of its line have left its new source.
+1. **Pause.** A stage that has another source now pauses in its old one. If the stages before it change too, it waits
+   until they have paused, and reads what they have written to its end. All leave a topic at the same offsets.
+2. **Take over.** If its new line lacks the stage before it, it reads on in the place of that one, and pauses there.
+3. **Switch.** When all have paused, one of them writes the offsets of the whole new chain in one transaction.
 
-A process may be killed between any two commits: the next one finds the notes and repeats the step. Waiting is
-`Unavailable`. Called by `topics.py`.
+So the notes always describe a connected chain, and a process may be killed or the wiring changed again at any moment.
+Transactional ids serve as locks: that of a group for its notes while it reads, and that of the app once it has paused.
+Waiting is `Unavailable`. Called by `topics.py`. Read next: `chain_state.py`, `chain_steps.py`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+import random
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 
-from headworks.errors import Unavailable
-from headworks.model.stages import Start, target_of_group
-from headworks.stage import notes
-from headworks.stage.notes import CLOSED, ENDED, HERE, LEAVING, LEFT, READING, RETIRED, Noted
-from headworks.streams.client.interface import END, KafkaClient
+from headworks.errors import Conflict, Unavailable
+from headworks.model.stages import Start
+from headworks.stage import chain_steps, notes
+from headworks.stage.chain_state import ChainState, Reader, Wiring
+from headworks.stage.chain_steps import Step
+from headworks.stage.notes import CONNECTED, JOINING, LEFT, PAUSED, READING, Notes, of_kind
+from headworks.streams.client.interface import END, KafkaClient, Move
 
-Wiring = Mapping[str, str]  # by the group of a stage: the topic that it should read
-Notes = dict[int, Noted]  # by partition
 ALL = -1  # instead of a partition, in a transactional id
+ATTEMPTS_MAX = 6  # to write notes, while other stages take the same transactional id
+BACKOFF_S_MAX = 3.0
 
 
 class Chain(NamedTuple):
     """What a source knows of its stage: where a new one begins, the number of this instance and how many there are, and
-    what returns the present wiring of its chain.
+    what returns the present wiring of its chain: none if it reads another cluster.
     """
 
     start: Start = "oldest"
@@ -46,176 +51,121 @@ class Chain(NamedTuple):
 
 
 class Handover:
-    """The steps for the group of one stage. `topic`: what it should read."""
+    """The part of one instance of a stage. `topic`: what its group should read."""
 
     def __init__(self, client: KafkaClient, group: str, topic: str, about: Chain) -> None:
         self._client, self._group, self._topic, self._about = client, group, topic, about
-        self._wiring: Wiring = {}
+        self._lock = f"{group.partition('.')[0]}.stages:chain"
+        self._upstream = ""  # as it was at `last_offsets`
 
     def former(self) -> str | None:
-        """A topic that this instance has to leave."""
-        for topic, found in sorted(self._notes(self._group).items()):
-            own = (one for number, one in found.items() if self._about.has(number))
-            if topic != self._topic and any(one.kind in READING for one in own):
-                return topic
-        return None
+        """A topic that this instance has to leave. It waits while it has paused everywhere."""
+        while True:
+            chain = ChainState(self._client, {self._group: self._topic})
+            reading = [one for one in chain.moving if self._has(chain.at(one, *READING))]
+            paused = [one for one in chain.readers([self._group]) if self._has(chain.at(one, PAUSED))]
+            if {*reading} & {*paused} or (paused and not self._about.wiring()):  # other instances, or another cluster
+                self._commit([self._lock], partial(self._resumed, paused))
+            elif reading or not paused:
+                return reading[0].topic if reading else None
+            else:
+                self._advance(self._read_state())
 
-    # --- leave
+    def _has(self, found: Notes) -> bool:
+        return any(map(self._about.has, found))
 
-    def last_offsets(self, topic: str) -> dict[int, int]:
-        """How far a topic has to be read before it is left. Our own offsets say `leaving` already."""
-        self._refresh_wiring()
-        found = [self._notes(group).get(topic, {}) for group in self._wiring]
-        for group, own in zip(self._wiring, found, strict=True):
-            if self._wiring[group] != topic and any(one.kind == HERE for one in own.values()) and group != self._group:
-                raise Unavailable(f"{group} still reads {topic}: both stop at the same record")
-        last = _highest({number: one.reached for number, one in _of(own, LEAVING, LEFT).items()} for own in found)
-        removed = [close(self._client, group, source) for group, source in self._removed_writers(topic)]
-        if self._is_cut_off(topic, set()) or removed:
-            ends = self._client.offsets([(topic, number) for number in last], END)
-            return {number: end for (_, number), end in ends.items()}
-        return last
+    def _resumed(self, readers: Sequence[Reader]) -> Step:
+        return chain_steps.renoted(self._read_state(), readers, JOINING)
 
-    def leave(self, topic: str, offsets: Mapping[int, int], id: str) -> None:
-        """The topic was read as far as these offsets. Take the place of removed stages that wrote it."""
-        for group, source in self._removed_writers(topic):
-            own, there = self._notes(self._group).get(source, {}), close(self._client, group, source)
-            for number, one in there.items():
-                if number not in own or own[number].kind not in READING:
-                    offset = max(one.offset, own[number].offset if number in own and own[number].id == one.id else 0)
-                    kind = LEFT if source == self._topic else HERE
-                    self._client.commit_offsets(self._group, {(source, number): offset}, f"{kind} {one.id}")
-        self._client.commit_offsets(self._group, {(topic, one): offsets[one] for one in offsets}, f"{LEFT} {id}")
+    def announce(self, topic: str, found: Notes) -> None:
+        """Write our notes in a topic that we leave. The target has to be opened again."""
+        reader = Reader(self._group, topic)
 
-    def _removed_writers(self, topic: str) -> list[tuple[str, str]]:
-        """The groups of removed stages through which records came from our line to this topic, each with its source."""
-        line = {self._topic, *(self._wiring[group] for group in self._before())}
-        found = [(group, source) for group, source in self._writers(topic) if group not in self._wiring]
-        return [(group, source) for group, source in found if self._comes_from(source, line, {topic})]
+        def step() -> Step:
+            now = stable_notes(self._client, reader, list(found))
+            if of_kind(now, PAUSED) or not of_kind(now, *READING):
+                raise Unavailable(f"another stage has paused this one in {topic}")
+            return {reader: found}
 
-    def _comes_from(self, topic: str, line: set[str], seen: set[str]) -> bool:
-        if topic in line:
-            return True
-        sources = {source for _, source in self._writers(topic)} - seen
-        return any(self._comes_from(source, line, seen | {topic}) for source in sources)
+        if self._about.wiring():
+            self._commit([transaction_of(self._group, ALL)], step)
+            return
+        for number, one in found.items():  # it has no chain, and another cluster may allow it no transactions
+            text = notes.text(one._replace(kind=LEFT) if one.kind == PAUSED else one)
+            self._client.commit_offsets(self._group, {(topic, number): one.offset}, text)
 
-    def _writers(self, topic: str) -> list[tuple[str, str]]:
-        """The stages that have written to a topic until now, each with its source."""
-        return [
-            (group, source)
-            for group in self._groups()
-            if target_of_group(group) == topic
-            for source, found in self._notes(group).items()
-            if _of(found, *READING, CLOSED, LEFT if group in self._wiring else CLOSED)
-        ]
+    def last_offsets(self, topic: str, id: str) -> dict[int, int]:
+        """How far a topic with this id has to be read before it is left. Our own notes say `leaving` already."""
+        chain = self._read_state()
+        if not self._about.wiring():
+            own = chain.at(Reader(self._group, topic), *CONNECTED)
+            return {number: min(end, own[number].reached) for number, end in chain.offsets(topic, own, END).items()}
+        if self._pause_replaced(chain):
+            chain = self._read_state()
+        self._upstream = chain.upstream(topic)
+        return chain.last_offsets(topic, id)
 
-    def _is_cut_off(self, topic: str, seen: set[str]) -> bool:
-        """Whether stages before this topic change their sources. If so, it has all records of the old chain."""
-        is_cut_off = False
-        for group, source in self._wiring.items():
-            if target_of_group(group) != topic or source in seen:
-                continue
-            found = self._settled(group)
-            if reading := _of(found.get(source, {}), *READING):
-                if self._is_cut_off(source, seen | {topic}):
-                    ends = self._client.offsets([(source, number) for number in reading], END)
-                    if any(reading[number].offset < end for (_, number), end in ends.items()):
-                        raise Unavailable(f"{group} has not read all of {source} yet")
-                    is_cut_off = True
-            elif any(_of(own, LEFT) for own in found.values()):
-                is_cut_off = True
-        return is_cut_off
-
-    # --- wait and join
+    def pause(self, topic: str, offsets: dict[int, int], id: str) -> None:
+        """The topic was read as far as `last_offsets` has said."""
+        paused = notes.Noted(0, PAUSED, id, 0, upstream=self._upstream)
+        self.announce(topic, {number: paused._replace(offset=offset) for number, offset in offsets.items()})
 
     def join(self, id: str) -> tuple[dict[int, int], Start]:
-        """Where the stage begins in its source, which has this id: by partition, and in the other partitions."""
-        self._refresh_wiring()
-        found = {group: self._settled(group) for group in self._wiring}
-        before, after = self._before(), self._after()
-        has_moved = any(_of(own, LEFT) for group in (self._group, *after) for own in found[group].values())
-        line = (self._group, *after, *(before if has_moved else ()))
-        begins = [_offsets(_of(found[group].get(self._topic, {}), LEFT, *ENDED), id) for group in line]
-        if has_moved and before:  # its source may have old records, which have passed stages that are gone
-            gone = (group for group in self._groups() if group not in self._wiring)
-            begins += [_offsets(_of(self._notes(group).get(self._topic, {}), LEFT), id) for group in gone]
-        if any(begins):  # records that others have passed on to the same target are not passed on again
-            beside = (group for group in self._wiring if target_of_group(group) == target_of_group(self._group))
-            begins += [_offsets(_of(found[group].get(self._topic, {}), HERE), id) for group in beside]
-        if after:
-            begins.append(self._inherit({target_of_group(group) for group in (self._group, *after)}, id))
-        for topic, own in found[self._group].items():  # of an earlier stage of this name
-            _note(self._client, self._group, topic, _of(own, CLOSED), RETIRED)
-        continues = any(_of(found[self._group].get(self._wiring[group], {}), LEFT) for group in before)
-        return _highest(begins), "oldest" if continues else self._about.start
+        """Wait until this stage may read its source, which has this id. Where it begins unless a step has noted that:
+        by partition, and in the other partitions.
+        """
+        chain = self._read_state()
+        while not chain.joined(self._group) and self._advance(chain):
+            chain = self._read_state()
+        start = "oldest" if chain_steps.continues(chain, self._group) else self._about.start
+        return chain_steps.first_offsets(chain, self._group, id), start
 
-    def _inherit(self, targets: set[str], id: str) -> dict[int, int]:
-        """Close removed stages that brought our source to one of these targets; where the slowest has stopped."""
-        found = dict[int, int]()
-        for group in self._groups():
-            if group in self._wiring or target_of_group(group) not in targets:
-                continue
-            if _of(self._notes(group).get(self._topic, {}), *READING, *ENDED):
-                for number, offset in _offsets(close(self._client, group, self._topic), id).items():
-                    found[number] = min(offset, found.get(number, offset))
-            if target_of_group(group) == target_of_group(self._group):
-                for topic, own in self._notes(group).items():
-                    _note(self._client, group, topic, _of(own, CLOSED), RETIRED)
-        return found
-
-    def _settled(self, group: str) -> dict[str, Notes]:
-        """The notes of a stage that has no topic to leave."""
-        found = self._notes(group)
-        for topic, own in found.items():
-            if topic != self._wiring[group] and _of(own, *READING):
-                raise Unavailable(f"{group} still reads {topic}: this stage continues when it has stopped")
-        return found
-
-    # --- the chain
-
-    def _refresh_wiring(self) -> None:
-        self._wiring = self._about.wiring() or {self._group: self._topic}
-        if self._wiring.get(self._group) != self._topic:
+    def _read_state(self) -> ChainState:
+        wiring = self._about.wiring() or {self._group: self._topic}
+        if wiring.get(self._group) != self._topic:
             raise Unavailable("this stage was changed again: its next process continues")
+        return ChainState(self._client, dict(wiring))
 
-    def _before(self) -> list[str]:
-        """The stages through which records come to us."""
-        return self._reach(lambda one, other: target_of_group(other) == self._wiring[one])
+    def _advance(self, chain: ChainState) -> bool:
+        """Take the next step for the whole chain; False if it needs none."""
+        if self._pause_replaced(chain):
+            return True
+        if not chain_steps.next_step(chain):  # without the lock, which would abort the step of another stage
+            return False
+        self._commit([self._lock], self._step_or_none)
+        return True
 
-    def _after(self) -> list[str]:
-        """The stages that our records pass."""
-        return self._reach(lambda one, other: self._wiring[other] == target_of_group(one))
+    def _step_or_none(self) -> Step:
+        try:
+            return chain_steps.next_step(self._read_state())
+        except Unavailable:  # another stage was quicker, and it may be our turn to read
+            return {}
 
-    def _reach(self, is_next: Callable[[str, str], bool]) -> list[str]:
-        found = [self._group]
-        for one in found:  # it grows meanwhile
-            found += [other for other in self._wiring if other not in found and is_next(one, other)]
-        return found[1:]
+    def _pause_replaced(self, chain: ChainState) -> bool:
+        """Make sure that replaced stages write nothing more; False if all were paused."""
+        found = {one: numbers for one in sorted(chain_steps.replaced(chain)) if (numbers := [*chain.at(one, *READING)])}
+        for reader, numbers in found.items():
+            ids = [transaction_of(reader.group, part) for part in (ALL, *numbers)]
+            self._commit(ids, partial(self._paused, reader, numbers))
+        return bool(found)
 
-    def _groups(self) -> list[str]:
-        """Of our app: the wiring knows no others."""
-        app = self._group.partition(".")[0]
-        return [group for group in self._client.list_groups() if group.startswith(f"{app}.")]
+    def _paused(self, reader: Reader, numbers: Sequence[int]) -> Step:
+        found = of_kind(stable_notes(self._client, reader, numbers), *READING)
+        return {reader: {number: one._replace(kind=PAUSED) for number, one in found.items()}}
 
-    def _notes(self, group: str) -> dict[str, Notes]:
-        """By the topics that a stage has read. Offsets in its target are positions in another cluster, or a table."""
-        target = target_of_group(group)
-        found = _all_notes(self._client, group)
-        return {topic: own for topic, own in found.items() if not _is_target(topic, target)}
-
-
-def _is_target(topic: str, label: str) -> bool:
-    return topic == label or (label.startswith("kafka.") and label.endswith(f".{topic}"))
-
-
-def close(client: KafkaClient, group: str, topic: str) -> Notes:
-    """Make sure that a removed stage writes nothing more. The result: its last offsets."""
-    if reading := _of(_all_notes(client, group).get(topic, {}), *READING):
-        for part in (ALL, *reading):
-            client.transactions(transaction_of(group, part))
-        stable = client.committed(group, [(topic, number) for number in reading])
-        _note(client, group, topic, {number: notes.parse(one) for (_, number), one in stable.items()}, CLOSED)
-    return _of(_all_notes(client, group).get(topic, {}), *ENDED)
+    def _commit(self, ids: Sequence[str], decide: Callable[[], Step]) -> None:
+        """Take these transactional ids, then decide, and write the result unless another process took the first."""
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            began_at = time.monotonic()
+            try:
+                writer, *_ = map(self._client.transactions, ids)
+                if moves := [_move(reader, own) for reader, own in decide().items() if own]:
+                    writer.commit_moves(moves)
+                return
+            except Conflict:
+                if attempt == ATTEMPTS_MAX:
+                    raise
+                time.sleep(random.uniform(0, min(BACKOFF_S_MAX, (time.monotonic() - began_at) * 2**attempt)))
 
 
 def transaction_of(group: str, partition: int) -> str:
@@ -223,31 +173,12 @@ def transaction_of(group: str, partition: int) -> str:
     return f"{group}:{'all' if partition == ALL else partition}"
 
 
-def _all_notes(client: KafkaClient, group: str) -> dict[str, Notes]:
-    found = dict[str, Notes]()
-    for (topic, number), one in client.committed(group).items():
-        found.setdefault(topic, {})[number] = notes.parse(one)
-    return found
+def stable_notes(client: KafkaClient, reader: Reader, numbers: Sequence[int]) -> Notes:
+    """The notes in these partitions, once no open transaction can change them."""
+    found = client.committed(reader.group, [(reader.topic, number) for number in numbers]) if numbers else {}
+    return {number: notes.parse(one) for (_, number), one in found.items()}
 
 
-def _note(client: KafkaClient, group: str, topic: str, found: Notes, kind: str) -> None:
-    """Give these offsets another note."""
-    for id in {one.id for one in found.values()}:
-        offsets = {(topic, number): one.offset for number, one in found.items() if one.id == id}
-        client.commit_offsets(group, offsets, f"{kind} {id}")
-
-
-def _of(found: Notes, *kinds: str) -> Notes:
-    return {number: one for number, one in found.items() if one.kind in kinds}
-
-
-def _offsets(found: Notes, id: str) -> dict[int, int]:
-    """Without those in an earlier topic of the same name."""
-    return {number: one.offset for number, one in found.items() if one.id in ("", id)}
-
-
-def _highest(offsets: Iterable[Mapping[int, int]]) -> dict[int, int]:
-    found = dict[int, int]()
-    for some in offsets:
-        found |= {number: max(offset, found.get(number, 0)) for number, offset in some.items()}
-    return found
+def _move(reader: Reader, found: Notes) -> Move:
+    offsets = {(reader.topic, number): one.offset for number, one in found.items()}
+    return Move(reader.group, offsets, {(reader.topic, number): notes.text(one) for number, one in found.items()})

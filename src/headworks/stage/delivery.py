@@ -39,7 +39,7 @@ log = logging.getLogger("headworks")
 @dataclass(frozen=True)
 class Progress:
     """What a delivery tells about itself, in records: `lost` before it has read them, and `late` for their window.
-    `problem`: why it does not move records now. `joining`: it has not found its position yet.
+    `problem`: why it does not move records now.
     """
 
     delivered: int = 0
@@ -48,7 +48,6 @@ class Progress:
     late: int = 0
     waiting: Backlog = NOTHING
     problem: str = ""
-    joining: bool = True
 
 
 class Delivery:
@@ -101,7 +100,6 @@ class Delivery:
             self._leave(former)
         self._resume(self._target.open(self._source.name, self._source.open()))
         self._is_resumed = True
-        self._update_progress(joining=False)
         self._measure_backlog(at_once=True)
 
     def _leave(self, former: FormerSource) -> None:
@@ -110,6 +108,7 @@ class Delivery:
         try:
             self._resume(self._target.open(former.name, former.open()))
             former.announce({number: self._target.written[number] for number in self._places}, self._reached())
+            self._reopen()
             while any(former.behind(self._places).values()):
                 self._step()
             self._flush()

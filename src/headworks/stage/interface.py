@@ -83,7 +83,8 @@ class FormerSource(Source, Protocol):
 
     def announce(self, places: Mapping[int, Position], reached: Mapping[int, int]) -> None:
         """Agree with the other stages on the last records: `read` and `behind` end there from now on. `places`: what
-        the target has; `reached`: by partition, the offset after the newest record that was passed on.
+        the target has; `reached`: by partition, the offset after the newest record that was passed on. The target has
+        to be opened again.
         """
 
     def leave(self, places: Mapping[int, Position]) -> None:

@@ -4,9 +4,11 @@
     stage NOTE > …        the same, and a transaction in another cluster may have moved it on: `receipts.py`
     stage NOTE > 2        the same, and it may write with the transactional id of this partition: `topic_target.py`
     leaving NOTE OFFSET   it is about to read elsewhere, and has passed on records up to this offset
-    left ID               it reads elsewhere now
-    closed ID             it was removed, and others continue from here; a process of it that still lives must stop
-    retired ID            the same, and they have done so
+    paused NOTE DIGEST    it reads no more until a step of its chain says where; DIGEST: of the stages before it
+    joining NOTE          such a step has said that it reads here, and its target may not know that yet
+    left NOTE             it reads elsewhere now
+    closed NOTE           it was removed, and its readers continue from here; a process of it that still lives must stop
+    retired NOTE          it was removed, and another stage writes its target from here
 
 An offset without such a note was set by a person. Read next: `chain.py`.
 """
@@ -15,12 +17,13 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from headworks.model.stages import READS_HERE, READS_NO_MORE
+from headworks.model.stages import HANDS_OVER, READS_HERE, READS_NO_MORE
 from headworks.streams.client.interface import OffsetAndMetadata
 
-HERE, LEAVING = READS_HERE, "leaving"
+HERE, (LEAVING, PAUSED, JOINING) = READS_HERE, HANDS_OVER
 LEFT, CLOSED, RETIRED = READS_NO_MORE
-READING, ENDED = (HERE, LEAVING), (CLOSED, RETIRED)
+READING, ENDED = (HERE, LEAVING, JOINING), (CLOSED, RETIRED)
+CONNECTED = (*READING, PAUSED)
 RECEIPT = " > "
 WINDOW = "/"  # in the note of a position: what follows is about windows
 
@@ -33,6 +36,7 @@ class Noted(NamedTuple):
     note: str
     reached: int
     receipt: str = ""
+    upstream: str = ""  # the DIGEST
 
     @property
     def id(self) -> str:
@@ -40,16 +44,32 @@ class Noted(NamedTuple):
         return topic_id(self.note)
 
 
+Notes = dict[int, Noted]  # by partition
+
+
 def parse(committed: OffsetAndMetadata) -> Noted:
     """What the metadata of an offset says."""
     offset, (kind, _, rest) = committed.offset, committed.metadata.partition(" ")
-    if kind not in (*READING, LEFT, *ENDED):
+    if kind not in (*CONNECTED, LEFT, *ENDED):
         return Noted(offset, "", "", offset)
     if kind == LEAVING:
         note, _, reached = rest.rpartition(" ")
         return Noted(offset, kind, note, int(reached) if reached.isdecimal() else offset)
+    if kind == PAUSED:
+        note, _, upstream = rest.rpartition(" ")
+        return Noted(offset, kind, note, offset, upstream=upstream)
     note, _, receipt = rest.partition(RECEIPT)
     return Noted(offset, kind, note, offset, receipt)
+
+
+def text(one: Noted) -> str:
+    """The metadata for a note, without a receipt."""
+    return f"{one.kind} {one.note}" + {LEAVING: f" {one.reached}", PAUSED: f" {one.upstream}"}.get(one.kind, "")
+
+
+def of_kind(found: Notes, *kinds: str) -> Notes:
+    """Those of these kinds."""
+    return {number: one for number, one in found.items() if one.kind in kinds}
 
 
 def topic_id(note: str) -> str:

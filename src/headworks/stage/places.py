@@ -14,7 +14,8 @@ from headworks.durations import duration
 from headworks.errors import Refused
 from headworks.model.stages import Address, StageSpec, Start, group_of, parse_address, stage_of_group
 from headworks.names import split_app
-from headworks.stage.chain import Chain, Wiring
+from headworks.stage.chain import Chain
+from headworks.stage.chain_state import Wiring
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Source, Target

@@ -30,10 +30,11 @@ from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.model.specs import TopicSpec
 from headworks.stage import notes
 from headworks.stage.chain import ALL, transaction_of
+from headworks.stage.chain_state import id_of
 from headworks.stage.interface import Position
 from headworks.stage.notes import Noted
 from headworks.stage.receipts import Receipts, Written
-from headworks.stage.topics import RENEW_S, id_of
+from headworks.stage.topics import RENEW_S
 from headworks.streams.client import dead_letters
 from headworks.streams.client.interface import END, START, KafkaClient, Move, Transactions
 from headworks.streams.log.record_batch import Record

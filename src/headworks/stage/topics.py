@@ -12,15 +12,15 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 
-from headworks.errors import Conflict, NotFound, Refused, Unavailable
+from headworks.errors import Conflict, Refused, Unavailable
 from headworks.model.stages import Start
 from headworks.stage import notes
-from headworks.stage.chain import Chain, Handover
+from headworks.stage.chain import Chain, Handover, stable_notes
+from headworks.stage.chain_state import Reader, id_of
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.interface import Backlog, Batch, FormerSource, Position
-from headworks.stage.notes import Noted
+from headworks.stage.notes import Noted, of_kind
 from headworks.streams.client.dead_letters import for_group
-from headworks.streams.client.group_offsets import short_id
 from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
@@ -31,19 +31,6 @@ PARTITIONS_MAX = 1000  # of a topic that a stage reads
 RENEW_S = 3600.0  # offsets are committed again so often: Kafka forgets them after a week, or a day
 WAIT_S_MIN = 0.02  # for records, just after some have come
 BEGINNING = -1  # instead of an offset: the oldest record that is there
-
-
-def id_of(client: KafkaClient, name: str) -> tuple[str, int]:
-    """The id of a topic, which is empty in old clusters, and how many partitions it has."""
-
-    def describe() -> tuple[str, int]:
-        try:
-            topic = client.topics([name])[name]
-        except NotFound as error:  # it may be about to be created
-            raise Unavailable(error.message, hint=error.hint) from error
-        return short_id(topic.id), len(topic.partitions)
-
-    return client.persist(describe)
 
 
 class TopicSource:
@@ -85,21 +72,26 @@ class TopicSource:
 
     def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
         """See `Source`."""
-        numbers, noted = self.open(), self._noted()
-        if self._has_begun and any(one.kind in notes.ENDED for one in noted.values()):
+        numbers, noted, begins = self.open(), self._noted(), dict[int, int]()
+        if self._has_begun and of_kind(noted, *notes.ENDED):
             raise Conflict(f"another stage reads {self._topic} in its place now: this one has ended")
-        wanted = {number: self._wanted(known.get(number), noted.get(number)) for number in numbers}
         start: Start = "oldest"  # in partitions that were added
-        if not any(one.kind in notes.READING for number, one in noted.items() if number in numbers):
-            begins, start = self._client.persist(lambda: self._handover.join(self._id))
-            for number, offset in begins.items():
-                if number in numbers and (number not in noted or noted[number].kind):
-                    wanted[number] = max(offset, wanted[number] or 0)
+        if of_kind(noted, *notes.CONNECTED).keys().isdisjoint(numbers):
+            begins, start = self._join()
+            noted = stable_notes(self._client, Reader(self._group, self._topic), numbers)
+        if of_kind(noted, notes.PAUSED).keys() & numbers:
+            raise Unavailable(f"this stage has paused in {self._topic}, while its chain is changed")
+        wanted = {number: self._wanted(known.get(number), noted.get(number)) for number in numbers}
+        for number in (begins.keys() & numbers) - of_kind(noted, "", *notes.READING).keys():
+            wanted[number] = max(begins[number], wanted[number] or 0)
         found = self._in_range(wanted, start)
         new = {number: one for number, one in found.items() if number not in noted}
         if new and not self._is_own:  # `start: newest` means now, even if the target cannot be reached for days
             self._commit(new)
         return found
+
+    def _join(self) -> tuple[dict[int, int], Start]:
+        return self._client.persist(lambda: self._handover.join(self._id))
 
     def _noted(self) -> dict[int, Noted]:
         """The offsets of our group."""
@@ -111,7 +103,8 @@ class TopicSource:
         if noted is not None and not noted.kind:
             return noted.offset
         if known is not None and known.note == self._id:
-            return known.offset
+            is_moved = noted is not None and (noted.kind, noted.id) == (notes.JOINING, self._id)
+            return max(known.offset, noted.offset) if noted and is_moved else known.offset
         if noted is None or noted.kind in notes.ENDED:
             return None
         return noted.offset if noted.id in ("", self._id) else BEGINNING
@@ -204,7 +197,7 @@ class TopicSource:
         changed = dict(own)
         for (topic, number), one in self._client.committed(self._group).items():
             noted = notes.parse(one)
-            if topic == self._topic and noted.kind in notes.READING and own.get(number) == (one.offset, noted.note):
+            if topic == self._topic and noted.kind == notes.HERE and own.get(number) == (one.offset, noted.note):
                 del changed[number]  # it may have a receipt, which must stay
                 if is_due:
                     self._client.commit_offsets(self._group, {(topic, number): one.offset}, one.metadata)
@@ -232,11 +225,13 @@ class FormerTopic(TopicSource):
 
     def announce(self, places: Mapping[int, Position], reached: Mapping[int, int]) -> None:
         """See `FormerSource`."""
-        for number, one in places.items():
-            text = f"{notes.LEAVING} {one.note} {reached[number]}"
-            self._client.commit_offsets(self._group, {(self._topic, number): one.offset}, text)
-        last, ends = self._client.persist(lambda: self._handover.last_offsets(self._topic)), self._offsets(places, END)
-        self._last = {number: min(last[number], end) for number, end in ends.items()}
+        leaving = {at: Noted(one.offset, notes.LEAVING, one.note, reached[at]) for at, one in places.items()}
+        self._handover.announce(self._topic, leaving)
+        last = self._client.persist(lambda: self._handover.last_offsets(self._topic, self._id))
+        self._last = {**reached, **last}
+
+    def _join(self) -> tuple[dict[int, int], Start]:
+        raise Unavailable(f"another process has left {self._topic} meanwhile")
 
     def read(self, places: Mapping[int, Position], wait_s: float) -> list[Batch]:
         """See `Source`. Nothing behind the last offsets."""
@@ -253,4 +248,4 @@ class FormerTopic(TopicSource):
 
     def leave(self, places: Mapping[int, Position]) -> None:
         """See `FormerSource`."""
-        self._handover.leave(self._topic, {number: one.offset for number, one in places.items()}, self._id)
+        self._handover.pause(self._topic, {number: one.offset for number, one in places.items()}, self._id)

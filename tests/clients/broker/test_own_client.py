@@ -17,7 +17,7 @@ from headworks.streams.client import dead_letters, group_offsets, topics
 from headworks.streams.client.connect import connect
 from headworks.streams.client.consumer import Consumer
 from headworks.streams.client.embedded import EmbeddedClient
-from headworks.streams.client.interface import END, START, WRITER_REPLACED, ConsumerRecord, KafkaClient
+from headworks.streams.client.interface import END, START, WRITER_REPLACED, ConsumerRecord, KafkaClient, Move
 from headworks.streams.log.record_batch import Record, header_text
 from headworks.streams.protocol.api import Api
 from headworks.streams.protocol.groups import LeaveGroup
@@ -398,3 +398,13 @@ def test_D24_U7_a_record_that_fails_becomes_a_dead_letter(cluster: KafkaClient, 
 def test_what_is_not_there_is_not_found(cluster: KafkaClient, name: str) -> None:
     with pytest.raises(NotFound, match="there is no such topic"):
         cluster.topics([name])
+
+
+def test_several_groups_are_moved_together_unless_the_id_was_taken(cluster: KafkaClient, topic: str) -> None:
+    groups, place = (f"{topic}-one", f"{topic}-two"), (topic, 0)
+    writer = cluster.transactions(topic)
+    writer.commit_moves([Move(group, {place: 1}, {place: group}) for group in groups])
+    cluster.transactions(topic)
+    with pytest.raises(Conflict):
+        writer.commit_moves([Move(group, {place: 2}, {}) for group in groups])
+    assert [cluster.committed(group, [place])[place] for group in groups] == [(1, group) for group in groups]

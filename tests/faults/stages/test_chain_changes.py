@@ -114,18 +114,18 @@ def test_stages_are_inserted_reordered_renamed_bypassed_and_removed(here: Site) 
     assert all(len(one["via"]) == len(set(one["via"])) for one in values(bootstrap, "archive"))
 
 
-def test_a_change_waits_for_the_one_before(here: Site) -> None:
+def test_a_chain_is_changed_again_while_a_new_stage_cannot_start(here: Site) -> None:
     here.up(chain("b"))
     bootstrap = here.hw("status", "--json").json["bootstrap"]
     produce(bootstrap, "raw", [{"n": 1, "via": ""}])
     wait_for(lambda: newest(bootstrap) == 1, "the first record")
-    gate = "tasks: {gate: {command: [sleep, '5'], trigger: on-start}}\n"  # `archive` moves long before `a` starts
+    gate = "tasks: {gate: {command: [sleep, '600'], trigger: on-start}}\n"
     here.write(gate + chain("b", "a").replace("a: {from", "a: {depends_on: {gate: succeeded}, from"))
     here.hw("apply").good()
     client = Client(here.home)
     wait_for(lambda: client.call("GET", "/v1/stages")["stages"]["main/archive"][0]["source"] == "a", "its new source")
     here.write(chain("a"))
-    assert "twice" not in here.hw("apply").good().err
+    here.hw("apply").good()
     produce(bootstrap, "raw", [{"n": 2, "via": ""}])
     wait_for(lambda: newest(bootstrap) == 2, "the second record")
     assert [one["n"] for one in values(bootstrap, "archive")] == [1, 2]

@@ -1,14 +1,9 @@
-"""Stages of a chain take over from each other, step by step, in the orders that real processes meet only by chance.
-
-Each stage appends its name to the field `via`, so a record shows which stages it has passed.
-"""
+"""Stages of a chain take over from each other, step by step, in the orders that real processes meet only by chance."""
 
 from __future__ import annotations
 
-import itertools
 import json
 import random
-import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,112 +11,16 @@ import pytest
 
 from headworks.errors import Conflict, Refused, Unavailable
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import StageSpec, group_of, parse_address
-from headworks.stage import places
-from headworks.stage.delivery import Delivery
+from headworks.model.stages import StageSpec, is_position
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from headworks.system.requests.renamed_stages import check_renamed
-from support.arrivals import KEYS, Arrivals, everything, in_parquet, in_sqlite
+from support.arrivals import KEYS, everything, in_parquet, in_sqlite
 from support.broker_server import Running
 from support.config import loaded_from
 from support.sizes import seeds, size
+from support.stage_line import Line, fill
 from support.stages import produce, values
-
-_numbers = itertools.count()
-
-
-class Line:
-    """raw ─► some stages, each with a topic of its name ─► `end`, which writes to `ends`."""
-
-    def __init__(self, address: str, folder: Path, patch: pytest.MonkeyPatch) -> None:
-        self.address, self.folder, self._patch = address, folder, patch
-        self.app, self.written = f"t{next(_numbers)}", 0
-        self.ends: tuple[str, ...] = (self.topic("end"),)
-        self.more: dict[str, object] = {}  # of `end`
-        self.specs: dict[str, StageSpec] = {}
-        self.wiring: dict[str, str] = {}
-        self.running: dict[str, list[Delivery]] = {}
-        self.waits: list[str] = []  # the last reasons
-        self._made: list[Delivery] = []
-        patch.setenv("HEADWORKS_BOOTSTRAP", address)
-        patch.setenv("HEADWORKS_APP", self.app)
-        patch.setattr(places, "PATIENCE_S", 0.0)  # a stage that has to wait lets the test go on
-        patch.setattr("headworks.stage.delivery.READ_S", 0.0)
-        with connect(address) as client:
-            for topic in ("raw", *"abcd"):
-                client.create_topic(self.topic(topic), 2, {"retention.ms": "-1"})
-
-    def topic(self, name: str) -> str:
-        return f"{self.app}-{name}"
-
-    def apply(self, order: str) -> None:
-        """As `hw apply`: stages whose source has changed get a new process."""
-        sources = [self.topic(name) for name in ("raw", *order)]
-        specs = {name: self.spec(name, source, self.topic(name)) for name, source in zip(order, sources, strict=False)}
-        self.configure({**specs, "end": StageSpec(sources[-1], self.ends, wiring=self.wiring, **self.more)})  # type: ignore[arg-type]
-
-    def spec(self, name: str, source: str, target: str) -> StageSpec:
-        return StageSpec(source, (target,), f"select n, via || '{name}' as via from records", wiring=self.wiring)
-
-    def configure(self, specs: dict[str, StageSpec]) -> None:
-        self.wiring.clear()
-        for name, spec in specs.items():
-            self.wiring |= {group_of(f"{self.app}.{name}", parse_address(one)): spec.source for one in spec.targets}
-        before, self.specs = self.specs, specs
-        for name in before.keys() | specs.keys():
-            if before.get(name) != specs.get(name):
-                self.restart(name)
-
-    def restart(self, name: str) -> None:
-        """Kill the process of a stage, and start the next one if it is still configured."""
-        for one in self.running.pop(name, ()):
-            one._close()
-        if name in self.specs:
-            self.running[name] = self.process(name)
-
-    def process(self, name: str, number: int = 1) -> list[Delivery]:
-        self._patch.setenv("HEADWORKS_UNIT", name)
-        made = places.deliveries_of(self.specs[name], number, threading.Event())
-        self._made += made
-        return made
-
-    def write(self, count: int = 4) -> None:
-        numbers = range(self.written, self.written + count)
-        produce(self.address, self.topic("raw"), [{"n": n, "key": n % KEYS, "via": ""} for n in numbers])
-        self.written += count
-
-    def step(self, *deliveries: Delivery) -> None:
-        """Each does what there is to do, unless it has to wait."""
-        for one in deliveries:
-            try:
-                if not one._is_resumed:
-                    one._open()
-                one._step()
-            except Unavailable as error:
-                self.waits = [*self.waits[-5:], error.message]
-
-    def run(self, *names: str) -> None:
-        for name in names:
-            self.step(*self.running[name])
-
-    def settle(self) -> None:
-        """Until all records have passed."""
-        for _ in range(2 * len(self.running) + 1):
-            self.run(*self.running)
-        assert all(one._is_resumed for own in self.running.values() for one in own), self.waits
-        for one in self.running["end"]:
-            one._flush()
-
-    def arrived(self) -> list[str]:
-        """The way of each record; all are there once, and in order."""
-        found = values(self.address, self.topic("end"))
-        assert not Arrivals(one["n"] for one in found).faults(range(self.written))
-        return [one["via"] for one in sorted(found, key=lambda one: one["n"])]
-
-    def close(self) -> None:
-        for one in self._made:
-            one._close()
 
 
 @pytest.fixture
@@ -129,16 +28,6 @@ def line(broker: Running, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> It
     line = Line(broker.address, tmp_path, monkeypatch)
     yield line
     line.close()
-
-
-def fill(line: Line) -> None:
-    """Leave records that were not read yet in each topic of the chain."""
-    line.write()
-    line.settle()
-    names = [name for name in line.specs if name != "end"]
-    for count in range(len(names), -1, -1):
-        line.write()
-        line.run(*names[:count])
 
 
 CHANGES = ["→a", "→ab", "a→", "ab→", "ab→a", "ab→b", "a→b", "ab→ba", "abc→cba", "abcd→dbca", "abc→ca", "ab→cba"]
@@ -167,23 +56,149 @@ def test_each_record_passes_the_old_chain_or_the_new_one(change: str, backwards:
 def test_any_changes_with_kills_and_targets_of_different_speed(seed: int, line: Line) -> None:
     chance = random.Random(seed)
     line.ends += (f"sqlite:{line.folder}/end.db?table=end", f"parquet:{line.folder}/end/")
+    line.apply("ab")
+    fill(line)
     for _ in range(6):
         order = "".join(chance.sample("abcd", chance.randint(0, 3)))
         print("the chain is now:", order)
         line.apply(order)
-        for steps in itertools.count():
-            if all(one._is_resumed for own in line.running.values() for one in own) and chance.random() < 0.2:
-                break
-            assert steps < 1000, line.waits
+        for _ in range(chance.randint(0, 25)):
             name = chance.choice(list(line.running))
             line.write(chance.randint(1, 5))
             line.step(chance.choice(line.running[name]))
             if chance.random() < 0.05:
                 line.restart(name)
     line.settle()
-    assert all(len(way) == len(set(way)) for way in line.arrived())
+    line.arrived()
     for read in (in_sqlite(line.folder / "end.db", "end"), in_parquet(line.folder / "end")):
         assert not everything(read).faults(range(line.written))
+
+
+@pytest.mark.parametrize("story", ["[b] [ba] end b [a]", "[ab] [ba] b end a [a] []", "[ab] [ba] a b [ab] a [ba] a end"])
+def test_a_chain_is_changed_again_during_a_change(story: str, line: Line) -> None:
+    """In brackets a new order; else the stage that takes a step."""
+    first, *rest = story.split()
+    line.apply(first.strip("[]"))
+    fill(line)
+    for word in rest:
+        line.write()
+        (line.apply if word.startswith("[") else line.run)(word.strip("[]"))
+    line.settle()
+    line.arrived()
+
+
+@pytest.mark.parametrize(
+    "wirings",
+    [
+        ("a=raw b=a c=a end=b", "c=raw end=raw"),
+        ("a=raw c=a end=a", "c=raw end=a", "c=raw end=raw"),
+        ("a=raw c=a end=a", "a=raw c=a end=raw"),
+        ("a=raw c=a end=a", "b=raw a=b c=a end=raw"),
+    ],
+)
+def test_each_branch_gets_each_record_once(wirings: tuple[str, ...], line: Line) -> None:
+    """Each stage with its source; `c` and `end` are the ends."""
+    for wiring in wirings:
+        pairs = (word.split("=") for word in wiring.split())
+        line.configure({name: line.spec(name, line.topic(source), line.topic(name)) for name, source in pairs})
+        fill(line)
+    line.settle()
+    line.arrived()
+    assert sorted(one["n"] for one in values(line.address, line.topic("c"))) == list(range(line.written))
+
+
+@pytest.mark.parametrize(("order", "name", "source"), [("ba", "a", "b"), ("", "end", "raw")])
+def test_an_offset_that_a_person_sets_in_the_new_source_counts(order: str, name: str, source: str, line: Line) -> None:
+    line.apply("ab")
+    line.write(2)
+    line.settle()
+    line.apply(order)
+    with connect(line.address) as client:
+        client.commit_offsets(f"{line.app}.{name}.to.{line.topic(name)}", {(line.topic(source), n): 0 for n in (0, 1)})
+    line.settle()
+    assert sorted(one["n"] for one in values(line.address, line.topic("end"))) == [0, 0, 1, 1]
+
+
+def test_a_partition_that_its_instance_has_never_read_is_not_left_behind(line: Line) -> None:
+    line.more = {"instances": 2}
+    line.apply("a")
+    line.write(KEYS)
+    line.settle()  # with the first instance only
+    line.apply("")
+    line.run("end")
+    line.running["end"] += line.process("end", 2)
+    line.settle()
+    line.settle()
+    line.arrived()
+
+
+def test_a_change_that_an_older_version_has_begun_is_finished(line: Line) -> None:
+    """There the quicker target of a stage left at once."""
+    line.ends += (line.topic("c"),)
+    line.apply("")
+    fill(line)
+    line.step(line.running["end"][1])
+    line.apply("a")
+    with connect(line.address) as client:
+        group = f"{line.app}.end.to.{line.topic('c')}"
+        for place, one in client.committed(group).items():
+            client.commit_offsets(group, {place: one.offset}, one.metadata.replace("stage", "left"))
+    line.settle()
+    line.arrived()
+
+
+def test_the_offsets_of_a_waiting_stage_are_positions_which_do_not_expire(line: Line) -> None:
+    line.apply("ab")
+    fill(line)
+    line.apply("ba")
+    line.run("end", "a")
+    with connect(line.address) as client:
+        found = {(group, one.metadata) for group in line.wiring for one in client.committed(group).values()}
+    assert {text.split()[0] for group, text in found if is_position(group, text)} == {"stage", "leaving", "paused"}
+
+
+def test_a_change_ends_while_a_program_writes_into_the_chain(line: Line) -> None:
+    line.ends += (f"sqlite:{line.folder}/end.db?table=end",)
+    line.apply("a")
+    fill(line)
+    line.apply("")
+    for one in line.running["end"] * 4:
+        produce(line.address, line.topic("a"), [{"n": -1, "via": ""}])
+        line.step(one)
+    assert {one["n"] for one in values(line.address, line.topic("end"))} == {-1, *range(line.written)}
+
+
+def test_a_stage_that_began_with_the_newest_records_leaves_none_out_when_it_moves(line: Line) -> None:
+    line.more = {"start": "newest"}
+    line.apply("a")
+    line.settle()
+    line.apply("bac")
+    line.run("a", "end")
+    line.write()
+    line.run("b", "a", "c")
+    line.settle()
+    assert line.arrived() == ["bac"] * line.written
+
+
+def test_a_stage_gets_fewer_instances_when_one_of_them_has_paused(line: Line) -> None:
+    line.apply("")
+    fill(line)
+    line.more = {"instances": 2}
+    line.apply("a")
+    line.step(*line.running["end"], *line.process("end", 2))
+    line.more = {}
+    line.apply("a")
+    line.settle()
+    line.arrived()
+
+
+def test_a_stage_without_a_chain_gets_another_source_and_the_first_again(line: Line) -> None:
+    """As one that reads another cluster."""
+    for source in ("raw", "a", "raw"):
+        line.write()
+        line.configure({"end": StageSpec(line.topic(source), line.ends)})
+        line.settle()
+    line.arrived()
 
 
 def test_a_stage_waits_until_its_reader_has_left(line: Line) -> None:

@@ -85,7 +85,7 @@ class Routes:
             return False
         id = short_id(self._known[topic].id)
         noted = (notes.parse(one) for (name, _), one in self._committed(group).items() if name == topic)
-        return any(not one.kind or (one.kind == notes.HERE and one.id == id) for one in noted)
+        return any(not one.kind or (one.kind in (notes.HERE, notes.JOINING) and one.id == id) for one in noted)
 
 
 def redrive_records(cluster: KafkaClient, name: str, options: RedriveOptions) -> str:

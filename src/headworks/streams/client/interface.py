@@ -120,6 +120,9 @@ class Transactions(RecordProducer, Protocol):
         returns.
         """
 
+    def commit_moves(self, moves: Sequence[Move]) -> None:
+        """As `commit`, for several groups without members."""
+
     def abort(self) -> None:
         """Nothing that was appended since the last commit counts."""
 

@@ -122,10 +122,18 @@ class TransactionalProducer(Producer):
         metadata: Mapping[TopicPartition, str] | None = None,
     ) -> None:
         """See `Transactions`."""
-        move = Move(group, places, metadata or {})
-        requests, self._is_begun = self._requests(move, member or NO_MEMBER), True
-        self._cluster.persist(lambda: self._check_move(move, *self._cluster.ask_all(requests)))
+        self._move(Move(group, places, metadata or {}), member or NO_MEMBER)
         self._end(commit=True)
+
+    def commit_moves(self, moves: Sequence[Move]) -> None:
+        """See `Transactions`."""
+        for move in moves:
+            self._move(move, NO_MEMBER)
+        self._end(commit=True)
+
+    def _move(self, move: Move, member: MemberIdentity) -> None:
+        requests, self._is_begun = self._requests(move, member), True
+        self._cluster.persist(lambda: self._check_move(move, *self._cluster.ask_all(requests)))
 
     def abort(self) -> None:
         """Nothing that was appended since the last commit counts."""

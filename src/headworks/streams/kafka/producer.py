@@ -202,13 +202,25 @@ class ClusterTransactions(ClusterProducer):
         metadata: Mapping[TopicPartition, str] | None = None,
     ) -> None:
         """See `Transactions`."""
-        notes = metadata or {}
+        self._move(Move(group, places, metadata or {}), member)
+        self._commit()
+
+    def commit_moves(self, moves: Sequence[Move]) -> None:
+        """See `Transactions`."""
+        for move in moves:
+            self._move(move, None)
+        self._commit()
+
+    def _move(self, move: Move, member: Any) -> None:
+        group, places, notes = move
         moved = [Place(*place, offset, notes.get(place, "")) for place, offset in places.items()]
         member = self._no_member(group) if member is None else member
         self._begin()
         self._do(
             f"move the group {group}", partial(self._producer.send_offsets_to_transaction, moved, member), OFFSETS_S
         )
+
+    def _commit(self) -> None:
         self._do("end a transaction", self._producer.commit_transaction, self._client.patience_s)
         self._is_open = False
 

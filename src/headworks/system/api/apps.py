@@ -47,7 +47,6 @@ from headworks.system.api.app_shapes import (
     UpgradeShape,
     WaveShape,
 )
-from headworks.system.api.chain_changes import wait_for_chains
 from headworks.system.api.config import BODY_BYTES_MAX
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
@@ -294,8 +293,6 @@ async def _begin(
     answer = Upgrade(app, had, release.name, release.number, None, planned[::-1] if how == "back" else planned)
     if only_plan:
         return answer
-    if rollout is None:  # else it follows that upgrade
-        await wait_for_chains(context, before, after)
     args = {"app": app, "release": release.name}
     request = Request(f"r-{secrets.token_hex(5)}", "apply", (), by, now.wall, args)
     event = UpgradeRequested(app, release.number, request, release if how == "new" else None, how == "back")

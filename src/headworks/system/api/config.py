@@ -16,7 +16,6 @@ from headworks.errors import Conflict
 from headworks.model.events import ConfigApplied
 from headworks.model.limits import CONFIG_BYTES_MAX
 from headworks.model.specs import PlatformSpec
-from headworks.system.api.chain_changes import wait_for_chains
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, caller_of, is_set
@@ -80,7 +79,6 @@ async def apply(context: ApiContext, http: Http) -> Config:
         await asyncio.to_thread(validate.check_config, before, spec, context.clock.now(), limit)
         if old == spec:
             return Config(spec.digest, None)
-        warning = await wait_for_chains(context, old.units if old is not None else {}, spec.units)
         await context.nodes.follow_file(spec.engines.get("store", EMBEDDED))
         chain = request_chain(before, body.parent, body.ttl, body.ancestors)
         request = apply_request(chain, by, context.clock.now().wall)
@@ -88,4 +86,4 @@ async def apply(context: ApiContext, http: Http) -> Config:
         state = await committed(context, event, lambda state: request.id in state.requests)
         assert state.spec is not None
         note = await context.boot_connection.stops.applied(before.spec, state.spec)
-    return Config(spec.digest, None, request.id, "\n".join(filter(None, (note, warning))))
+    return Config(spec.digest, None, request.id, note)

@@ -18,7 +18,6 @@ from headworks.errors import NotFound
 from headworks.model.events import ConfigApplied
 from headworks.model.releases import OF_FILES, Release
 from headworks.model.state import State
-from headworks.system.api.chain_changes import wait_for_chains
 from headworks.system.api.context import ApiContext
 from headworks.system.api.release_plan import plan_waves
 from headworks.system.api.requests import committed
@@ -47,7 +46,6 @@ async def roll_back_files(context: ApiContext, wanted: str | int | None, by: str
     await asyncio.to_thread(validate.check_config, state, release.spec, now, limit)
     if only_plan:
         return found
-    await wait_for_chains(context, old.units if old is not None else {}, release.spec.units)
     request = apply_request(request_chain(state, None, None, ()), by, now.wall)
     event = ConfigApplied(release.spec, by, request, rolls_back=True)
     after = await committed(context, event, lambda state: request.id in state.requests)

@@ -1,0 +1,40 @@
+"""A chain of stages is changed on Apache Kafka, while all its stages run at the same time."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import closing
+
+import pytest
+
+from headworks.stage import delivery, places
+from support.stage_line import Line
+from support.stages import values
+from support.waiting import TIMEOUT_S, wait_for
+
+
+@pytest.mark.nightly
+def test_stages_are_reordered_removed_and_inserted(kafka, tmp_path, monkeypatch):
+    patience_s, read_s = places.PATIENCE_S, delivery.READ_S
+    with closing(Line(f"kafka://{kafka}", tmp_path, monkeypatch)) as line:
+        monkeypatch.setattr(places, "PATIENCE_S", patience_s)
+        monkeypatch.setattr(delivery, "READ_S", read_s)
+        line.ends += (f"sqlite:{tmp_path}/end.db?table=end",)
+        for order in ("ab", "ba", "a", "cab"):
+            line.apply(order)
+            run_until_all_have_arrived(line)
+            assert line.arrived()[-1] == order
+
+
+def run_until_all_have_arrived(line):
+    over = threading.Event()
+    threads = [threading.Thread(target=one.run, args=[over]) for name in line.specs for one in line.process(name)]
+    line.write()
+    for thread in threads:
+        thread.start()
+    try:
+        wait_for(lambda: len(values(line.address, line.topic("end"))) >= line.written, timeout_s=3 * TIMEOUT_S)
+    finally:
+        over.set()
+        for thread in threads:
+            thread.join()
