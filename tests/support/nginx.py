@@ -13,6 +13,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+import psutil
+
 from headworks.home import Layout
 from headworks.nodes import nginx as front
 from headworks.nodes.identity import Identity, host_and_port
@@ -81,6 +83,7 @@ def nginx(folder: Path, text: str, port: int) -> Iterator[None]:
         process = subprocess.Popen([*command, "-g", " ".join(more)], stdout=log, stderr=log)
     try:
         wait_for(lambda: socket.create_connection(("127.0.0.1", port)).close() is None, "nginx")
+        wait_for(psutil.Process(process.pid).children, "its workers, which start when it listens on all ports")
         yield
     finally:
         process.terminate()

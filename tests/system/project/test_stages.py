@@ -23,8 +23,10 @@ ROOT = Path(__file__).resolve().parents[3]
 
 
 @pytest.fixture
-def stages(tmp_path: Path) -> ModuleType:
+def stages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ModuleType:
     """The script, in a project whose only tests are those that a test writes."""
+    # Else its pytest would delete the temporary files of earlier stages when it ends, which can take minutes.
+    monkeypatch.setenv("PYTEST_DEBUG_TEMPROOT", str(tmp_path))
     (tmp_path / "scripts").mkdir()
     (tmp_path / "tests" / "wire").mkdir(parents=True)
     (tmp_path / "pytest.ini").write_text(
