@@ -59,8 +59,8 @@ STAGES = (
     Stage("contracts", 10, 383, processes=6),
     Stage("faults", 20, 353, processes=6, whole_files=True),
     Stage("clients", 20, 247, processes=6, whole_files=True),
-    Stage("docs", 10, 34, processes=6),
-    Stage("system", 30, 679, processes=6, whole_files=True),
+    Stage("docs", 10, 34, processes=4),
+    Stage("system", 30, 679, processes=4, whole_files=True),
 )
 
 

@@ -22,7 +22,7 @@ from headworks.stage.topics import TopicSource
 from headworks.stage.transform import Result
 from headworks.streams.log.record_batch import Record
 from support.arrivals import KEYS, Arrivals
-from support.simulated_cluster import SimulatedCluster, SimulatedTransactions
+from support.simulated_cluster import SimulatedCluster
 from support.sizes import seeds, size
 
 NAMES, ENDS = "abcd", ("end", "table")
@@ -184,9 +184,8 @@ def test_each_record_arrives_once_and_in_order(part, monkeypatch):
         simulate(seed, monkeypatch)
 
 
-def test_the_simulation_notices_a_switch_that_is_no_transaction(monkeypatch):
-    whole = SimulatedTransactions.commit_moves
-    monkeypatch.setattr(SimulatedTransactions, "commit_moves", lambda own, moves: [whole(own, [one]) for one in moves])
+def test_the_simulation_notices_stages_that_do_not_wait_for_those_before_them(monkeypatch):
+    monkeypatch.setattr("headworks.stage.chain_state.ChainState.upstream", lambda *_: "")
     with pytest.raises(AssertionError):
         for seed in range(100):
             simulate(seed, monkeypatch)
