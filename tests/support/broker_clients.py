@@ -189,6 +189,7 @@ class PythonMember:
             topic,
             **_reading(address, group, committed),
         )
+        self.consumer.partitions_for_topic(topic)  # if it joins before it knows them, it assigns itself none
         self.topic, self.assigned_at = topic, time.monotonic()
 
     def take(self) -> list[Seen]:
