@@ -1,6 +1,7 @@
 """Topics, offsets and transactional ids in memory: as much of `KafkaClient` as stages use.
 
 `before_request` is called before each request, so a simulation can let other processes run there, or raise an error.
+`tests/contracts/log/test_simulated_cluster.py` compares it with the broker.
 """
 
 from __future__ import annotations

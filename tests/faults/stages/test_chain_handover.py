@@ -13,7 +13,9 @@ from headworks.errors import Conflict, Refused, Unavailable
 from headworks.model.specs import UnitSpec
 from headworks.model.stages import StageSpec, is_position
 from headworks.streams.client.connect import connect
+from headworks.streams.client.embedded_cluster import Cluster
 from headworks.streams.log.record_batch import Record
+from headworks.streams.protocol.transactions import TxnOffsetCommit
 from headworks.system.requests.renamed_stages import check_renamed
 from support.arrivals import KEYS, everything, in_parquet, in_sqlite
 from support.broker_server import Running
@@ -155,6 +157,31 @@ def test_the_offsets_of_a_waiting_stage_are_positions_which_do_not_expire(line: 
     with connect(line.address) as client:
         found = {(group, one.metadata) for group in line.wiring for one in client.committed(group).values()}
     assert {text.split()[0] for group, text in found if is_position(group, text)} == {"stage", "leaving", "paused"}
+
+
+def test_no_stage_switches_unless_all_do(line: Line) -> None:
+    """The connection breaks at the new offsets of one stage, and then at those of the next."""
+    line.apply("ab")
+    fill(line)
+    line.apply("ba")
+    ask_all = Cluster.ask_all
+
+    def ask_unless_broken(cluster, requests):
+        for api, one in requests:
+            if api is TxnOffsetCommit and (one.group, one.topics[0].name) == broken:
+                raise Unavailable(f"no connection for {one.group}")
+        return ask_all(cluster, requests)
+
+    with pytest.MonkeyPatch.context() as patch, connect(line.address) as client:
+        patch.setattr(Cluster, "ask_all", ask_unless_broken)
+        for broken in line.wiring.items():
+            line.run("a", "b", "end")
+            assert line.waits[-1] == f"no connection for {broken[0]}"
+            kinds = {one.metadata.split()[0] for group in line.wiring for one in client.committed(group).values()}
+            assert kinds == {"paused"}
+    line.write()
+    line.settle()
+    assert line.arrived()[-1] == "ba"
 
 
 def test_a_change_ends_while_a_program_writes_into_the_chain(line: Line) -> None:
