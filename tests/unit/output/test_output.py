@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import shutil
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -66,6 +67,18 @@ def test_lines_of_followed_instances_are_told_as_they_come(output: Output, seen:
     write(stdio.stdout, b"unseen")
     output.ended(f"{WEB}#1").result(TIMEOUT_S)
     assert len(seen.lines) == 20
+
+
+def test_the_next_run_is_noticed_after_the_folder_was_removed(output: Output, seen: Seen, tmp_path: Path) -> None:
+    output.follow(WEB)
+    write(output.prepare(f"{WEB}#1").stdout, b"old\n")
+    output.ended(f"{WEB}#1").result(TIMEOUT_S)
+    shutil.rmtree(folder_of(tmp_path, WEB))
+    stdio = output.prepare(f"{WEB}#2")
+    for text in (b"one", b"two", b"three"):
+        write(stdio.stdout, text + b"\n")
+        wait_for(lambda text=text: text in seen.texts())
+    assert [line.data for line in read_logs(tmp_path, [WEB])] == [b"one", b"two", b"three"]
 
 
 def test_ended_answers_when_the_last_line_can_be_read(output: Output, tmp_path: Path) -> None:

@@ -159,7 +159,10 @@ class Output:
         stdio = output_files.prepare(self.home, run, merge=merge, owner=owner)
 
         def order() -> None:
-            self._add(instance_of(run)).new_run(run_number(run))
+            drain = self._add(instance_of(run))
+            drain.new_run(run_number(run))
+            if run_number(run) > 1:  # a person may have removed the folder that is watched
+                self._watch(instance_of(run), drain)
 
         self._order(order)
         return stdio
@@ -308,19 +311,23 @@ class Output:
         if drain is None:
             drain = self._drains[instance] = Drain(folder_of(self.home, instance), instance, Logs())
             drain.bytes_max, drain.unread_max = self._limits
-            self._watch(instance, drain)  # from here on, what is written is noticed
-            self._schedule(instance, time.monotonic() + FIRST_LOOK_S)
+            self._watch(instance, drain)
         return drain
 
     def _watch(self, instance: str, drain: Drain) -> None:
+        """Notice what is written from now on, and read soon what was written before."""
         folder = f"{drain.folder}/stdio"
         try:
             if not os.path.isdir(folder):
                 os.makedirs(folder, mode=0o700, exist_ok=True)
-            self._watched[self._inotify.watch(folder)] = instance
+            number = self._inotify.watch(folder)
+            if self._watched.get(number) == instance:
+                return
+            self._watched[number] = instance
             self._unwatched.discard(instance)
         except OSError:  # too many watches on this machine: look at it every second instead
             self._unwatched.add(instance)
+        self._schedule(instance, time.monotonic() + FIRST_LOOK_S)
 
     def _visit(self, instance: str) -> None:
         drain, now = self._drains[instance], time.monotonic()
