@@ -31,7 +31,8 @@ from headworks.client.store_file import stored_units
 from headworks.errors import Error
 from headworks.home import Layout, apps_folder
 from headworks.host.output.files import instances
-from headworks.host.output.reader import Follower, LogQuery, read_logs
+from headworks.host.output.follower import Follower
+from headworks.host.output.reader import LogQuery, read_logs
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.triggers import After, Manual, OnStart
 from headworks.names import resolve_all, short, short_names, unit_of

@@ -15,8 +15,9 @@ from headworks.nodes.identity import Peer, load
 
 if TYPE_CHECKING:
     from headworks.client.node_output import AllFollower, Source
+    from headworks.host.output.follower import Follower
     from headworks.host.output.lines import Line
-    from headworks.host.output.reader import Follower, LogQuery
+    from headworks.host.output.reader import LogQuery
 
 
 class OtherNodes:
@@ -93,7 +94,7 @@ def follower_of(
     """Follows the output of these instances, wherever they are; without names, that of all nodes that `client` asks.
     `grep`: the pattern of `wanted`, as text.
     """
-    from headworks.host.output.reader import Follower
+    from headworks.host.output.follower import Follower
 
     own = [name for name in names if "@" not in name]
     here = Follower(client.home, own, wanted) if own or not names else None

@@ -201,7 +201,7 @@ class Client:
         return self.call("GET", "/v1/debug/state")
 
     def logs(self, names: Sequence[str] = (), **wanted: Any) -> Iterator[Line]:
-        """Lines of output, merged in time, also when nothing runs; `wanted`: fields of `host.output.reader.Wanted`."""
+        """Lines of output, merged in time, also when nothing runs; `wanted`: fields of `LogQuery`."""
         from headworks.host.output.reader import LogQuery, read_logs
 
         chosen = self._resolve_for_output(names) if names else ()

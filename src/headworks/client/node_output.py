@@ -26,8 +26,8 @@ from typing import Any, NamedTuple
 
 from headworks import http_client, polling
 from headworks.errors import Error, NotFound, Unavailable, from_dict
+from headworks.host.output.follower import Follower
 from headworks.host.output.lines import Line
-from headworks.host.output.reader import Follower
 from headworks.host.output.stream import whole_frames
 from headworks.names import split_node
 from headworks.nodes.calls import call, context_of, open_tls, unreachable

@@ -1,7 +1,7 @@
 """Inotify: Linux reports writes in folders. Python lacks it, so this goes through ctypes.
 
 An event only means "check the files soon", so a lost or repeated event does no harm. Users: the output of units
-(`output/output.py`, `output/reader.py`), the watcher of data triggers, and dropped archives.
+(`output/output.py`, `output/follower.py`), the watcher of data triggers, and dropped archives.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ class Inotify:
 
     def __init__(self) -> None:
         self.fd: int = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
+        self.deleted_in: set[int] = set()  # those of the last `read` in which a file was deleted; needs `touched`
         if self.fd < 0:
             self.fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)  # never readable, and cannot watch
 
@@ -45,6 +46,7 @@ class Inotify:
     def read(self) -> set[int]:
         """The numbers of folders written to since the last call; -1 among them: some notices were lost, look at all."""
         found: set[int] = set()
+        self.deleted_in = set()
         while True:
             try:
                 data = os.read(self.fd, _READ_BYTES)
@@ -54,6 +56,8 @@ class Inotify:
             while at < len(data):
                 number, mask, _, size = _EVENT.unpack_from(data, at)
                 at += _EVENT.size + size
+                if mask & _IN_DELETE:
+                    self.deleted_in.add(number)
                 if not mask & _IN_IGNORED:
                     found.add(-1 if mask & _IN_Q_OVERFLOW else number)
             if len(data) + _EVENT_BYTES_MAX <= _READ_BYTES:  # there was room for another one

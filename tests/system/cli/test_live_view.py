@@ -14,7 +14,7 @@ import psutil
 import pytest
 
 from headworks.cli.top.screen import GIVE_BACK
-from headworks.host.output.reader import LISTING_SHARE
+from headworks.host.output.follower import LISTING_SHARE
 from support.cli import HW, Site, site
 from support.processes import with_environment
 from support.ssh_server import ssh_server

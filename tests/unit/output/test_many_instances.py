@@ -11,8 +11,9 @@ from headworks.cli.commands.logs import _instances
 from headworks.cli.context import CliContext
 from headworks.errors import NotFound
 from headworks.host.output.files import folder_of, has_folder, instances, prepare
+from headworks.host.output.follower import READERS_OPEN, Follower
 from headworks.host.output.lines import Line, pack_lines
-from headworks.host.output.reader import READERS_OPEN, Follower, LogQuery, read_logs
+from headworks.host.output.reader import LogQuery, read_logs
 from headworks.model.selection import Selector
 from headworks.streams.log.journal import Journal
 from support.effort import calls_of, processor_s_of

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import time
 from pathlib import Path
 
@@ -12,8 +13,9 @@ import pytest
 from headworks.errors import NotFound
 from headworks.host.output.drain import Drain
 from headworks.host.output.files import folder_of, prepare
+from headworks.host.output.follower import Follower
 from headworks.host.output.lines import Line, pack_lines
-from headworks.host.output.reader import Follower, LogQuery, ReadBudget, read_logs
+from headworks.host.output.reader import LogQuery, ReadBudget, read_logs
 from headworks.model.specs import Logs
 from headworks.streams.log.journal import Journal
 from support.waiting import wait_for
@@ -139,6 +141,37 @@ def test_following_has_no_gap_and_no_doubles(home: Path, wanted: LogQuery) -> No
             assert [line.data for line in follower.lines()] == [b"new 3"]
         fill(home, "main/late", runs=1, lines=1)
         assert [line.data for line in wait_for(follower.lines)] == [b"main/late 1.0"]
+
+
+def append(home: Path, at: float, lines: list[bytes]) -> list[bytes]:
+    with Journal.open(folder_of(home, "main/a") / "log") as journal:
+        journal.append_packed(pack_lines(Line("main/a#1", "stdout", at, b""), lines, {}), durable=False)
+    return lines
+
+
+@pytest.mark.parametrize("removed", ["*", "*/log", "*/log/*.log", "*/log/*.index"])
+@pytest.mark.parametrize("count", [1, 2, 3], ids=["shorter", "as long", "longer"])
+@pytest.mark.parametrize("reads_between", [False, True])
+def test_following_continues_when_files_are_removed(tmp_path, removed, count, reads_between) -> None:
+    append(tmp_path, 1000, [b"old"] * 2)
+    with Follower(tmp_path, ["main/a"]) as follower:
+        assert follower.lines() == []
+        for at in (2000, 3000):
+            (path,) = folder_of(tmp_path, "main/a").parent.glob(removed)
+            (shutil.rmtree if path.is_dir() else os.unlink)(path)
+            if reads_between:
+                assert follower.lines() == []
+            written = append(tmp_path, at, [b"%d.%d" % (at, n) for n in range(count)])
+            assert [line.data for line in follower.lines()] == written
+
+
+def test_a_deleted_file_costs_no_line_after_the_clock_was_set_back(tmp_path: Path) -> None:
+    append(tmp_path, 2000, [b"old"])
+    with Follower(tmp_path, ["main/a"]) as follower:
+        assert follower.lines() == []
+        append(tmp_path, 1000, [b"new"])
+        next(tmp_path.rglob("*.index")).unlink()
+        assert [line.data for line in follower.lines()] == [b"new"]
 
 
 def test_the_last_lines_are_read_before_linux_has_told_of_them(home: Path) -> None:

@@ -46,8 +46,9 @@ from headworks.names import (
 
 if TYPE_CHECKING:
     from headworks.client.node_output import AllFollower
+    from headworks.host.output.follower import Follower
     from headworks.host.output.lines import Line
-    from headworks.host.output.reader import Follower, LogQuery
+    from headworks.host.output.reader import LogQuery
 
 NAME_COLOURS = ("cyan", "yellow", "green", "magenta", "blue")
 TAIL = 100  # without -f and without limits of time: so many, as a whole day does not help on a terminal
@@ -133,7 +134,7 @@ class _Sources:
 
     def follower(self, wanted: LogQuery, choice: dict[str, Any]) -> Follower | AllFollower:
         """Follows them."""
-        from headworks.host.output.reader import Follower
+        from headworks.host.output.follower import Follower
 
         own = Follower(self._home, [] if self._is_all else self._own, wanted) if self._is_here else None
         if self._others is None or not (self._elsewhere or self._is_all):

@@ -23,8 +23,8 @@ from headworks.errors import Error
 
 if TYPE_CHECKING:
     from headworks.client.node_output import AllFollower
+    from headworks.host.output.follower import Follower
     from headworks.host.output.lines import Line
-    from headworks.host.output.reader import Follower
 
 PART = 300  # lines that are read at once
 TEXT_MAX = 4000  # characters of one line

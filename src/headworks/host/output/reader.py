@@ -1,14 +1,12 @@
 """Reads logs: lines of one or many instances, merged by time. Works in every process, also without a system process.
 
-    for line in read_logs(home, ["main/web.1"], Wanted(since=…, grep=re.compile(rb"error"), tail=100)): …
-    with Follower(home, names, Wanted(tail=10)) as follower:         # `-f`
-        for line in follower.past(): …
-        while True: follower.wait(60); for line in follower.lines(): …
+    for line in read_logs(home, ["main/web.1"], LogQuery(since=…, grep=re.compile(rb"error"), tail=100)): …
 
 Each instance is read from its own journal, the newest lines from its end, so the last hundred lines of a gigabyte
 cost as much as a hundred lines. A line that was longer than one record is joined again. Where the
 journal is damaged, a marker gives the number of lost lines. While no system process runs, the newest lines may still be
 in the raw files: `LogQuery(unread=True)` adds them, each exactly once. Format of the lines: `lines.py`.
+New lines as they come: `follower.py`.
 """
 
 from __future__ import annotations
@@ -18,9 +16,8 @@ import heapq
 import math
 import os
 import re
-import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from itertools import chain, groupby
 from operator import attrgetter
 from pathlib import Path
@@ -28,9 +25,7 @@ from pathlib import Path
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from headworks import polling
 from headworks.errors import NotFound
-from headworks.host.inotify import Inotify
 from headworks.host.output.files import (
     STDERR,
     RawFile,
@@ -54,9 +49,6 @@ from headworks.streams.log.recovery.scan import CHUNK_BYTES, ScannedBatch
 from headworks.streams.log.segment import base_offsets
 
 UNREAD_BYTES_MAX = 8 * 1024 * 1024  # of one raw file
-LOOK_EVERY_S = 1.0  # instances without a log yet are looked at so often
-LISTING_SHARE = 0.05  # of the time, for finding new instances among many
-READERS_OPEN = 128  # a follower of more instances closes their files after each look
 MERGED_BYTES_MAX = 128 * 1024 * 1024  # read ahead of many instances together
 
 
@@ -146,7 +138,7 @@ class LogQuery(Struct, frozen=True):
 
 def read_logs(home: Path, names: Sequence[str] = (), wanted: LogQuery | None = None) -> Iterator[Line]:
     """Lines of these instances (of all when none is named), the oldest first. `NotFound` for one that never existed."""
-    return _merged(home, _known(home, names), wanted or LogQuery(), {})
+    return merged_lines(home, _known(home, names), wanted or LogQuery(), {})
 
 
 def _known(home: Path, names: Sequence[str]) -> list[str]:
@@ -156,7 +148,7 @@ def _known(home: Path, names: Sequence[str]) -> list[str]:
     return list(names) or instances(home)
 
 
-def _merged(home: Path, names: Sequence[str], wanted: LogQuery, ends: Mapping[str, int]) -> Iterator[Line]:
+def merged_lines(home: Path, names: Sequence[str], wanted: LogQuery, ends: Mapping[str, int]) -> Iterator[Line]:
     """Lines of several instances, each up to the offset in `ends`, when it is there."""
     wanted = replace(wanted, chunk_bytes=min(CHUNK_BYTES, MERGED_BYTES_MAX // max(1, len(names))))
     each = [_lines(folder_of(home, name), name, wanted, ends.get(name)) for name in names]
@@ -363,114 +355,3 @@ def _unread_of(file: RawFile, name: str, start: int) -> list[tuple[int, int, Lin
 
 
 # --- following ----------------------------------------------------------------------------------------------------
-
-
-class Follower:
-    """Existing lines, then new ones as they are written, without gaps or repetitions. A call of `lines` returns about
-    `CHUNK_BYTES` of each instance at most, and the next one what follows.
-
-    Lines come as they are stored: one with `continued` continues in a later one. A named instance need not have run
-    yet. With no names, instances that appear later are followed too.
-    """
-
-    def __init__(self, home: Path, names: Sequence[str] = (), wanted: LogQuery | None = None) -> None:
-        self._home, self._names, self._wanted = home, list(names), replace(wanted or LogQuery(), unread=False)
-        self._inotify = Inotify()
-        self._readers: dict[str, JournalReader] = {}
-        self._next: dict[str, int] = {}
-        self._watched: dict[str, int] = {}  # instances with a log: the numbers of their notices
-        self._awaited: dict[str, int] = {}  # those without one: the same for the folder in which it will appear
-        self._behind: set[str] = set()  # instances with more than one call returns
-        self._list_again_at = 0.0
-        self._known = list(names)
-        self._list()
-        for name in self._known:
-            self._next[name] = _end(folder_of(home, name))
-
-    def past(self) -> Iterator[Line]:
-        """The wanted lines from before this follower was made."""
-        return _merged(self._home, self._known, self._wanted, dict(self._next))
-
-    def lines(self) -> list[Line]:
-        """What came since the last call, the oldest first."""
-        self._list()
-        noticed = self._inotify.read()
-        out: list[Line] = []
-        for name in self._known:
-            number = self._watched.get(name, self._awaited.get(name))
-            if number is not None and number not in noticed and -1 not in noticed and name not in self._behind:
-                continue
-            if name not in self._watched:
-                self._watch(name)
-            out += self._new(name)
-        return sorted(out, key=attrgetter("at"))
-
-    def rest(self) -> Iterator[Line]:
-        """All that the journals have by now. Linux shows written bytes a moment before it sends their notice, so a
-        caller that has seen the last line in a journal cannot rely on `lines`.
-        """
-        self._behind.update(self._known)
-        while lines := self.lines():
-            yield from lines
-
-    def wait(self, timeout_s: float) -> None:
-        """Return when there may be new lines, at the latest after `timeout_s` or a second."""
-        if self._behind:
-            return
-        polling.is_readable(self._inotify.fd, min(timeout_s, LOOK_EVERY_S))
-
-    def fileno(self) -> int:
-        """For `select`: readable when there may be new lines."""
-        return self._inotify.fd
-
-    def close(self) -> None:
-        self._inotify.close()
-        for reader in self._readers.values():
-            reader.close()
-
-    def __enter__(self) -> Follower:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    def _list(self) -> None:
-        """Look for new instances, unless all were named. Among very many that takes a while: then not each time."""
-        began = time.monotonic()
-        if not self._names and began >= self._list_again_at:
-            self._known = instances(self._home)
-            ended = time.monotonic()
-            self._list_again_at = ended + (ended - began) / LISTING_SHARE
-
-    def _watch(self, name: str) -> None:
-        """Have new lines noticed. Where no watches are left, the instance is looked at every time."""
-        folder = folder_of(self._home, name)
-        with suppress(OSError):
-            if name not in self._awaited and not (folder / "log").exists():
-                self._awaited[name] = self._inotify.watch(folder)
-            self._watched[name] = self._inotify.watch(folder / "log")  # it may have appeared meanwhile
-            if name in self._awaited:
-                self._inotify.unwatch(self._awaited.pop(name))
-
-    def _new(self, name: str) -> list[Line]:
-        folder = folder_of(self._home, name)
-        reader = self._readers.setdefault(name, JournalReader(folder / "log"))
-        out: list[Line] = []
-        while True:
-            offset = self._next.get(name, 0)
-            try:
-                batches = reader.batches(offset)
-            except NotFound as gone:
-                self._next[name] = int(gone.detail["first"])
-                continue
-            for found in batches:
-                out += fitting_lines(folder, found, self._wanted, offset)
-            if batches:
-                self._next[name] = batches[-1].header.last_offset + 1
-                self._behind.add(name)
-            else:
-                self._behind.discard(name)
-                if len(self._readers) > READERS_OPEN:
-                    reader.close()
-            if out or not batches:
-                return out if self._wanted.grep is None else list(filter(self._wanted.matches, out))

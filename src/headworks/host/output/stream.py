@@ -22,9 +22,10 @@ import msgspec
 
 from headworks import polling
 from headworks.errors import Corrupt
+from headworks.host.output.follower import Follower
 from headworks.host.output.levels import LevelPattern
 from headworks.host.output.lines import Line
-from headworks.host.output.reader import Follower, LogQuery, read_logs
+from headworks.host.output.reader import LogQuery, read_logs
 from headworks.host.output.written import wait_for_output
 from headworks.names import on_node
 from headworks.redact import Redactor
