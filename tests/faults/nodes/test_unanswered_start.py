@@ -35,7 +35,9 @@ def test_its_planned_time_is_not_run_again() -> None:
         first.hw("node", "drain", "first").good()
         next_boot_dies_at(edge.home, "after_record shop/count#1")
         os.kill(edge.pid("boot"), signal.SIGKILL)
-        start_boot(edge.home)
+        boot = start_boot(edge.home)["pid"]
+        # The system process may be waiting to start boot, too. It must be done with that before we take the lock.
+        wait_for(lambda: edge.hw("status", "--json").json["boot"]["pid"] == boot, "its connection to the new boot")
         next_boot_dies_at(edge.home, "")
         store = first.pid("system")
 
