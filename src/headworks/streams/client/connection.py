@@ -30,6 +30,8 @@ _RANGE = struct.Struct(">hhh")
 class BrokerConnection:
     """`address` is (host, port)."""
 
+    is_closed = False
+
     def __init__(self, address: tuple[str, int]) -> None:
         self.address = address
         self._number, self._ahead = 0, b""  # `_ahead`: received, and not asked for yet
@@ -111,6 +113,7 @@ class BrokerConnection:
 
     def close(self) -> None:
         """Hang up."""
+        self.is_closed = True
         self._socket.close()
 
 

@@ -73,17 +73,18 @@ class Cluster:
     def _connect(self) -> BrokerConnection:
         return BrokerConnection(self._place)
 
+    def _connected(self) -> BrokerConnection:
+        if self._connection is None or self._connection.is_closed:
+            self._connection = self._connect()
+        return self._connection
+
     def ask(self, kind: type[Api], request: Any, wait_s: float = 0.0) -> Any:
         """The answer to a request; `wait_s` is how long the broker may take on purpose."""
-        if self._connection is None:
-            self._connection = self._connect()
-        return self._connection.ask(kind, request, wait_s)
+        return self._connected().ask(kind, request, wait_s)
 
     def ask_all(self, requests: Sequence[tuple[type[Api], Any]], wait_s: float = 0.0) -> list[Any]:
         """The answers to a few small requests, with one round trip. Each is carried out, also if one before fails."""
-        if self._connection is None:
-            self._connection = self._connect()
-        return self._connection.ask_all(requests, wait_s)
+        return self._connected().ask_all(requests, wait_s)
 
     def topics(
         self, names: Iterable[str] | None = None, *, may_create: bool = False
