@@ -79,7 +79,7 @@ def committed_and_lost(
             raise Unavailable(f"cannot {what}: a transaction is open")
         damaged = {place for place, part in found.items() if part.error == error_codes.CORRUPT_MESSAGE}
         there = {place: part for place, part in found.items() if part.offset >= 0}
-        notes = {place: (part.metadata or "").rstrip("\0") for place, part in there.items()}  # librdkafka ends with one
+        notes = {place: (part.metadata or "").rstrip("\0") for place, part in there.items()}  # see `terminated`
         return {place: OffsetAndMetadata(part.offset, notes[place]) for place, part in there.items()}, damaged
 
     return cluster.persist(attempt)
@@ -126,7 +126,12 @@ def commit_request(
     kind = OffsetCommit.Request.Topic.Partition
     topics: dict[str, list[OffsetCommit.Request.Topic.Partition]] = {}
     for (topic, number), offset in places.items():
-        topics.setdefault(topic, []).append(kind(number=number, offset=offset, metadata=metadata))
+        topics.setdefault(topic, []).append(kind(number=number, offset=offset, metadata=terminated(metadata)))
     asked = [OffsetCommit.Request.Topic(name=name, partitions=partitions) for name, partitions in topics.items()]
     generation, id, instance = member
     return OffsetCommit.Request(group=group, generation=generation, member=id, instance=instance, topics=asked)
+
+
+def terminated(metadata: str) -> str:
+    """With a zero byte at its end, as confluent-kafka writes it: that client reads on until it meets one."""
+    return metadata and f"{metadata}\0"

@@ -17,7 +17,7 @@ from typing import Any
 from headworks.errors import Conflict, Unavailable
 from headworks.streams.client.embedded_cluster import Cluster
 from headworks.streams.client.errors import check
-from headworks.streams.client.groups import NO_MEMBER, MemberIdentity
+from headworks.streams.client.groups import NO_MEMBER, MemberIdentity, terminated
 from headworks.streams.client.interface import Move, TopicPartition
 from headworks.streams.client.records import BATCHES_MAX, Producer, cut
 from headworks.streams.log.producer_state import TRANSACTIONAL
@@ -84,7 +84,9 @@ class TransactionalProducer(Producer):
             batches=[kind.Batch(number=number, records=data) for number, data in sealed.items()],
             group=move.group,
             offsets=[
-                kind.Offset(topic=place[0], number=place[1], offset=offset, metadata=move.metadata.get(place, ""))
+                kind.Offset(
+                    topic=place[0], number=place[1], offset=offset, metadata=terminated(move.metadata.get(place, ""))
+                )
                 for place, offset in move.places.items()
             ],
         )
@@ -143,7 +145,7 @@ class TransactionalProducer(Producer):
     def _requests(self, move: Move, member: MemberIdentity) -> list[tuple[Any, Any]]:
         kind, topics = TxnOffsetCommit.Request.Topic, dict[str, list[Any]]()
         for place, offset in move.places.items():
-            part = kind.Partition(number=place[1], offset=offset, metadata=move.metadata.get(place, ""))
+            part = kind.Partition(number=place[1], offset=offset, metadata=terminated(move.metadata.get(place, "")))
             topics.setdefault(place[0], []).append(part)
         asked = [kind(name=name, partitions=partitions) for name, partitions in topics.items()]
         own, (generation, id, instance) = {**self._own(), "group": move.group}, member
