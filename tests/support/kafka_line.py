@@ -4,6 +4,8 @@
         line.address                   where clients connect; the broker's answers name it instead of the broker
         line.cut_at_commit("answer")   the next transaction is committed, and nothing passes from then on
         line.mend()
+        line.fail(ListOffsets)         the next such request ends its connection
+        line.fail(ListOffsets, 6)      … or its answer has this error code
 
 A line that is cut is silent, as with a pulled cable; with `hangs_up=True` it ends connections instead.
 """
@@ -16,8 +18,11 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Literal
+from typing import Any, Literal
 
+from headworks.streams.protocol import error_codes
+from headworks.streams.protocol.api import Api
+from headworks.streams.protocol.fields import Message, decode, encode
 from headworks.streams.protocol.produce import Produce
 from headworks.streams.protocol.transactions import EndTxn
 
@@ -26,18 +31,26 @@ Loss = Literal["request", "answer"]
 
 
 class KafkaLine:
-    """`bytes`: that have passed, in both directions. `bytes_per_s`: of each connection; 0: no limit."""
+    """`bytes`: that have passed, in both directions. `bytes_per_s`: of each connection; 0: no limit. `failing`:
+    what `fail` has ordered, until it happens.
+    """
 
-    def __init__(self, listener: socket.socket, port: int, *, hangs_up: bool) -> None:
+    def __init__(self, listener: socket.socket, port: int, *, hangs_up: bool, is_named: bool) -> None:
         own = listener.getsockname()[1]
         self._listener, self._port, self._hangs_up = listener, port, hangs_up
-        self._names = [HOST.encode() + struct.pack(">i", one) for one in (port, own)]
+        self._names = [HOST.encode() + struct.pack(">i", one) for one in (port, own if is_named else port)]
         self._ends: list[socket.socket] = []
         self._will_lose: Loss | None = None
         self._loses: Loss | None = None
         self._lock = threading.Lock()
         self.address, self.bytes, self.is_cut = f"{HOST}:{own}", 0, False
-        self.bytes_per_s = 0
+        self.bytes_per_s = self._spared = 0
+        self.failing: tuple[type[Api], int] | None = None
+        self._errors = dict[tuple[socket.socket, bytes], tuple[type[Api], int, int]]()  # by client and correlation id
+
+    def fail(self, kind: type[Api], error: int = 0, *, after: int = 0) -> None:
+        """Let a request of this kind fail, `after` so many have passed."""
+        self._spared, self.failing = after, (kind, error)
 
     def cut_at_commit(self, loses: Loss) -> None:
         """Break when a client ends the next transaction that has records."""
@@ -73,6 +86,20 @@ class KafkaLine:
             self._pass_on(near, far, True)
             answers.join()
 
+    def _ends_connection(self, client: socket.socket, request: bytes) -> bool:
+        """Whether `fail` has ordered that for this request. If it has ordered an error, that is noted."""
+        key, version, correlation = struct.unpack_from(">hh4s", request)
+        if (failing := self.failing) is None or key != failing[0].key:
+            return False
+        (kind, error), self._spared = failing, self._spared - 1
+        if self._spared >= 0:
+            return False
+        if error:
+            self._errors[client, correlation] = kind, version, error
+        else:
+            self.failing = None
+        return not error
+
     def _pass_on(self, source: socket.socket, target: socket.socket, are_requests: bool) -> None:
         with suppress(OSError, struct.error), source.makefile("rb") as frames:
             while True:
@@ -80,6 +107,12 @@ class KafkaLine:
                 body = frames.read(struct.unpack(">i", head)[0])
                 passes = not self.is_cut
                 key = struct.unpack_from(">h", body)[0] if are_requests else None
+                if are_requests and self._ends_connection(source, body):
+                    break
+                if ordered := self._errors.pop((target, body[:4]), None):
+                    failed = _failed_answer(body, *ordered)
+                    assert failed != body
+                    head, body, self.failing = struct.pack(">i", len(failed)), failed, None
                 if key == Produce.key and self._will_lose:
                     self._loses, self._will_lose = self._will_lose, None
                 if passes and self._loses and key == EndTxn.key:
@@ -96,11 +129,32 @@ class KafkaLine:
                 end.shutdown(socket.SHUT_RDWR)
 
 
+def _failed_answer(answer: bytes, kind: type[Api], version: int, error: int) -> bytes:
+    flexible = version >= kind.flexible
+    message = decode(kind.Response, answer, 4 + flexible, version, flexible=flexible)
+    return answer[: 4 + flexible] + encode(_with_error(message, error), version, flexible=flexible)
+
+
+def _with_error(part: Any, error: int) -> Any:
+    """Without results. An open transaction is an error of single partitions; others are in each field for errors."""
+    if isinstance(part, list):
+        return [_with_error(one, error) for one in part]
+    if not isinstance(part, Message):
+        return part
+    fields = {name: _with_error(value, error) for name, value in vars(part).items()}
+    if "error" in fields and ("number" in fields or error != error_codes.UNSTABLE_OFFSETS):
+        failed = {"error": error, "offset": -1, "topics": [], "members": []}
+        fields |= {name: value for name, value in failed.items() if name in fields}
+        if "groups" in fields:
+            fields["groups"] = [one for one in fields["groups"] if hasattr(one, "error")]
+    return type(part)(**fields)
+
+
 @contextmanager
-def kafka_line(address: str, *, hangs_up: bool = False) -> Iterator[KafkaLine]:
-    """A line to the broker at this address of the loopback."""
+def kafka_line(address: str, *, hangs_up: bool = False, is_named: bool = True) -> Iterator[KafkaLine]:
+    """A line to the broker at this address of the loopback. Unless it `is_named`, clients only begin here."""
     with socket.create_server((HOST, 0)) as listener:
-        line = KafkaLine(listener, int(address.rpartition(":")[2]), hangs_up=hangs_up)
+        line = KafkaLine(listener, int(address.rpartition(":")[2]), hangs_up=hangs_up, is_named=is_named)
         thread = threading.Thread(target=line.serve, daemon=True)
         thread.start()
         try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import signal
 from collections.abc import Iterator
@@ -13,6 +14,18 @@ import pytest
 from headworks.model.stages import StageSpec
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
+from headworks.streams.protocol.fetch import Fetch
+from headworks.streams.protocol.groups import DescribeGroups, FindCoordinator, OffsetFetch
+from headworks.streams.protocol.produce import Produce
+from headworks.streams.protocol.records import ListOffsets
+from headworks.streams.protocol.topics import Metadata
+from headworks.streams.protocol.transactions import (
+    AddOffsetsToTxn,
+    AddPartitionsToTxn,
+    EndTxn,
+    InitProducerId,
+    TxnOffsetCommit,
+)
 from support.apache import FIRST_S, apache, why_not
 from support.arrivals import KEYS, in_topic, watching
 from support.broker_server import Running, running
@@ -117,6 +130,47 @@ def test_stages_broker_system_and_nodes_are_killed_in_turn() -> None:
     found = kill_channels(size("CHAIN_KILLS", 24), say=print)
     assert found.faults == {place: {} for place in found.faults}
     assert found.hit.total() > 0.9 * found.kills.total() and found.aborted.total()
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(HOUR_S)
+def test_links_in_both_directions_lose_single_requests(broker: Running, tmp_path: Path) -> None:
+    """Each round kills both stages, and a connection ends at the first or second request of one kind after that."""
+    with ExitStack() as stack:
+        central = stack.enter_context(running(own_folder()))
+        up, down = (stack.enter_context(kafka_line(central.address)) for _ in range(2))
+        for address, topic in ((broker.address, "sent"), (central.address, "central"), (broker.address, "back")):
+            with connect(address) as client:
+                client.create_topic(topic, 3, {})
+        specs = {
+            "up": StageSpec("sent", (f"kafka://{up.address}/central",)),
+            "down": StageSpec(f"kafka://{down.address}/central", ("back",)),
+        }
+        stages = [stack.enter_context(running_stage(tmp_path, broker.address, specs[name], name)) for name in specs]
+        stack.callback(lambda: print(stages[0].log()))
+        both = (Metadata, FindCoordinator, DescribeGroups, OffsetFetch)
+        writing = (InitProducerId, AddPartitionsToTxn, Produce, AddOffsetsToTxn, TxnOffsetCommit, EndTxn)
+        faults = [(up, kind) for kind in (*both, *writing)] + [(down, kind) for kind in (*both, ListOffsets, Fetch)]
+        sent = list[int]()
+
+        def send() -> None:
+            sent.extend(range(len(sent), len(sent) + KEYS))
+            produce(broker.address, "sent", [{"n": n, "key": n % KEYS} for n in sent[-KEYS:]])
+
+        def wait_for_all(topic: str) -> None:
+            wait_for(lambda: seen[topic].count >= len(sent), f"all records in {topic} in spite of {kind.name}")
+
+        readers = {"central": in_topic(central.address, "central"), "back": in_topic(broker.address, "back")}
+        with watching(readers) as seen:
+            for (line, kind), after in itertools.product(faults, (0, 1)):
+                assert [stage.end(signal.SIGKILL) for stage in stages] == [-signal.SIGKILL] * 2
+                send()
+                line.fail(kind, after=after)
+                for stage, topic in zip(stages, seen, strict=True):  # so records wait for each when it begins
+                    stage.start()
+                    wait_for_all(topic)
+                assert after or line.failing is None
+    assert seen["back"].faults(sent) == {}
 
 
 def test_the_embedded_broker_keeps_the_position_of_a_stage_that_was_away_for_weeks(

@@ -17,6 +17,7 @@ from typing import Any, Self, TypeVar
 from uuid import UUID
 
 from confluent_kafka import (
+    OFFSET_INVALID,
     ConsumerGroupTopicPartitions,
     IsolationLevel,
     KafkaException,
@@ -34,10 +35,11 @@ from confluent_kafka.admin import (
     OffsetSpec,
 )
 
+from headworks.addresses import joined
 from headworks.errors import Conflict, Denied, Error, NotFound, Unavailable
 from headworks.streams.client.interface import END, PATIENCE_S, START, OffsetAndMetadata, StoredBatch, TopicPartition
 from headworks.streams.client.retry import persist
-from headworks.streams.kafka.connection import ClusterConnection
+from headworks.streams.kafka.connection import SERVERS, ClusterConnection
 from headworks.streams.kafka.consumer import SESSION_MS, ClusterConsumer
 from headworks.streams.kafka.errors import IN_ADDRESS, IN_ENGINES, Reports, ours
 from headworks.streams.kafka.fetcher import LONG_POLL, ClusterBatch, Fetcher, as_batches
@@ -50,6 +52,9 @@ from headworks.streams.protocol.topics import Metadata
 T = TypeVar("T")
 ANSWER_S = 15.0  # for one answer of a cluster that can be reached
 DOWN_S, AGAIN_S = 0.3, 2.0  # so long we wait for a node to answer after all went away: just now, or some time ago
+# librdkafka 2.16 uses freed memory when it finds the coordinator of a group for a request that has timed out. So these
+# requests get its longest timeout, and `_result` gives up instead.
+NEVER_S = 3600.0
 TICK_S = 0.02
 MIN_COPIES = "min.insync.replicas"
 NEWS_S = 0.1  # until all nodes have heard of a new topic, as a rule
@@ -75,6 +80,7 @@ class ClusterClient:
         self.id, self.node_ids = "", tuple[int, ...]()
         self._reports = Reports()
         self._made: AdminClient | None = None
+        self._nodes = tuple[str, ...]()  # HOST:PORT, as the cluster has named them
         self._fetcher, self._follower = Fetcher(self), Fetcher(self, LONG_POLL)
         self._writer: ClusterProducer | None = None  # of `append_batch`
 
@@ -94,7 +100,7 @@ class ClusterClient:
         """See `KafkaClient`."""
         self._fetcher.close()
         self._follower.close()
-        self._made = self._writer = None
+        self._made, self._writer, self._nodes = None, None, ()
 
     def persist(self, work: Callable[[], T]) -> T:
         """See `KafkaClient`. librdkafka keeps its connections in order by itself."""
@@ -109,7 +115,8 @@ class ClusterClient:
     def _admin(self) -> AdminClient:
         if self._made is None:
             self._reports = Reports()
-            self._made = make(AdminClient, {**self.settings(self._reports), "log_level": 6})
+            servers = ",".join(dict.fromkeys((*self.connection.servers, *self._nodes)))  # the given ones may have died
+            self._made = make(AdminClient, {**self.settings(self._reports), SERVERS: servers, "log_level": 6})
         return self._made
 
     def _result(self, future: Future[Any], what: str) -> Any:
@@ -138,6 +145,7 @@ class ClusterClient:
         found = self._result(self._admin.describe_cluster(request_timeout=ANSWER_S), "reach the cluster")
         self.id = found.cluster_id or ""
         self.node_ids = tuple(node.id for node in found.nodes)
+        self._nodes = tuple(joined(node.host, node.port) for node in found.nodes)
 
     # --- topics
 
@@ -284,8 +292,13 @@ class ClusterClient:
             (one.topic, one.partition): self._result(answer, f"find a place in {one.topic}-{one.partition}").offset
             for one, answer in answers.items()
         }
+        for (topic, number), offset in found.items():
+            if offset == OFFSET_INVALID or (offset < 0 and time_ms in kinds):  # librdkafka reports no error for that
+                raise Unavailable(
+                    f"cannot find a place in {topic}-{number}: its node did not answer", code="broker_away"
+                )
         later = [place for place, offset in found.items() if offset < 0]  # everything is older
-        return {**found, **self.offsets(later, END)} if later and time_ms != END else found
+        return found | self.offsets(later, END)
 
     def fetch(self, places: Mapping[TopicPartition, int], wait_ms: int = 0) -> Iterator[ClusterBatch]:
         """See `KafkaClient`."""
@@ -327,7 +340,7 @@ class ClusterClient:
         """See `KafkaClient`."""
         found = self._result(self._admin.list_consumer_groups(request_timeout=ANSWER_S), "list groups")
         for problem in found.errors:
-            raise ours(problem.args[0], "list groups", self._reports.away)
+            raise ours(problem, "list groups", self._reports.away)
         return sorted({one.group_id for one in found.valid})
 
     def groups_of_topics(self, topics: Sequence[str]) -> list[str] | None:
@@ -342,19 +355,34 @@ class ClusterClient:
         """See `KafkaClient`."""
 
         def attempt() -> list[tuple[str, str]]:
-            answer = self._admin.describe_consumer_groups([group], request_timeout=ANSWER_S)[group]
+            answer = self._admin.describe_consumer_groups([group], request_timeout=NEVER_S)[group]
             return [(one.client_id, one.host) for one in self._result(answer, f"look at the group {group}").members]
 
-        return self.persist(attempt)
+        return self._ask_coordinators(attempt)
 
     def count_all_members(self, names: Sequence[str]) -> dict[str, int]:
         """See `KafkaClient`."""
 
         def attempt() -> dict[str, int]:
-            answers = self._admin.describe_consumer_groups(list(names), request_timeout=ANSWER_S) if names else {}
+            answers = self._admin.describe_consumer_groups(list(names), request_timeout=NEVER_S) if names else {}
             return {
                 name: len(self._result(answer, f"look at the group {name}").members) for name, answer in answers.items()
             }
+
+        return self._ask_coordinators(attempt)
+
+    def _ask_coordinators(self, work: Callable[[], T]) -> T:
+        """As `persist`, with a new admin client after a failure. The old one would keep asking a former coordinator,
+        and would send the requests that we have given up at any later time.
+        """
+
+        def attempt() -> T:
+            try:
+                return work()
+            except (Denied, Unavailable) as error:
+                if error.code != f"kafka_{error_codes.UNSTABLE_OFFSETS}":
+                    self._made = None
+                raise
 
         return self.persist(attempt)
 
@@ -362,7 +390,7 @@ class ClusterClient:
         """Unavailable unless the nodes that keep these groups serve them. It comes before each request for offsets: the
         admin client of librdkafka 2.16 crashes the process when the answer to that is "not the coordinator".
         """
-        answers = self._admin.describe_consumer_groups(list(names), request_timeout=ANSWER_S) if names else {}
+        answers = self._admin.describe_consumer_groups(list(names), request_timeout=NEVER_S) if names else {}
         for name, answer in answers.items():
             with suppress(NotFound, Denied):  # the request itself tells
                 self._result(answer, f"find out how far {name} is")
@@ -374,7 +402,7 @@ class ClusterClient:
             self._reach_coordinators(names)
             answers = {
                 name: self._admin.list_consumer_group_offsets(
-                    [ConsumerGroupTopicPartitions(name)], request_timeout=ANSWER_S
+                    [ConsumerGroupTopicPartitions(name)], request_timeout=NEVER_S
                 )[name]
                 for name in names
             }
@@ -384,7 +412,7 @@ class ClusterClient:
                 for name, answer in found.items()
             }
 
-        return self.persist(attempt)
+        return self._ask_coordinators(attempt)
 
     def offsets_and_lost(
         self, group: str, places: Sequence[TopicPartition] | None = None
@@ -404,7 +432,7 @@ class ClusterClient:
             self._reach_coordinators([group])
             asked = [ConsumerGroupTopicPartitions(group, named)]
             answers = self._admin.list_consumer_group_offsets(
-                asked, require_stable=places is not None, request_timeout=ANSWER_S
+                asked, require_stable=places is not None, request_timeout=NEVER_S
             )
             answer = answers[group]
             found = self._result(answer, f"find out how far {group} is").topic_partitions
@@ -412,9 +440,9 @@ class ClusterClient:
                 if isinstance(problem, Unavailable):  # a transaction is open: that is not the same as no offset
                     raise problem
             there = (one for one in found if one.offset >= 0)
-            return {(one.topic, one.partition): OffsetAndMetadata(one.offset, one.metadata or "") for one in there}
+            return {(one.topic, one.partition): OffsetAndMetadata(one.offset, _metadata(one)) for one in there}
 
-        return self.persist(attempt)
+        return self._ask_coordinators(attempt)
 
     def commit_offsets(self, group: str, places: Mapping[TopicPartition, int], metadata: str = "") -> None:
         """See `KafkaClient`."""
@@ -424,7 +452,7 @@ class ClusterClient:
             asked = ConsumerGroupTopicPartitions(
                 group, [Place(*place, offset, metadata) for place, offset in places.items()]
             )
-            answer = self._admin.alter_consumer_group_offsets([asked], request_timeout=ANSWER_S)[group]
+            answer = self._admin.alter_consumer_group_offsets([asked], request_timeout=NEVER_S)[group]
             try:
                 for one in self._result(answer, f"move the group {group}").topic_partitions:
                     if one.error is not None:
@@ -433,7 +461,15 @@ class ClusterClient:
                 error.hint = f"a program that was stopped less than {SESSION_MS // 1000} seconds ago still counts"
                 raise
 
-        self.persist(commit)
+        self._ask_coordinators(commit)
+
+
+def _metadata(committed: Place) -> str:
+    """confluent-kafka reads on up to a zero byte, so what other clients have committed may end in any bytes."""
+    try:
+        return committed.metadata or ""
+    except UnicodeDecodeError:
+        return ""
 
 
 def _topic(found: Any) -> Metadata.Response.Topic:

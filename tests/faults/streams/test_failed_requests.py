@@ -1,0 +1,138 @@
+"""Single requests to a Kafka cluster fail, as when a node dies. The client waits or says so, and never guesses."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+import pytest
+
+from headworks.errors import Unavailable
+from headworks.streams.client.connect import connect
+from headworks.streams.client.interface import END, START
+from headworks.streams.kafka import client as cluster_client
+from headworks.streams.log.record_batch import Record
+from headworks.streams.protocol.configs import DescribeConfigs
+from headworks.streams.protocol.fetch import Fetch
+from headworks.streams.protocol.groups import DescribeGroups, FindCoordinator, ListGroups, OffsetCommit, OffsetFetch
+from headworks.streams.protocol.records import DeleteRecords, ListOffsets
+from headworks.streams.protocol.topics import Metadata
+from support.broker_server import running
+from support.kafka_line import kafka_line
+from support.ports import own_folder
+
+HANG_UP, NOT_LEADER, LOADING, NO_COORDINATOR, NOT_COORDINATOR, NEW_LEADER, UNSTABLE = 0, 6, 14, 15, 16, 78, 88
+OF_LEADERS, OF_COORDINATORS = (HANG_UP, NOT_LEADER, NEW_LEADER), (HANG_UP, LOADING, NO_COORDINATOR, NOT_COORDINATOR)
+RAW, SPARE, NOW_MS = ("raw", 0), ("spare", 0), int(time.time()) * 1000
+
+
+def moved(client) -> bool:
+    offset = client.committed("moved")[RAW].offset + 1
+    client.commit_offsets("moved", {RAW: offset})
+    return client.committed("moved")[RAW].offset == offset
+
+
+def left_after_removal(client) -> int:
+    client.producer().append("spare", [Record(b"", b"")])
+    client.delete_records([SPARE])
+    return client.offsets([SPARE], END)[SPARE] - client.offsets([SPARE], START)[SPARE]
+
+
+CALLS = {  # each with its right result
+    "start": (lambda client: client.offsets([RAW], START), {RAW: 0}),
+    "end": (lambda client: client.offsets([RAW], END), {RAW: 3}),
+    "time": (lambda client: client.offsets([RAW], NOW_MS + 1), {RAW: 1}),
+    "records": (lambda client: next(client.fetch({RAW: 1})).records[0].offset, 1),
+    "topics": (lambda client: len(client.topics()["raw"].partitions), 1),
+    "settings": (lambda client: client.topic_configs("raw"), {"retention.ms": "-1"}),
+    "position": (lambda client: client.committed("reader", [RAW]), {RAW: (2, "note")}),
+    "positions": (lambda client: client.committed("reader"), {RAW: (2, "note")}),
+    "lag": (lambda client: client.offsets_of_groups(["reader"]), {"reader": {RAW: 2}}),
+    "groups": (lambda client: "reader" in client.list_groups(), True),
+    "members": (lambda client: client.count_members("busy"), 1),
+    "all members": (lambda client: client.count_all_members(["busy"]), {"busy": 1}),
+    "move": (moved, True),
+    "remove": (left_after_removal, 0),
+}
+FAILURES = [
+    (("start", "end", "time"), ListOffsets, OF_LEADERS),
+    (("records",), Fetch, (HANG_UP,)),
+    (("topics",), Metadata, (HANG_UP,)),
+    (("settings",), DescribeConfigs, (HANG_UP,)),
+    (("position", "positions", "lag"), OffsetFetch, (HANG_UP, LOADING)),  # the others: see `_reach_coordinators`
+    (("position",), OffsetFetch, (UNSTABLE,)),
+    (("position",), FindCoordinator, (HANG_UP, NO_COORDINATOR)),
+    (("position", "members", "all members"), DescribeGroups, OF_COORDINATORS),
+    (("groups",), ListGroups, (HANG_UP, LOADING)),
+    (("move",), OffsetCommit, OF_COORDINATORS),
+    (("remove",), DeleteRecords, (HANG_UP, NOT_LEADER)),
+]
+CASES = [(name, kind, error) for names, kind, errors in FAILURES for name in names for error in errors]
+
+
+@pytest.fixture(scope="module")
+def address() -> Iterator[str]:
+    with running(own_folder()) as broker, connect(broker.address) as client:
+        for topic in ("raw", "spare"):
+            client.create_topic(topic, 1, {"retention.ms": "-1"})
+        client.producer().append("raw", [Record(b"", b"", (), NOW_MS + number) for number in range(3)])
+        for group in ("reader", "moved"):
+            client.commit_offsets(group, {RAW: 2}, "note")
+        with client.consumer("busy", ["raw"]) as member:
+            list(member.read())
+            yield broker.address
+
+
+@pytest.mark.parametrize(("name", "kind", "error"), CASES)
+def test_the_result_is_right_after_a_failed_request(name, kind, error, address) -> None:
+    call, right = CALLS[name]
+    with kafka_line(address) as line, connect(f"kafka://{line.address}") as client:
+        client.topics(["raw"])
+        line.fail(kind, error)
+        assert client.persist(lambda: call(client)) == right
+        assert line.failing is None
+
+
+@pytest.mark.parametrize("name", ["position", "lag", "members", "all members", "move"])
+def test_a_coordinator_is_found_after_the_caller_has_given_up(name, address, monkeypatch) -> None:
+    """If librdkafka had given up, too, it would now use freed memory."""
+    call, right = CALLS[name]
+    with kafka_line(address) as line, connect(f"kafka://{line.address}", 0.0) as client:
+        line.is_cut = True
+        with monkeypatch.context() as patch, pytest.raises(Unavailable):
+            patch.setattr(cluster_client, "ANSWER_S", 0.1)
+            call(client)
+        line.mend()
+        client.patience_s = 60.0
+        assert call(client) == right
+
+
+def test_the_cluster_is_still_reached_when_the_only_given_node_has_died(address) -> None:
+    with kafka_line(address) as other, ExitStack() as stack:
+        given = stack.enter_context(kafka_line(other.address, is_named=False))
+        with connect(f"kafka://{given.address}") as client:
+            client.topics(["raw"])
+            stack.close()
+            other.fail(DescribeGroups, NOT_COORDINATOR)
+            assert client.committed("reader") == {RAW: (2, "note")}
+
+
+def test_a_request_that_was_given_up_is_not_sent_later(address, monkeypatch) -> None:
+    with kafka_line(address) as line, connect(f"kafka://{line.address}", 0.0) as client:
+        line.is_cut = True
+        with monkeypatch.context() as patch, pytest.raises(Unavailable):
+            patch.setattr(cluster_client, "ANSWER_S", 0.1)
+            patch.setattr(client, "_reach_coordinators", lambda _: None)  # as if the line broke right after it
+            client.commit_offsets("late", {RAW: 1})
+        line.mend()
+        client.patience_s = 60.0
+        assert client.committed("late") == {}
+
+
+def test_our_own_client_connects_again_after_a_failure(address) -> None:
+    with kafka_line(address) as line, connect(line.address) as client:
+        line.fail(ListOffsets)
+        with pytest.raises(Unavailable, match="it hung up"):
+            client.offsets([RAW], END)
+        assert client.offsets([RAW], END) == {RAW: 3}
