@@ -121,15 +121,11 @@ class PytestProcess:
 
 
 def environment(mark: str) -> dict[str, str]:
-    """The caller's environment without settings of Headworks, and with a mark by which what is left behind is found.
+    """The caller's environment, with a mark by which what is left behind is found.
 
     Compiled modules are kept, also when the caller does not want that: else each command would compile all it loads.
     """
-    kept = {
-        name: value
-        for name, value in os.environ.items()
-        if not name.startswith(("HEADWORKS_", "NOTIFY_SOCKET", "LISTEN_", "PYTHONDONTWRITEBYTECODE"))
-    }
+    kept = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     return {**kept, "TEST_STAGE_MARK": mark, "PYTHONUNBUFFERED": "1"}
 
 

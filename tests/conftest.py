@@ -18,6 +18,9 @@ from hypothesis.internal.conjecture import providers
 from headworks import GARBAGE_OBJECTS
 from support.ports import own_folder
 
+SERVICE = Path("/var/lib/headworks")  # not imported: a change of what this file imports affects every test
+CALLERS_VARIABLES = "HEADWORKS_", "NOTIFY_SOCKET", "LISTEN_", "SUDO_USER"
+
 # The same examples at every run: a test fails for a change of the code, not for bad luck. To look for new examples, run
 # with HYPOTHESIS_PROFILE=explore.
 _SHARED = {"deadline": None, "database": None, "print_blob": True, "suppress_health_check": [HealthCheck.too_slow]}
@@ -27,6 +30,15 @@ settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "steady"))
 if "HYPOTHESIS_PROFILE" not in os.environ:
     # Hypothesis also tries constants of all modules that are imported so far, and those differ from run to run.
     providers.is_local_module_file = lambda path: False
+
+
+def pytest_configure() -> None:
+    """Keep the tests away from the caller's platforms: `hw` finds that of a server with any HOME."""
+    if SERVICE.exists():
+        text = f"cannot run the tests beside the platform in {SERVICE}: their commands could reach it"
+        raise pytest.UsageError(f"{text}\nhint: run them on a machine that boot.sh has not set up; no test has run")
+    for name in [name for name in os.environ if name.startswith(CALLERS_VARIABLES)]:
+        del os.environ[name]
 
 
 def pytest_collection() -> None:

@@ -1,7 +1,7 @@
 """A machine of a test's own, on which a real systemd runs: process 1 of its own namespaces.
 
-It sees our files, but its own /run, /etc, units and control groups, and no processes but ours; it cannot change
-settings of the kernel. All of it is gone with its first process.
+It sees our files, but its own /run, /etc, units, control groups and platforms of root, and no processes but ours; it
+cannot change settings of the kernel. All of it is gone with its first process.
 
     with systemd() as inside:
         subprocess.run([*inside, "systemctl", "start", "web"])
@@ -37,6 +37,7 @@ exec unshare --mount --pid --fork --cgroup --ipc --uts --kill-child --mount-proc
         umount --lazy /mnt
         ip link set lo up
     fi
+    if [ -d ~root/.headworks ]; then mount -t tmpfs -o mode=755 tmpfs ~root/.headworks; fi
     mount -t tmpfs tmpfs /run
     mkdir -p /run/systemd/system /run/lock
     if [ -z "$1" ]; then
