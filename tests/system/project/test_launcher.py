@@ -135,3 +135,28 @@ def test_what_is_missing_is_said_with_the_command_to_type(clone: Path, tmp_path:
     code, out, err = run(clone, "ps", path=str(tools))
     assert (code, out) == (1, "")
     assert hint in err
+
+
+@pytest.mark.parametrize(
+    ("extra", "settings", "uv_code", "installers"),
+    [
+        ("test", "", 0, ["uv"]),
+        ("test", "global.cert='/a.pem'", 0, ["uv"]),
+        ("test", "", 1, ["uv", "pip"]),
+        ("test", "global.cert='/a.pem'\nglobal.index-url='file:///own'", 0, ["pip"]),
+        ("test", ":env:.no-index='1'", 0, ["pip"]),
+        ("kafka", "", 0, ["pip"]),
+    ],
+)
+def test_uv_installs_for_the_tests_unless_pip_has_settings_that_it_would_ignore(
+    clone: Path, extra: str, settings: str, uv_code: int, installers: list[str]
+) -> None:
+    """Both installers only say that they were called: the real ones need a package index."""
+    python = f'case $3 in config) echo "{settings}" ;; install) echo pip >> called ;; esac'
+    for name, script in (("bin/python", python), ("uv/bin/uv", f"echo uv >> called; exit {uv_code}")):
+        program = clone / ".venv" / name
+        program.parent.mkdir(parents=True)
+        program.write_text(f"#!/bin/sh\n{script}\n")
+        program.chmod(0o755)
+    subprocess.run(["scripts/environment", "modbus", extra], cwd=clone, check=True, timeout=TIMEOUT_S)
+    assert (clone / "called").read_text().split() == installers
