@@ -40,13 +40,14 @@ CODE = (".py", ".js", ".css", ".html", ".svg")  # the console reads the files of
 
 
 def digest(parts: tuple[str, ...]) -> str:
-    """Names the installed code of these modules and packages. Takes up to 20 ms of processor time."""
+    """Names the installed code of these modules and packages. Takes up to 50 ms of processor time."""
     found = hashlib.blake2b(digest_size=16)
     root = headworks.__path__[0]
     for part in parts:
         for path in _modules(os.path.join(root, part)):
             found.update(path[len(root) :].encode())
-            found.update(Path(path).read_bytes())
+            with open(path, "rb", buffering=0) as file:  # quicker than `Path.read_bytes`, for a thousand files
+                found.update(file.read())
     return found.hexdigest()
 
 
