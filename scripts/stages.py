@@ -51,14 +51,14 @@ class Stage:
 
 STAGES = (
     Stage("tidy", 6, 77, fast=True, processes=2),
-    Stage("unit", 8, 3600, fast=True, processes=4),
+    Stage("unit", 8, 3600, fast=True, processes=3),
     Stage("stories", 4, 382, fast=True),
     Stage("properties", 8, 82, processes=2),
     Stage("simulation", 14, 35, processes=2),
     Stage("wire", 4, 86, fast=True),
     Stage("contracts", 10, 383, processes=6),
     Stage("faults", 20, 353, processes=6, whole_files=True),
-    Stage("clients", 20, 247, processes=6, whole_files=True),
+    Stage("clients", 20, 215, processes=6, whole_files=True),
     Stage("docs", 10, 34, processes=4),
     Stage("system", 30, 679, processes=4, whole_files=True),
 )
@@ -101,6 +101,7 @@ NIGHTLY = {
     "LIBRDKAFKA_TESTS": "all",
     "FOREIGN_TESTS_S": "7200",
     "CONSOLE_BEHIND_NGINX": "1",
+    "CONSOLE_PICTURES": "1",
     "PROGRAM_STARTS": "all",
     "PYTEST_TIMEOUT": "14400",  # for each test that names no limit of its own: many outgrow that of every day
 }

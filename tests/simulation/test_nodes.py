@@ -19,7 +19,7 @@ from support.simulated_nodes import WALL_S, Behaviour, Process, World, simulated
 from support.sizes import SIMULATIONS, seeds
 
 SEEDS = seeds(SIMULATIONS // 25)
-CHUNKS = 2
+CHUNKS = 10
 ANY = NodeChoice()
 BUSY_S, QUIET_S = 90.0, 60.0
 GONE_S = 6.0  # then the leader moves what a node has

@@ -9,8 +9,8 @@ Start one browser for all tests of a file, since that takes a while. Each tab ha
 as an operator. At the end the test fails if the page has logged an error, has sent a request to any other
 host, or has broken its Content-Security-Policy. What a test causes on purpose it names first: `tab.allow("503")`.
 
-`page` is Playwright's: its `expect` waits until something is so. Look at `tab.picture("name")` when a page is new: it
-writes build/pictures/name.png.
+`page` is Playwright's: its `expect` waits until something is so. Look at `tab.picture("name")` when a page is new:
+with CONSOLE_PICTURES=1, as at night, it writes build/pictures/name.png.
 
 With CONSOLE_BEHIND_NGINX=1, as at night, each tab reaches the console below a path of a real nginx.
 """
@@ -110,11 +110,10 @@ class Tab:
         """Close the messages of actions that are over."""
         self.page.evaluate('document.querySelectorAll(".notice:not(.busy) .close").forEach((one) => one.click())')
 
-    def picture(self, name: str, *, full: bool = True) -> Path:
-        """What the page looks like: all of it, or what is visible."""
-        path = PICTURES / f"{name}.png"
-        self.page.screenshot(path=path, full_page=full)
-        return path
+    def picture(self, name: str, *, full: bool = True) -> None:
+        """Save what the page looks like, if a person wants to see it: all of it, or what is visible."""
+        if os.environ.get("CONSOLE_PICTURES"):
+            self.page.screenshot(path=PICTURES / f"{name}.png", full_page=full)
 
 
 def agree(tab: Tab) -> str:

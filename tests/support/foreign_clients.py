@@ -26,6 +26,7 @@ QUICK_JAVA = (
     "-XX:+UnlockDiagnosticVMOptions",
     "-XX:-BytecodeVerificationRemote",
 )
+JAVAC = ("javac", *(f"-J{option}" for option in QUICK_JAVA))
 KAFKAJS = "kafkajs@2.2.4"
 PLATFORMATIC = "@platformatic/kafka@1.35.0"
 FLINK = {"flink-clients": "2.2.1", "flink-connector-base": "2.2.1", "flink-connector-kafka": "5.0.0-2.2"}
@@ -112,7 +113,7 @@ def fetch_flink() -> Journey | None:
     (folder / "pom.xml").write_text(pom("org.apache.flink", FLINK))
     if not _fetched(folder, ["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=jars"]):
         return None
-    compiling = ["javac", "-cp", "jars/*", "-d", ".", str(PROGRAMS / "FlinkCopy.java")]
+    compiling = [*JAVAC, "-cp", "jars/*", "-d", ".", str(PROGRAMS / "FlinkCopy.java")]
     subprocess.run(compiling, cwd=folder, check=True, timeout=BUILD_S)
     (folder / "tmp").mkdir(exist_ok=True)
     options = ["-Xmx512m", *QUICK_JAVA, "-Djava.io.tmpdir=tmp"]

@@ -162,10 +162,12 @@ def _addresses(ports: list[int]) -> str:
 def make_certificates(folder: Path) -> None:
     """An authority, and what it has signed for the nodes and for a client; the password of USER in a file."""
     (folder / "ca.cnf").write_text("subjectAltName=IP:127.0.0.1,DNS:localhost\n")
-    new = ["openssl", "req", "-newkey", "rsa:2048", "-nodes"]
-    _openssl(folder, *new, "-x509", "-days", "2", "-subj", "/CN=test authority", "-keyout", "ca.key", "-out", "ca.pem")
-    for name in ("node", "client"):
-        _openssl(folder, *new, "-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.csr")
+    new = ["openssl", "req", "-nodes", "-newkey"]
+    curve = ["ec", "-pkeyopt", "ec_paramgen_curve:P-256"]  # an RSA key takes most of a second, so only one is RSA
+    authority = ["-x509", "-days", "2", "-subj", "/CN=test authority", "-keyout", "ca.key", "-out", "ca.pem"]
+    _openssl(folder, *new, *curve, *authority)
+    for name, key in (("node", curve), ("client", ["rsa:2048"])):
+        _openssl(folder, *new, *key, "-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.csr")
         sign = ["openssl", "x509", "-req", "-days", "2", "-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial"]
         _openssl(folder, *sign, "-extfile", "ca.cnf", "-in", f"{name}.csr", "-out", f"{name}.crt")
         (folder / f"{name}.pem").write_bytes(

@@ -11,7 +11,6 @@ import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from pathlib import Path
 
 import psutil
 
@@ -50,10 +49,11 @@ def with_environment(name: str, value: str) -> list[psutil.Process]:
     """All processes of this machine that carry `name=value` in their environment: finds what left its parents."""
     wanted = f"{name}={value}".encode()
     found = []
-    for folder in Path("/proc").glob("[0-9]*"):
+    for pid in psutil.pids():
         try:
-            if wanted in (folder / "environ").read_bytes().split(b"\0") and int(folder.name) != os.getpid():
-                found.append(psutil.Process(int(folder.name)))
+            with open(f"/proc/{pid}/environ", "rb", buffering=0) as variables:
+                if wanted in variables.read().split(b"\0") and pid != os.getpid():
+                    found.append(psutil.Process(pid))
         except (OSError, psutil.NoSuchProcess):
             continue
     return found

@@ -15,12 +15,14 @@ T = TypeVar("T")
 
 TIMEOUT_S = 60.0
 EVERY_S = 0.02
+EVERY_LATER_S = 0.1  # the pause grows with the time waited: each question costs both sides processor time
 EVERY_S_MAX = 0.5  # a condition that takes long, such as a command, leaves half of a processor to what it waits for
 
 
 def wait_for(condition: Callable[[], T], what: str = "", *, timeout_s: float = TIMEOUT_S) -> T:
     """Call `condition` until it returns something true, and return that. Exceptions count as "not yet"."""
-    deadline = time.monotonic() + timeout_s
+    began_at = time.monotonic()
+    deadline = began_at + timeout_s
     while True:
         asked_at = time.monotonic()
         value, error = _try(condition)
@@ -28,7 +30,8 @@ def wait_for(condition: Callable[[], T], what: str = "", *, timeout_s: float = T
             return value
         if time.monotonic() > deadline:
             raise _late(what or _name(condition), timeout_s, value, error) from error
-        time.sleep(min(max(EVERY_S, time.monotonic() - asked_at), EVERY_S_MAX))
+        pause_s = min(EVERY_S + (asked_at - began_at) / 10, EVERY_LATER_S)
+        time.sleep(min(max(pause_s, time.monotonic() - asked_at), EVERY_S_MAX))
 
 
 async def wait_for_async(condition: Callable[[], Awaitable[T]], what: str = "", *, timeout_s: float = TIMEOUT_S) -> T:

@@ -26,6 +26,7 @@ import traceback
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 from headworks import GARBAGE_OBJECTS, polling
 from headworks.cli.entry_point import end_quickly
@@ -116,6 +117,7 @@ def serve(control: socket.socket) -> None:
             if not module.name.endswith("__main__"):
                 with suppress(ImportError):  # of an extra that is not installed
                     importlib.import_module(module.name)
+    _compile(importlib.import_module("headworks.config.schema.section").Section)
     gc.freeze()  # else a collection in a fork copies the pages of all modules
     gc.set_threshold(10 * GARBAGE_OBJECTS)  # as the entry point
     while True:
@@ -129,6 +131,13 @@ def serve(control: socket.socket) -> None:
         for number in streams:
             os.close(number)
         control.send(b"%d" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+
+
+def _compile(model: type[Any]) -> None:
+    """Compile the sections of platform.yaml, which else each fork does: that is half of the work of `hw up`."""
+    for section in model.__subclasses__():
+        section.model_rebuild()
+        _compile(section)
 
 
 def _become(request: bytes, streams: Sequence[int]) -> None:

@@ -12,12 +12,16 @@ from support.apache import FIRST_S, apache, why_not
 from support.broker_server import Running, Wire, running
 from support.ports import own_folder
 
+OTHERS_CLIENTS = ("test_admin.py", "test_contract.py")  # on Apache Kafka these check what they expect, not Headworks
 _numbers = itertools.count()
 
 
+@pytest.hookimpl(tryfirst=True)  # before pytest chooses by marks
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Any test of Apache Kafka may be the first one in its process, which has to wait for the server."""
     for item in items:
+        if item.path.name in OTHERS_CLIENTS and "[apache" in item.name:
+            item.add_marker(pytest.mark.nightly)
         names = {"kafka", "programs"} & {*getattr(item, "fixturenames", ())}
         if (names or "[apache" in item.name) and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(FIRST_S))

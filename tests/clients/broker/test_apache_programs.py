@@ -93,6 +93,7 @@ def test_a_hanging_transaction_is_found_and_ended(programs: Programs) -> None:
     producer.commit_transaction(TIMEOUT_S)
 
 
+@pytest.mark.nightly
 def test_performance_programs(programs: Programs) -> None:
     """Also in transactions; then everything is read back."""
     records = ("--topic", "perf", "--num-records", "50000", "--record-size", "100", "--throughput", "-1")

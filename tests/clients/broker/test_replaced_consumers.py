@@ -21,7 +21,7 @@ from headworks.streams.client.connect import connect
 from headworks.streams.kafka.connection import SCHEME, SERVERS, ClusterConnection, variable
 from headworks.unit.topics import Topics
 from support.apache import JARS, command, why_not
-from support.foreign_clients import BUILD_S
+from support.foreign_clients import BUILD_S, JAVAC
 from support.record_flow import WORKER, RecordFlow
 from support.waiting import TIMEOUT_S, wait_for
 
@@ -37,7 +37,7 @@ WORKERS: dict[str, Callable[[], list[str]]] = {
 def _compiled() -> Path:
     """The folder with the program in Java."""
     folder = JARS / "classes"
-    compiling = ["javac", "-cp", f"{JARS}/*", "-d", str(folder), str(PROGRAMS / "ReplacedWorker.java")]
+    compiling = [*JAVAC, "-cp", f"{JARS}/*", "-d", str(folder), str(PROGRAMS / "ReplacedWorker.java")]
     subprocess.run(compiling, check=True, timeout=BUILD_S)
     return folder
 

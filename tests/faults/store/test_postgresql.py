@@ -38,6 +38,7 @@ DAILY = (ReadsStale, DropsBatches)
 KILLS = size("STORE_KILLS", 2)
 
 
+@pytest.mark.long
 @asynchronous
 async def test_no_client_sees_what_cannot_be_while_the_server_is_killed(postgresql_engines: PostgresqlEngines) -> None:
     """Two nodes, whose server dies by `kill -9` or ends all their connections, again and again."""

@@ -449,6 +449,7 @@ async def is_caught(ensemble: Ensemble, mutant: type[Mutant]) -> bool:
             await store.close()
 
 
+@pytest.mark.long
 @asynchronous
 async def test_no_client_sees_what_cannot_be_while_members_die(ensemble: Ensemble) -> None:
     """And every lie is caught: some of them every day, all at night."""

@@ -57,6 +57,7 @@ def here(stopped: Path) -> Iterator[Site]:
         yield place
 
 
+@pytest.mark.long
 def test_a_byte_in_each_journal(here: Site) -> None:
     hit = set()
     for path in (here.home / "runtime").rglob(f"{'[0-9]' * 20}.log"):

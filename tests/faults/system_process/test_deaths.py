@@ -44,6 +44,7 @@ def _all_once(platform: Platform, diary: Path) -> None:
 
 
 @pytest.mark.parametrize("point", ["before_commit", "after_commit", "after_spawn", "after_stop"])
+@pytest.mark.long
 def test_a_death_at_each_point_of_start_and_stop(point: str) -> None:
     with running() as platform:
         diary = platform.home / "diary"

@@ -13,6 +13,7 @@ import jmx_query
 from headworks.host.probe import ProbeContext, ProbeResult, run_probe
 from headworks.model.specs import Probe
 from support.cli import Site, site
+from support.foreign_clients import JAVAC
 from support.ports import free_port
 from support.postgresql import postgresql
 from support.waiting import wait_for
@@ -60,7 +61,7 @@ def classes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     folder = tmp_path_factory.mktemp("java")
     (folder / "Orders.java").write_text(PROGRAM)
     (folder / "OrdersMBean.java").write_text(INTERFACE)
-    subprocess.run(["javac", "-d", str(folder), *map(str, folder.glob("*.java"))], check=True)
+    subprocess.run([*JAVAC, "-d", str(folder), *map(str, folder.glob("*.java"))], check=True)
     yield folder
 
 

@@ -36,6 +36,7 @@ def test_a_retry_does_not_mail_those_again_who_have_the_alert() -> None:
         assert len(server.mails[1].to) == 3
 
 
+@pytest.mark.long
 def test_one_cause_is_one_message_and_a_planned_restart_is_none() -> None:
     with running() as platform, http_server() as server:
         needs_db = {"main/db": "ready"}

@@ -48,7 +48,7 @@ def test_the_first_platform_is_valid_and_called_like_its_folder(
         assert (str(made["platform"]), len(made["services"]), len(made["tasks"])) == (name, 1, 1)
         line, schema = file.read_text().splitlines()[0], json.loads((file.parent / "platform.schema.json").read_text())
         assert line == "# yaml-language-server: $schema=platform.schema.json"
-        jsonschema.validate(made | {"platform": name}, schema)
+        jsonschema.Draft202012Validator(schema).validate(made | {"platform": name})
 
 
 def test_nothing_is_overwritten(tmp_path: Path) -> None:

@@ -88,12 +88,13 @@ def test_the_example_is_valid_and_runs_here(tmp_path: Path) -> None:
     assert len(loaded.spec.units) == 13
 
 
-@pytest.mark.parametrize(("name", "file"), FILES.items())
-def test_editors_find_no_mistake_in_the_example(name: str, file: str) -> None:
+@pytest.mark.parametrize("file", sorted(set(FILES.values())))
+def test_editors_find_no_mistake_in_the_examples(file: str) -> None:
     made = json_schema(file)
     jsonschema.Draft202012Validator.check_schema(made)
-    errors = list(jsonschema.Draft202012Validator(made).iter_errors(_values(document(name))))
-    assert not errors, errors[0].message
+    for name in (name for name, kind in FILES.items() if kind == file):
+        errors = list(jsonschema.Draft202012Validator(made).iter_errors(_values(document(name))))
+        assert not errors, f"{name}: {errors[0].message}"
 
 
 def test_editors_find_a_misspelt_key() -> None:
@@ -142,10 +143,9 @@ def _values(node: Any) -> Any:
     return [_values(item) for item in node.items] if isinstance(node, SequenceNode) else node.value
 
 
-@pytest.mark.parametrize("name", sorted(generated()))
-def test_generated_files_are_up_to_date(name: str) -> None:
-    text = (ROOT / name).read_text(encoding="utf-8")
-    assert text == generated()[name], "run `python -m headworks.config.schema.describe .`"
+def test_generated_files_are_up_to_date() -> None:
+    outdated = [name for name, text in generated().items() if (ROOT / name).read_text(encoding="utf-8") != text]
+    assert not outdated, "run `python -m headworks.config.schema.describe .`"
 
 
 def test_explain_finds_fields_by_their_path() -> None:

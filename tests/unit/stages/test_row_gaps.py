@@ -33,7 +33,8 @@ def test_each_row_is_read_once(seed: int) -> None:
             if chance.random() < 0.15 or now == 1399:
                 there.add(number)
                 hidden.remove(number)
-        found = sorted(n for n in there if n >= following or any(one.first <= n <= one.last for one in gaps))[:50]
+        missed = {n for one in gaps for n in range(one.first, one.last + 1)}
+        found = sorted(n for n in there if n >= following or n in missed)[:50]
         read += found
         gaps, following = gaps.after(found, following, now), max([following, *(n + 1 for n in found)])
     assert sorted(read) == sorted(set(read)) and there - set(read) <= set(range(300)[-50:])

@@ -132,6 +132,7 @@ def test_a_call_is_answered_by_the_old_process_or_by_the_next(tmp_path: Path) ->
     asyncio.run(scenario())
 
 
+@pytest.mark.long
 def test_a_caller_that_is_disconnected_keeps_connections_that_it_makes_later(tmp_path: Path) -> None:
     """A node that was removed may have joined again by then."""
 
