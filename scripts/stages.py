@@ -51,7 +51,7 @@ class Stage:
 
 STAGES = (
     Stage("tidy", 6, 77, fast=True, processes=2),
-    Stage("unit", 8, 3600, fast=True, processes=3),
+    Stage("unit", 8, 3600, fast=True, processes=4),
     Stage("stories", 4, 382, fast=True),
     Stage("properties", 8, 82, processes=2),
     Stage("simulation", 14, 35, processes=2),
