@@ -27,6 +27,8 @@ QUICK_JAVA = (
     "-XX:-BytecodeVerificationRemote",
 )
 JAVAC = ("javac", *(f"-J{option}" for option in QUICK_JAVA))
+# Go compiles its standard library, too, which takes longer than the tests: so without optimisation or symbols.
+QUICK_GO = ("-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w")
 KAFKAJS = "kafkajs@2.2.4"
 PLATFORMATIC = "@platformatic/kafka@1.35.0"
 FLINK = {"flink-clients": "2.2.1", "flink-connector-base": "2.2.1", "flink-connector-kafka": "5.0.0-2.2"}
@@ -127,7 +129,7 @@ def fetch_franz_go() -> Journey | None:
     if folder is None:
         return None
     shutil.copy(PROGRAMS / "journey.go", folder)
-    subprocess.run(["go", "build", "-o", "journey", "journey.go"], cwd=folder, check=True, timeout=BUILD_S)
+    _go(folder, "build", "-o", "journey", "journey.go")
     return Journey(("./journey",), folder)
 
 
@@ -137,8 +139,16 @@ def fetch_franz_gos_tests() -> Journey | None:
     if folder is None:
         return None
     package = f"{FRANZ_GO[0].partition('@')[0]}/pkg/kgo"
-    subprocess.run(["go", "test", "-c", "-o", "kgo.test", package], cwd=folder, check=True, timeout=BUILD_S)
+    _go(folder, "test", "-c", "-vet=off", "-o", "kgo.test", package)
     return Journey(("./kgo.test",), folder)
+
+
+def _go(folder: Path, command: str, *arguments: str) -> None:
+    """Build one program at a time: the second finds the packages of the first in Go's cache."""
+    environment = {**os.environ, "CGO_ENABLED": "0", "GOGC": "400"}
+    with (folder / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        subprocess.run(["go", command, *QUICK_GO, *arguments], cwd=folder, env=environment, check=True, timeout=BUILD_S)
 
 
 def _franz_go() -> Path | None:
