@@ -68,6 +68,7 @@ def test_records_come_back_and_others_find_them_in_the_same_place(
     assert seen == {one.key: own[one.key][0] for one in sent[:20]}
 
 
+@pytest.mark.long
 def test_a_producer_learns_of_new_partitions(cluster: KafkaClient, name: str) -> None:
     topics.create(cluster, name, 1, {})
     writer = cluster.producer()

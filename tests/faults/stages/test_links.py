@@ -191,6 +191,7 @@ def test_the_embedded_broker_keeps_the_position_of_a_stage_that_was_away_for_wee
         assert values(broker.address, "copy") == [{"n": 1}]
 
 
+@pytest.mark.long
 def test_a_window_cuts_the_bytes_on_the_wire_and_survives_a_kill(broker: Running, tmp_path: Path) -> None:
     """Ten sensors, each with a reading a second; the window sends their means of each minute."""
     query = "select key, avg(celsius) as celsius, max(celsius) as highest, count(*) as n from records group by key"
