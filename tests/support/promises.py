@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from headworks.core.apply_config import with_derived
 from headworks.core.fire_times import firings
 from headworks.model import codec
-from headworks.model.state import Status
+from headworks.model.state import Run, Status
 from headworks.model.triggers import Cron, Every, OnStart
 from headworks.names import instance_of, run_number, unit_of
 from support.simulated import Machine
@@ -50,9 +50,19 @@ def _unsafe_reruns(machine: Machine) -> Iterator[str]:
     for note in machine.notes:
         if note.kind == "RunFailed" and "end unknown" in note.text and unit_of(note.about) in unsafe:
             run = note.data["run"]
-            following = machine.runs.get(f"{instance_of(run)}#{run_number(run) + 1}")
+            following = _next_for_same_reason(machine, run)
             if following is not None and following.attempt > 1:
                 yield f"{following.id} repeats {run}, whose end is unknown"
+
+
+def _next_for_same_reason(machine: Machine, name: str) -> Run | None:
+    """Runs for other requests or planned times, and their retries, may come between two tries."""
+    run = machine.runs.get(name)  # None: it never reached boot
+    for later in machine.runs.values():
+        follows = instance_of(later.id) == instance_of(name) and later.number > run_number(name)
+        if follows and (run is None or (later.request, later.nominal_at) == (run.request, run.nominal_at)):
+            return later
+    return None
 
 
 def _instants(machine: Machine) -> Iterator[str]:
