@@ -7,11 +7,14 @@ from itertools import islice
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from headworks.core import restart
 from headworks.system.loop import loop
 from support import promises, simulated, sizes, workloads
 
 CHUNKS = 20
+SEEDS = sizes.size("SIMULATION_SEEDS", 2_000)
 
 
 def broken(seed: int, *, deaths_per_call: float = 0.02, idempotent: bool = True) -> list[str]:
@@ -23,7 +26,7 @@ def broken(seed: int, *, deaths_per_call: float = 0.02, idempotent: bool = True)
 
 @pytest.mark.parametrize("chunk", range(CHUNKS))
 def test_D9_D16_nothing_lost_nothing_doubled_wherever_the_loop_dies(chunk: int) -> None:
-    found = {seed: broken(seed) for seed in sizes.seeds(sizes.SIMULATIONS, chunk, CHUNKS)}
+    found = {seed: broken(seed) for seed in sizes.seeds(SEEDS, chunk, CHUNKS)}
     bad = {seed: promises for seed, promises in found.items() if promises}
     assert not bad, f"{len(bad)} of {len(found)} seeds; the first: {next(iter(bad.items()))}"
 
@@ -40,3 +43,9 @@ def test_the_loop_is_the_one_of_production() -> None:
 def test_the_checker_bites_when_boot_forgets_what_it_started() -> None:
     bad = list(islice((seed for seed in range(100) if broken(seed, idempotent=False)), 10))
     assert len(bad) == 10, "a boot that starts a run twice must break promises"
+
+
+def test_the_checker_notices_an_unsafe_rerun(monkeypatch: pytest.MonkeyPatch) -> None:
+    is_retried = restart.is_retried
+    monkeypatch.setattr(restart, "is_retried", lambda spec, run: is_retried(replace(spec, rerun_safe=True), run))
+    assert any("whose end is unknown" in promise for seed in range(100) for promise in broken(seed))
