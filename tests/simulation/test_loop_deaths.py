@@ -10,6 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.core import restart
+from headworks.core.operator_requests import results
+from headworks.model import codec
 from headworks.system.loop import loop
 from support import promises, simulated, sizes, workloads
 
@@ -29,6 +31,16 @@ def test_D9_D16_nothing_lost_nothing_doubled_wherever_the_loop_dies(chunk: int) 
     found = {seed: broken(seed) for seed in sizes.seeds(SEEDS, chunk, CHUNKS)}
     bad = {seed: promises for seed, promises in found.items() if promises}
     assert not bad, f"{len(bad)} of {len(found)} seeds; the first: {next(iter(bad.items()))}"
+
+
+@pytest.mark.parametrize(("seed", "request_id"), [(5635, "r9"), (8441, "r6")], ids=["start", "unhold"])
+def test_a_request_ends_while_a_restart_waits_for_a_held_dependency(seed: int, request_id: str) -> None:
+    machine = workloads.machine(seed, deaths_per_call=0.02)
+    machine.live()
+    state = codec.decode_state(machine.store.items())
+    request = state.requests[request_id]
+    assert request.status != "open"
+    assert any(ok and "its next restart waits: needs" in text for ok, text in results(state, request).values())
 
 
 def test_the_loop_is_the_one_of_production() -> None:

@@ -14,7 +14,7 @@ from itertools import chain
 
 import msgspec
 
-from headworks.core import restart
+from headworks.core import dependencies, restart
 from headworks.core.draft import (
     Draft,
     change_status,
@@ -399,7 +399,17 @@ def _answer(state: State, request: Request, name: str) -> tuple[bool, str] | Non
     runs_on = instance.run is not None and not instance.starts and instance.number == request.runs.get(name)
     if runs_on and request.verb in {"restart", "reload"}:
         return False, f"{name} was not restarted and runs on"
-    return _service_answer(instance)
+    return _service_answer(instance) or _blocked_restart_answer(state, spec, instance, request)
+
+
+def _blocked_restart_answer(state: State, spec: UnitSpec, one: Instance, request: Request) -> tuple[bool, str] | None:
+    """A request does not wait for a ready service to follow another unit's restart, if only a user can unblock that."""
+    if one.status is not Status.READY or not all(start.when_settled for start in one.starts):
+        return None
+    if (need := dependencies.unmet(state, spec)) is None or not need.hopeless:
+        return None
+    done = request.verb not in {"restart", "reload"} or one.number != request.runs.get(one.name)
+    return done, f"{one.name} is ready, and its next restart waits: {need.reason}"
 
 
 def _not_continued(state: State, spec: UnitSpec | None, instance: Instance) -> str:
