@@ -18,6 +18,7 @@ SOME = "^(TestGroupETL|TestTxnEtl|TestIssue.*|TestPause.*|TestConsumeRegex|TestP
 CHOSEN = os.environ.get("KGO_TESTS", SOME)
 ALWAYS = {"TestGroupETL", "TestTxnEtl"}  # the chains, in any choice
 SOURCES = "TestOptValuesCoversEveryOption"  # reads the client's sources, and asks no broker
+NEW_PROTOCOL = "Test848RegexBrokerResolves"  # needs a broker that resolves patterns itself (KIP-848)
 
 
 @pytest.mark.long
@@ -34,12 +35,12 @@ def test_franz_gos_own_tests(broker: Running) -> None:
         "-test.run",
         CHOSEN,
         "-test.skip",
-        SOURCES,
+        f"{SOURCES}|{NEW_PROTOCOL}",
         "-test.parallel",
         "4",
         "-test.timeout",
         f"{RUN_S}s",
         **settings,
     )
-    assert done.returncode == 0, done.stdout[-5000:]
+    assert done.returncode == 0, "\n".join([done.stdout[-5000:], *re.findall(r".*\n *--- FAIL.*", done.stdout)])
     assert {*re.findall(r"--- PASS: (\w+)", done.stdout)} >= ALWAYS, done.stdout[-5000:]
