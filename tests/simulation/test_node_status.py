@@ -97,7 +97,7 @@ class Scenario:
     def status(self, system: DeployingSystem) -> list[str]:
         """The problems that `hw status` reports on a node, without the faults that other nodes would add."""
         units = [text for node in self.systems for text in unmet(Snapshot(node.state, node.now()))]
-        return [*units, *(fault.id for fault in system.faults.active())]
+        return [*units, *(fault.id for fault in system.conditions.active())]
 
     def hidden_deviations(self) -> list[str]:
         """The invariant: this is empty once faults have settled."""

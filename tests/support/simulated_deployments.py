@@ -21,7 +21,7 @@ from headworks.home import Layout
 from headworks.host.releases.folders import AppFolder
 from headworks.model import events as e
 from headworks.model.assignments import FetchTask
-from headworks.model.faults import FaultRegistry
+from headworks.model.conditions import ConditionRegistry
 from headworks.model.releases import Release
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import State
@@ -80,7 +80,7 @@ class DeployingSystem(SimulatedSystem):
 
     def __init__(self, builds: Builds, node: SimulatedNode) -> None:
         self.builds, self.home = builds, builds.root / node.name
-        self.faults, self.applying, self._committed = FaultRegistry(), asyncio.Lock(), asyncio.Event()
+        self.conditions, self.applying, self._committed = ConditionRegistry(), asyncio.Lock(), asyncio.Event()
         super().__init__(node)
 
     def _start(self) -> None:

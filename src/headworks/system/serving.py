@@ -69,7 +69,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
 
     context.nodes.on_members_changed = members_changed
     closing.callback(start_task(context.distribution.follow()).cancel)
-    context.controller.faults.on_change.append(alerts.wake)
+    context.controller.conditions.on_change.append(alerts.wake)
     context.controller.on_commit.append(alerts.on_commit)
     closing.callback(start_task(asyncio.to_thread(context.secrets.record_configured)).cancel)
     health = context.health

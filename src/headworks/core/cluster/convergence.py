@@ -1,7 +1,7 @@
 """Convergence: compares the desired state of each shared app with the state that the nodes report. Pure.
 
 An assignment proves nothing: an instance counts only if a live node reports it. Whether a reported instance is ready
-is part of that node's own status. The differences become faults (`model/faults.py`):
+is part of that node's own status. The differences become faults (`model/conditions.py`):
 
     missing:APP[:NODE]    no live node has an instance; NODE is the node that it is assigned to
     outdated:APP:NODE     a node runs a release other than the intended one
@@ -26,13 +26,13 @@ from headworks.core.cluster.own_assignment import to_prepare
 from headworks.core.cluster.placement import matches
 from headworks.core.cluster.view import NOTHING, Cluster
 from headworks.model.assignments import PlacedUnit, Units, instance_names
-from headworks.model.faults import Fault
+from headworks.model.conditions import Condition
 from headworks.model.placement import Here
 from headworks.names import unit_of
 
 NAMED_MAX = 5  # instances in the text of a fault
 
-_fault = partial(Fault, command="hw app ls", cluster_wide=True)
+_fault = partial(Condition, command="hw app ls", cluster_wide=True)
 
 
 class NodeRelease(Struct, frozen=True):
@@ -92,7 +92,7 @@ def missing_instances(cluster: Cluster, app: str) -> Iterator[MissingInstance]:
                 yield MissingInstance(instance, node, reason)
 
 
-def faults(cluster: Cluster) -> Iterator[Fault]:
+def faults(cluster: Cluster) -> Iterator[Condition]:
     """Every difference between the desired and the reported state, missing instances first."""
     for app in sorted(cluster.apps):
         by_node: dict[str, list[MissingInstance]] = {}
@@ -112,7 +112,7 @@ def faults(cluster: Cluster) -> Iterator[Fault]:
             yield _fault(f"detached:{node}", text, command="hw node ls")
 
 
-def _missing_fault(cluster: Cluster, app: str, node: str, instances: list[MissingInstance]) -> Fault:
+def _missing_fault(cluster: Cluster, app: str, node: str, instances: list[MissingInstance]) -> Condition:
     names = [missing.instance for missing in instances]
     listed = ", ".join(names[:NAMED_MAX]) + (f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else "")
     subject = f"instances {listed} of {app} are" if len(names) > 1 else f"instance {listed} of {app} is"
@@ -123,7 +123,7 @@ def _missing_fault(cluster: Cluster, app: str, node: str, instances: list[Missin
     return _fault(f"missing:{app}:{node}", text, _fix(cluster, app, node), affects=units)
 
 
-def _outdated_fault(cluster: Cluster, app: str, node: str) -> Fault | None:
+def _outdated_fault(cluster: Cluster, app: str, node: str) -> Condition | None:
     state, actual = cluster.apps[app], cluster.report(node, app).release
     intended = (state.current,) if state.rollout is None else (state.rollout.old, state.rollout.new)
     if not actual or actual in intended:
@@ -133,7 +133,7 @@ def _outdated_fault(cluster: Cluster, app: str, node: str) -> Fault | None:
     return _fault(f"outdated:{app}:{node}", text, _fix(cluster, app, node), affects=(app,))
 
 
-def _standby_fault(cluster: Cluster, app: str, node: str) -> Fault | None:
+def _standby_fault(cluster: Cluster, app: str, node: str) -> Condition | None:
     if cluster.nodes[node].draining or not (error := _error(cluster, app, node)):
         return None
     text = f"node {node} cannot take over {app} {_release_name(cluster, app, cluster.apps[app].current)}: {error}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from headworks.durations import span
-from headworks.model.faults import Fault
+from headworks.model.conditions import Condition, Kind
 from headworks.model.resource_limits import CgroupUsage, ResourceLimits
 from headworks.model.state import Instance
 from headworks.names import short
@@ -34,14 +34,14 @@ def explain_limits(instance: Instance, limits: ResourceLimits | None, usage: Cgr
         yield f"new processes or threads denied by `limits.pids: {limits.pids}`: {usage.forks_denied}"
 
 
-def oom_faults(instance: Instance, now_steady: float) -> Iterator[Fault]:
+def oom_faults(instance: Instance, now_steady: float) -> Iterator[Condition]:
     """Report a recent OOM kill, which a quick restart would otherwise hide from alerts."""
     last = instance.last
     if last and last.exit and last.exit.oom and now_steady - (last.ended_at or 0.0) < OOM_ALERT_S:
         yield _fault(instance.name, "memory", f"was {last.exit}", final=True)
 
 
-def saturation_faults(name: str, before: CgroupUsage, after: CgroupUsage, elapsed_s: float) -> Iterator[Fault]:
+def saturation_faults(name: str, before: CgroupUsage, after: CgroupUsage, elapsed_s: float) -> Iterator[Condition]:
     """Report the CPU and process limits that constrained an instance between two samples."""
     if after.throttled_s - before.throttled_s > THROTTLED_SHARE * elapsed_s:
         yield _fault(name, "cpus", "is throttled by its CPU limit most of the time", final=False)
@@ -49,12 +49,12 @@ def saturation_faults(name: str, before: CgroupUsage, after: CgroupUsage, elapse
         yield _fault(name, "pids", "reached its limit of processes and threads", final=True)
 
 
-def _fault(name: str, key: str, problem: str, *, final: bool) -> Fault:
-    return Fault(
+def _fault(name: str, key: str, problem: str, *, final: bool) -> Condition:
+    return Condition(
         f"limits.{key}:{name}",
         f"{short(name)} {problem}",
         fix=f"increase `limits.{key}`, or reduce the unit's usage",
         command=f"hw why {short(name)}",
         final=final,
-        alert_only=True,
+        kind=Kind.LIMIT,
     )

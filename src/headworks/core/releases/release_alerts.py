@@ -12,7 +12,7 @@ from typing import NamedTuple
 from headworks.core.releases.deployed_apps import releases_of
 from headworks.core.releases.upgrades import name_of
 from headworks.model.assignments import ClusterApp, ClusterRelease
-from headworks.model.faults import FAULTS, Fault
+from headworks.model.conditions import FAULTS, Condition, Kind
 from headworks.model.releases import ASKED_BACK, CANCELLED, Deployment
 from headworks.model.state import State
 
@@ -28,7 +28,7 @@ class _Result(NamedTuple):
     age_s: float
 
 
-def local_faults(state: State, app: str, now: float) -> Iterator[Fault]:
+def local_faults(state: State, app: str, now: float) -> Iterator[Condition]:
     """Yield the alert for the last rollout of a single-node app. `now`: wall clock."""
     deployment = state.deployments.get(app, Deployment(app))
     ended = [release for release in releases_of(state, app) if release.ended_at is not None]
@@ -43,7 +43,9 @@ def local_faults(state: State, app: str, now: float) -> Iterator[Fault]:
             yield fault
 
 
-def cluster_faults(name: str, app: ClusterApp, releases: Mapping[int, ClusterRelease], now: float) -> Iterator[Fault]:
+def cluster_faults(
+    name: str, app: ClusterApp, releases: Mapping[int, ClusterRelease], now: float
+) -> Iterator[Condition]:
     """Yield the alert for the last rollout of a cluster app."""
     last = next((result for result in reversed(app.ended) if not result.text), None)
     if last is not None and last.tried in releases:
@@ -52,29 +54,29 @@ def cluster_faults(name: str, app: ClusterApp, releases: Mapping[int, ClusterRel
         yield from _faults(name, result, cluster_wide=True)
 
 
-def paused_faults(state: State) -> Iterator[Fault]:
+def paused_faults(state: State) -> Iterator[Condition]:
     """Yield an alert for each rollout on this node that `on_failure: pause` has stopped."""
     for app, deployment in state.deployments.items():
         rollout = deployment.rollout
         if rollout is not None and rollout.paused and not rollout.paused.startswith("by "):
             text = f"deployment of {app} {name_of(state, app, rollout.new)} failed and is paused: {rollout.paused}"
             fix = f"run `hw upgrade {app} --resume` or `--cancel`"
-            yield Fault(f"paused:{app}", text, fix, "hw app ls", (app,), final=True, alert_only=True)
+            yield Condition(f"paused:{app}", text, fix, "hw app ls", (app,), final=True, kind=Kind.DEPLOYMENT)
 
 
-def _faults(app: str, result: _Result, *, cluster_wide: bool = False) -> Iterator[Fault]:
+def _faults(app: str, result: _Result, *, cluster_wide: bool = False) -> Iterator[Condition]:
     if not result.reason or result.reason.startswith((ASKED_BACK, CANCELLED)):
         return
     if not result.current and result.age_s >= UNDEPLOYED_S:
         return
     outcome = f"was rolled back to {result.current}" if result.current else "the app is not running"
-    yield Fault(
+    yield Condition(
         f"rollback:{app}:{result.release}",
         f"deployment of {app} {result.release} failed and {outcome}: {result.reason}",
         "deploy a corrected release",
         f"hw history {app}",
         (app,),
         final=True,
-        alert_only=True,
+        kind=Kind.DEPLOYMENT,
         cluster_wide=cluster_wide,
     )

@@ -22,8 +22,8 @@ from headworks.host.releases.build_records import NOWHERE, build_directory, read
 from headworks.host.releases.folders import AppFolder
 from headworks.host.releases.shared_sources import is_kept
 from headworks.host.releases.sources import APP_FILES, ENVIRONMENT
+from headworks.model.conditions import Condition
 from headworks.model.escaping import escape
-from headworks.model.faults import Fault
 
 STALE = "moved"  # the error code for a release that must be rebuilt first
 DEPTH_MAX = 2  # of dependency directories in a release, such as `backend/.venv`
@@ -44,7 +44,7 @@ class Defect(NamedTuple):
         """Identifies the circumstances of a rebuild. A failed one is retried automatically only if they change."""
         return f"{self.reason} {escape(str(app.path))}"
 
-    def fault(self, app: str, release: str) -> Fault:
+    def fault(self, app: str, release: str) -> Condition:
         """Describe the defect and its repair for operators."""
         if self.can_rebuild:
             text = f"{app} {release} must be rebuilt because {self.reason}"
@@ -54,7 +54,7 @@ class Defect(NamedTuple):
         else:
             text, command = f"{app} {release} is corrupt: {self.reason}", f"hw releases {app}"
             fix = "deploy the app again, or roll back to another release"
-        return Fault(f"release:{app}:{release}", text, fix, command, affects=(app,), final=True)
+        return Condition(f"release:{app}:{release}", text, fix, command, affects=(app,), final=True)
 
 
 def find_defect(app: AppFolder, release: str) -> Defect | None:

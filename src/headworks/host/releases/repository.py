@@ -17,8 +17,8 @@ from pathlib import Path
 from headworks import files
 from headworks.errors import Error
 from headworks.host.releases.folders import AppFolder
+from headworks.model.conditions import Condition
 from headworks.model.escaping import escape
-from headworks.model.faults import Fault
 
 BRANCH = "main"
 HOOKS = ("pre-receive", "post-receive")
@@ -48,7 +48,7 @@ def install(app: AppFolder, hooks: Mapping[str, str]) -> list[str]:
     return lost
 
 
-def repository_fault(app: AppFolder) -> Fault | None:
+def repository_fault(app: AppFolder) -> Condition | None:
     """Check the repository of an app, if it has one."""
     path = next(_empty_files(app.repository), None)
     if path is None:
@@ -56,7 +56,7 @@ def repository_fault(app: AppFolder) -> Fault | None:
     name, command = escape(str(path.relative_to(app.repository))), f"hw git-remote {app.name}"
     text = f"pushes to {app.name} cannot be deployed because {name} in its git repository is empty"
     fix = f"run `{command}` to repair the repository, then push again"
-    return Fault(f"repository:{app.name}", text, fix, command, affects=(app.name,), final=True)
+    return Condition(f"repository:{app.name}", text, fix, command, affects=(app.name,), final=True)
 
 
 def _empty_files(repository: Path) -> Iterator[Path]:

@@ -14,8 +14,8 @@ import msgspec
 
 import headworks
 from headworks.core.supervision import rollout
+from headworks.model.conditions import Condition, merge_faults
 from headworks.model.fault_tolerance import FaultTolerance, Redundancy, assess
-from headworks.model.faults import Fault, merge_faults
 from headworks.model.health import machine_problems
 from headworks.model.merged_response import MergedResponse, on_the_node
 from headworks.model.state import Status
@@ -83,7 +83,7 @@ class Platform(MergedResponse, frozen=True):
     stage_problems: list[str] = NONE  # not in `unmet`: a cut uplink must not fail a start, a deploy or an upgrade
     stage_warnings: list[str] = NONE
     store_unreachable: bool = False  # a node cannot reach the shared store; `shared_store` has the details
-    faults: list[Fault] = NONE  # problems that the state of no unit reveals
+    faults: list[Condition] = NONE  # problems that the state of no unit reveals
     data_warnings: list[str] = NONE  # overdue backups and unfinished service upgrades
     redundancy: Redundancy | None = None  # in the response of one cluster node
     fault_tolerance: FaultTolerance | None = None  # in the merged response of all nodes
@@ -185,7 +185,7 @@ async def platform(context: ApiContext, http: Http) -> Platform:
         pools=pool_shapes(state),
         redundancy=redundancy_of(context),
         data_warnings=await warnings_of(context),
-        faults=context.controller.faults.active(),
+        faults=context.controller.conditions.active(),
         stage_problems=stages.problems(context),
         stage_warnings=stages.warnings(context),
         skipped=sorted(name for name, unit in spec.units.items() if unit.skip) if spec is not None else [],

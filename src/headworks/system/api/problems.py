@@ -72,7 +72,7 @@ class PlatformProblem(msgspec.Struct, frozen=True):
     text: str
     fix: str = ""
     try_: str = msgspec.field(name="try", default="hw doctor")
-    fault: str = ""  # its ID, if the problem is a fault (`model/faults.py`)
+    fault: str = ""  # its ID, if the problem is a fault (`model/conditions.py`)
     cluster_wide: bool = False
 
 
@@ -177,7 +177,7 @@ async def _of_platform(context: ApiContext, snapshot: Snapshot) -> AsyncIterator
         yield PlatformProblem("the boot process is not responding, so units cannot be started or stopped")
     if snapshot.trouble:
         yield PlatformProblem(f"the platform cannot persist its state: {snapshot.trouble}")
-    for fault in context.controller.faults.active():
+    for fault in context.controller.conditions.active():
         yield PlatformProblem(fault.text, fault.fix, fault.command, fault.id, fault.cluster_wide)
     for part in machine_parts(await context.health.measure()):
         large = f"du -xhd1 {shlex.quote(part.name)} | sort -h" if part.id.startswith("storage:/") else ""

@@ -8,7 +8,7 @@ from headworks import names
 from headworks.connectors.table import connectors_of
 from headworks.core.health.unit_limits import explain_limits
 from headworks.host.cgroups.run_group import group_of, usage_of
-from headworks.model.faults import Fault
+from headworks.model.conditions import Condition
 from headworks.model.merged_response import NodeResponse
 from headworks.model.specs import UnitSpec
 from headworks.names import instance_of
@@ -46,7 +46,7 @@ class Why(NodeResponse, frozen=True):
     topics_trouble: str = ""  # why an external Kafka cluster, or the node with the topics, cannot be used
     cause: str = ""  # what that output means, when it is a well-known message; also in `because`
     alert: AlertShape | None = None  # once people were told that something is wrong with it
-    faults: list[Fault] = msgspec.field(default_factory=list)  # platform faults that concern this unit
+    faults: list[Condition] = msgspec.field(default_factory=list)  # platform faults that concern this unit
     shared_store: str = ""  # why the shared store is unavailable
     delivery: list[str] = msgspec.field(default_factory=list)  # the guarantees of a stage's source and targets
     schema: str = "hw.why/1"
@@ -99,7 +99,7 @@ async def why(context: ApiContext, http: Http) -> Why:
         topics_trouble=away,
         cause=cause,
         alert=alert_about(snapshot.state, name),
-        faults=[fault for fault in context.controller.faults.active() if fault.concerns(full_name)],
+        faults=[fault for fault in context.controller.conditions.active() if fault.concerns(full_name)],
         shared_store=context.nodes.store_trouble() or "",
         delivery=_guarantees(snapshot.state.unit(name)),
     )

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 
 from headworks.core.releases import release_alerts
 from headworks.host.process_log import log
+from headworks.model.conditions import Condition
 from headworks.model.events import HistoryEvent
-from headworks.model.faults import Fault
 from headworks.model.keys import names_in
 from headworks.model.releases import OF_FILES
 from headworks.model.state import State
@@ -46,14 +46,14 @@ class AfterRollout:
         if cluster is not None and self._changed.set not in cluster.registry.mirror.on_change:
             cluster.registry.mirror.on_change.append(self._changed.set)
         apps = sorted({release.app for release in state.releases.values()} - {OF_FILES})
-        self._controller.faults.set("deployments", self._faults(state, apps))
+        self._controller.conditions.set("deployments", self._faults(state, apps))
         for app in apps:
             deployment = self._controller.state.deployments.get(app)
             if deployment is None or deployment.rollout is None:
                 await self._prune(app)
         return RECHECK_S if apps else None
 
-    def _faults(self, state: State, apps: list[str]) -> Iterator[Fault]:
+    def _faults(self, state: State, apps: list[str]) -> Iterator[Condition]:
         cluster, now = self._nodes.apps, self._controller.now().wall
         yield from release_alerts.paused_faults(state)
         for app in apps:

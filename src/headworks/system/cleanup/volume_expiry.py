@@ -8,7 +8,7 @@ import time
 from headworks.errors import Refused
 from headworks.host.volumes.contents import expire_files
 from headworks.host.volumes.local import LocalVolume, declared_volumes
-from headworks.model.faults import Fault
+from headworks.model.conditions import Condition
 from headworks.model.keys import PLATFORM_KEY, names_in
 from headworks.model.state import State
 from headworks.model.volumes import VolumeSpec
@@ -63,5 +63,5 @@ class VolumeExpiry:
         return ""
 
     def _report(self, spec: VolumeSpec, problem: str) -> None:
-        fault = Fault(f"expiry:{spec.name}", problem, "check the permissions of its directories", "hw volume ls")
-        self._controller.faults.set(fault.id, [fault] if problem else [])
+        fault = Condition(f"expiry:{spec.name}", problem, "check the permissions of its directories", "hw volume ls")
+        self._controller.conditions.set(fault.id, [fault] if problem else [])

@@ -16,7 +16,7 @@ from contextlib import suppress
 
 from headworks.core.alerts import Findings, Memory, judge, next_look_s
 from headworks.model.alerts import Problem
-from headworks.model.faults import FAULTS
+from headworks.model.conditions import FAULTS
 from headworks.model.health import HealthPart, HealthState
 from headworks.model.keys import ALERTS_KEY, names_in
 from headworks.model.specs import UnitSpec
@@ -133,7 +133,7 @@ class AlertWatch:
 
     def _problems_of_faults(self) -> Iterator[Problem]:
         """Read from the registry, so that faults raise alerts promptly, even with `health: off`."""
-        for fault in self._controller.faults.alerting():
+        for fault in self._controller.conditions.alerting():
             yield Problem(f"{FAULTS}:{fault.id}", fault.text, failed=not fault.alert_only, final=fault.final)
 
     def _problems_of_nodes(self) -> Iterator[Problem]:

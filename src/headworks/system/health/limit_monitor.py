@@ -10,7 +10,7 @@ import asyncio
 from headworks.core.health.unit_limits import oom_faults, saturation_faults
 from headworks.host.cgroups.run_group import group_of, usage_of
 from headworks.host.clock import Clock
-from headworks.model.faults import Fault
+from headworks.model.conditions import Condition
 from headworks.model.keys import names_in
 from headworks.model.resource_limits import CgroupUsage
 from headworks.model.state import Instance, State
@@ -46,7 +46,7 @@ class LimitMonitor:
         self._idle = not services
         runs = [instance.run.id for instance in services if instance.run is not None]
         samples = await asyncio.to_thread(self._read, runs) if runs else {}
-        faults: list[Fault] = []
+        faults: list[Condition] = []
         for instance in services:
             faults += oom_faults(instance, now)
             if (run := instance.run) is not None and run.id in samples:
@@ -54,7 +54,7 @@ class LimitMonitor:
                 before = self._samples.get(run.id, CgroupUsage() if is_new else samples[run.id])
                 faults += saturation_faults(instance.name, before, samples[run.id], now - self._sampled_at)
         self._samples, self._sampled_at = samples, now
-        self._controller.faults.set("limits", faults)
+        self._controller.conditions.set("limits", faults)
         return EVERY_S if services else None
 
     def _read(self, runs: list[str]) -> dict[str, CgroupUsage]:

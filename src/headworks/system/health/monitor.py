@@ -24,8 +24,8 @@ from headworks.core.health.readings_over_time import ReadingHistory, with_readin
 from headworks.home import Layout
 from headworks.host.clock import Clock
 from headworks.host.machine.machine_reader import MachineReader
+from headworks.model.conditions import FAULTS
 from headworks.model.events import HistoryEvent
-from headworks.model.faults import FAULTS
 from headworks.model.health import HealthPart, HealthReport, HealthState, all_parts, group, with_since
 from headworks.model.readings import Machine
 from headworks.model.specs import HealthSettings, PlatformSpec
@@ -125,7 +125,7 @@ class HealthMonitor:
         spec, now, snapshot = self._spec, self._watched.clock.now(), await self.snapshot()
         store = await self._watched.store.measure()
         *machine, topics = await asyncio.get_running_loop().run_in_executor(self._thread, self._read, snapshot)
-        parts = [*machine, store, topics, *fault_groups(self._watched.controller.faults.active())]
+        parts = [*machine, store, topics, *fault_groups(self._watched.controller.conditions.active())]
         (whole,) = with_since(
             [group("", WHOLE, map(shortened, parts), "all components are healthy")], self._previous, now.wall
         )

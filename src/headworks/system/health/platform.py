@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from headworks.durations import span
-from headworks.model.faults import FAULTS, Fault
+from headworks.model.conditions import FAULTS, Condition
 from headworks.model.health import HealthPart, HealthState, group, part
 from headworks.sizes import percent, size
 from headworks.store import Store
@@ -25,7 +25,7 @@ SLOW_S = 1.0  # for one commit, on average
 CRASH_S = 60.0  # so long the end of a broker that runs again is shown
 
 
-def fault_groups(faults: Sequence[Fault]) -> list[HealthPart]:
+def fault_groups(faults: Sequence[Condition]) -> list[HealthPart]:
     """The group `faults`, which exists only while a component reports a fault."""
     parts = [
         HealthPart(fault.id, f"{FAULTS}:{fault.id}", HealthState.FAILED, fault.text, try_=fault.command)

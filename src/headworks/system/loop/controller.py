@@ -18,9 +18,9 @@ from headworks.errors import Unavailable
 from headworks.host.clock import Clock
 from headworks.host.failpoints import Failpoint
 from headworks.model.actions import Effect
+from headworks.model.conditions import ConditionRegistry
 from headworks.model.escaping import with_valid_text
 from headworks.model.events import BootSeen, Event, HistoryEvent
-from headworks.model.faults import FaultRegistry
 from headworks.model.leases import StartPermit
 from headworks.model.state import Now, State
 from headworks.system.loop.state_store import StateStore
@@ -54,7 +54,7 @@ class Controller:
         self.state = state
         self.effects: PerformsEffects  # set by `assemble.py`: it needs `report`
         self.turns = 0
-        self.faults = FaultRegistry()
+        self.conditions = ConditionRegistry()
         self.applying = asyncio.Lock()  # configurations and releases come one after the other
         self.first_turn_done = asyncio.Event()  # from then on the state reflects what boot has reported
         self.stuck = asyncio.Event()  # set while a commit fails and is tried again, as on a full disk

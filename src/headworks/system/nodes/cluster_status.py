@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from headworks.core.cluster import convergence
 from headworks.core.cluster.view import Cluster
 from headworks.model.assignments import NodeAssignment, NodeReport
+from headworks.model.conditions import Kind
 from headworks.model.placement import Node
 from headworks.system.loop.tasks import repeat
 from headworks.system.nodes.app_registry import AppRegistry, ThisNode
@@ -29,7 +30,7 @@ class ClusterStatus:
     """This node's view of the desired and the actual state of all shared apps."""
 
     def __init__(self, node: ThisNode, registry: AppRegistry) -> None:
-        self._members, self._faults, self._registry = node.members, node.controller.faults, registry
+        self._members, self._faults, self._registry = node.members, node.controller.conditions, registry
         self._shares = Mirror(node.store, SHARES, lambda _, data: decode(data, NodeAssignment))
         self._reports = Mirror(node.store, REPORTS, lambda _, data: decode(data, NodeReport))
         self.changed = asyncio.Event()
@@ -70,7 +71,7 @@ class ClusterStatus:
         began, cluster = time.thread_time(), self.cluster()
         faults = list(convergence.faults(cluster)) if cluster is not None else []
         if self._members.trouble:  # possibly stale: status reports the store instead, and the alerts stay open
-            faults = [replace(fault, alert_only=True) for fault in faults]
+            faults = [replace(fault, kind=Kind.STALE) for fault in faults]
         self._faults.set(COMPONENT, faults)
         await asyncio.sleep(IDLE_FACTOR * (time.thread_time() - began))
         return RECHECK_S if faults else None

@@ -34,7 +34,7 @@ from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.host.process_sockets import unix_connections
 from headworks.host.processes import family
-from headworks.model.faults import Fault
+from headworks.model.conditions import Condition
 from headworks.model.specs import Publish
 from headworks.model.state import Instance, State, Status
 from headworks.nodes import host_addresses, nginx
@@ -275,11 +275,11 @@ class PublishedPorts:
         faults = []
         if self._missing is not None:
             text = f"the published ports are unavailable: {self._missing.message}"
-            faults = [Fault("nginx", text, self._missing.hint or "", "hw health")]
+            faults = [Condition("nginx", text, self._missing.hint or "", "hw health")]
         elif self._ports is not None and self._failure:
             command = f"tail {shlex.quote(str(self._nginx.log))}"
-            faults = [Fault("nginx", self._failure, "fix the cause; Headworks retries automatically", command)]
-        self._node.controller.faults.set("nginx", faults)
+            faults = [Condition("nginx", self._failure, "fix the cause; Headworks retries automatically", command)]
+        self._node.controller.conditions.set("nginx", faults)
 
     # --- the process
 

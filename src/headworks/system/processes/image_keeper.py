@@ -17,7 +17,7 @@ from headworks.host.containers.pins import images_of
 from headworks.host.containers.podman import Podman
 from headworks.host.containers.support import require_machine
 from headworks.host.process_log import log
-from headworks.model.faults import Fault
+from headworks.model.conditions import Condition
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import State
 from headworks.system.loop.controller import Controller
@@ -57,16 +57,16 @@ class ImageKeeper:
     async def _turn(self) -> float | None:
         if self._active_images() or os.path.isdir(f"{self._home}/{Layout.CONTAINERS}"):
             faults = await _in_daemon_thread(self._reconcile)
-            self._controller.faults.set("images", faults)
+            self._controller.conditions.set("images", faults)
             return RETRY_S if faults else SWEEP_S
-        self._controller.faults.set("images", [])
+        self._controller.conditions.set("images", [])
         return None
 
     def _active_images(self) -> list[str]:
         spec = self._controller.state.spec
         return images_of(unit for unit in spec.units.values() if unit.here != ()) if spec else []
 
-    def _reconcile(self) -> list[Fault]:
+    def _reconcile(self) -> list[Condition]:
         from headworks.host.containers.images import ImageStore
 
         store = ImageStore(self._home)
@@ -79,14 +79,14 @@ class ImageKeeper:
                 log(f"cannot remove unused containers and images: {error}")
         return faults
 
-    def _pull(self, store: ImageStore, image: str) -> Fault | None:
+    def _pull(self, store: ImageStore, image: str) -> Condition | None:
         try:
             if store.find(image) is None:
                 require_machine()
                 store.ensure([image], log)
         except (Error, OSError, ValueError) as error:
             reason, hint = (error.message, error.hint) if isinstance(error, Error) else (str(error), "")
-            return Fault(f"image:{image}", f"a container image is missing ({reason})", hint, "hw status")
+            return Condition(f"image:{image}", f"a container image is missing ({reason})", hint, "hw status")
         return None
 
     def _sweep(self, store: ImageStore) -> None:
@@ -102,9 +102,9 @@ class ImageKeeper:
                     log(fault.text)
 
 
-async def _in_daemon_thread(work: Callable[[], list[Fault]]) -> list[Fault]:
+async def _in_daemon_thread(work: Callable[[], list[Condition]]) -> list[Condition]:
     """Unlike with `asyncio.to_thread`, a long pull does not delay the exit of the process."""
-    result = Future[list[Fault]]()
+    result = Future[list[Condition]]()
     result.set_running_or_notify_cancel()
 
     def run() -> None:

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING
 from headworks.core.releases.deployed_apps import folders_in_use, releases_of
 from headworks.home import Layout
 from headworks.host.releases.folders import AppFolder
+from headworks.model.conditions import Condition
 from headworks.model.events import ReleasesRebuilt
-from headworks.model.faults import Fault
 from headworks.model.keys import deployment_key
 from headworks.model.state import State
 from headworks.system.boot.connection import BootConnection
@@ -65,7 +65,7 @@ class ReleaseRepair:
     async def _turn(self) -> float | None:
         self._update(await asyncio.to_thread(self._inspect, self._controller.state))
         if self._repositories:
-            self._controller.faults.set("repositories", await asyncio.to_thread(self._inspect_repositories))
+            self._controller.conditions.set("repositories", await asyncio.to_thread(self._inspect_repositories))
         if not self._pending or self._jobs.running:
             return None
         if not self._jobs.can_start:
@@ -83,7 +83,7 @@ class ReleaseRepair:
         keys = {(app, release.name) for app in state.deployments for release in releases_of(state, app)}
         return {key: defect for key in sorted(keys) if (defect := find_defect(AppFolder(self._home, key[0]), key[1]))}
 
-    def _inspect_repositories(self) -> list[Fault]:
+    def _inspect_repositories(self) -> list[Condition]:
         """Only a power cut damages a repository, so an intact one is not inspected again."""
         from headworks.host.releases.repository import repository_fault
 
@@ -97,7 +97,7 @@ class ReleaseRepair:
         self._defects = defects
         self._pending = {key for key, defect in defects.items() if self._awaits_job(key, defect)}
         reported = [key for key in defects if key not in self._pending and self._is_in_use(key)]
-        self._controller.faults.set("releases", [defects[key].fault(*key) for key in reported])
+        self._controller.conditions.set("releases", [defects[key].fault(*key) for key in reported])
         for app, deployment in self._controller.state.deployments.items():
             blocked = {key[1]: reason for key in defects if key[0] == app and (reason := self._wait_reason(key))}
             if blocked != deployment.blocked:

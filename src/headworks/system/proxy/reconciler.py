@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from headworks.errors import NotFound
 from headworks.home import Layout
-from headworks.model.faults import Fault
+from headworks.model.conditions import Condition
 from headworks.model.keys import PLATFORM_KEY, names_in
 from headworks.model.proxy import PortAssigned, RunDrained, RunRoute, RunRouted
 from headworks.model.state import Run, State
@@ -53,7 +53,7 @@ class _Backend(NamedTuple):
 
 class _Observation(NamedTuple):
     selection: HostSelection
-    failure: Fault | None = None
+    failure: Condition | None = None
     router_loaded: bool = False
     edge_loaded: bool = False
     busy_ports: frozenset[int] | None = None  # with open connections; None if the router has no old workers
@@ -97,26 +97,26 @@ class ProxyReconciler:
         observed = await asyncio.to_thread(self._load, backends, claims)
         for tier in (self._edge, self._router):
             tier.process.wake.set()
-        self._controller.faults.set("proxy", _faults(observed))
+        self._controller.conditions.set("proxy", _faults(observed))
         if events := list(self._progress(backends, observed)):
             self._controller.report(*events)
         is_loading = observed.failure is None and not (observed.router_loaded and observed.edge_loaded)
         return BUSY_S if self._waiting_since or is_loading else IDLE_S
 
     async def _shut_down(self) -> float | None:
-        self._controller.faults.set("proxy", [])
+        self._controller.conditions.set("proxy", [])
         for tier in (self._edge, self._router):
             tier.binary = None
             tier.control.reset()
             await tier.process.stop()
         return IDLE_S if self._edge.control.pid() or self._router.control.pid() else None  # it may not be adopted yet
 
-    def _find_nginx(self) -> Fault | None:
+    def _find_nginx(self) -> Condition | None:
         try:
             if self._edge.binary is None or not Path(self._edge.binary.path).exists():
                 self._edge.binary = self._router.binary = nginx.http_binary(self._home)
         except NotFound as error:
-            return Fault("proxy", f"the proxy is unavailable: {error.message}", error.hint or "", "hw health")
+            return Condition("proxy", f"the proxy is unavailable: {error.message}", error.hint or "", "hw health")
         return None
 
     def _load(self, backends: list[_Backend], claims: list[Claim]) -> _Observation:
@@ -136,11 +136,11 @@ class ProxyReconciler:
                     ports[backend.unit].append(backend.route.port)
             router_loaded = self._router.load(router_servers(ports))
         except OSError as error:
-            return _Observation(selection, Fault("proxy", f"cannot write the proxy configuration: {error}"))
+            return _Observation(selection, Condition("proxy", f"cannot write the proxy configuration: {error}"))
         for control in (self._router.control, self._edge.control):
             if control.failure:
                 command = f"tail {shlex.quote(str(control.log))}"
-                failure = Fault("proxy", control.failure, "fix the cause; Headworks retries automatically", command)
+                failure = Condition("proxy", control.failure, "fix the cause; Headworks retries automatically", command)
         busy_ports = None
         if any(backend.run.is_draining for backend in backends) and self._router.has_old_workers():
             busy_ports = frozenset(tcp.peer_port for tcp in tcp_sockets() if tcp.inode)
@@ -192,10 +192,10 @@ def _assign_ports(backends: list[_Backend], claims: list[Claim]) -> Iterator[Por
         )
 
 
-def _faults(observed: _Observation) -> Iterator[Fault]:
+def _faults(observed: _Observation) -> Iterator[Condition]:
     if observed.failure is not None:
         yield observed.failure
     errors = {unit: error for (unit, _), error in observed.selection.errors.items()}
     for unit, problem in (observed.selection.warnings | errors).items():
         fix = "fix the cause or change `proxy:`; Headworks retries automatically"
-        yield Fault(f"proxy:{unit}", f"proxy of {unit}: {problem}", fix, f"hw why {unit}", (unit,))
+        yield Condition(f"proxy:{unit}", f"proxy of {unit}: {problem}", fix, f"hw why {unit}", (unit,))

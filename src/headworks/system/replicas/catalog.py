@@ -17,7 +17,7 @@ import msgspec
 from headworks.config.recipes.definitions import read_definitions, read_record, write_record
 from headworks.core.cluster.replicas import needed_accounts
 from headworks.errors import Conflict, Error, Refused, Unavailable
-from headworks.model.faults import Fault
+from headworks.model.conditions import Condition
 from headworks.model.keys import PLATFORM_KEY, names_in
 from headworks.model.limits import NAME
 from headworks.model.provisions import Client
@@ -165,8 +165,8 @@ class ReplicaCatalog:
                 self._use(definition)
             self._is_loaded = True
         except Error as error:
-            faults.append(Fault("replicated", error.message, error.hint, "hw service ls"))
-        self.context.controller.faults.set("replicated", faults)
+            faults.append(Condition("replicated", error.message, error.hint, "hw service ls"))
+        self.context.controller.conditions.set("replicated", faults)
 
     def _use(self, definition: Definition) -> None:
         from headworks.system.replicas.member import LocalMember

@@ -32,8 +32,8 @@ from headworks.host.data_directories import credentials
 from headworks.host.process_exit import wait_for_exit
 from headworks.host.service_data import check_programs
 from headworks.model import bindings
+from headworks.model.conditions import Condition
 from headworks.model.events import ReplicaChanged
-from headworks.model.faults import Fault
 from headworks.model.provisions import Client
 from headworks.model.replication import Definition, MemberReport, MemberState, ReplicaMember, ServiceHealth, Stamp
 from headworks.model.specs import UnitSpec
@@ -134,13 +134,13 @@ class LocalMember:
             run, started_at = self._run, time.monotonic()
             is_synced = bool(run) and await self._is_synced(run)
             self._synced_run, duration_s = run if is_synced else "", time.monotonic() - started_at
-        fault = Fault(
+        fault = Condition(
             f"replicated:{self._name}:sync",
             f"the member of {self._name} is not in sync with its peers",
             command=f"hw logs {self._name}@{self._catalog.node}",
             affects=(self._definition.unit,),
         )
-        self._context.controller.faults.set(fault.id, [fault] if run and not is_synced else [])
+        self._context.controller.conditions.set(fault.id, [fault] if run and not is_synced else [])
         if not is_synced:
             return max(RETRY_S, duration_s) if run else None
         self._stuck_since = None
@@ -210,8 +210,8 @@ class LocalMember:
         except (Error, OSError) as error:
             is_settled, self._error = False, str(error) or "the change was not committed in time"
         text = f"{self._name} is not up to date: {self._error or self._waiting}"
-        fault = Fault(f"replicated:{self._name}", text, command="hw service ls", affects=(definition.unit,))
-        self._context.controller.faults.set(fault.id, [fault] if self._error or self._waiting else [])
+        fault = Condition(f"replicated:{self._name}", text, command="hw service ls", affects=(definition.unit,))
+        self._context.controller.conditions.set(fault.id, [fault] if self._error or self._waiting else [])
         return None if is_settled else FAILED_S if self._error else RETRY_S * random.uniform(0.5, 1.5)
 
     async def _reconcile(self, definition: Definition) -> bool:

@@ -23,8 +23,8 @@ from headworks.host.boot_process import renew_code, start_system_with
 from headworks.host.platform_versions import last_line
 from headworks.host.process_log import log
 from headworks.host.releases.folders import AppFolder, remove_old
+from headworks.model.conditions import Condition
 from headworks.model.events import HistoryEvent
-from headworks.model.faults import Fault
 from headworks.model.home_format import FORMAT
 from headworks.model.releases import OF_PLATFORM
 from headworks.system.boot.connection import BootConnection
@@ -69,8 +69,8 @@ class OwnVersion:
         with suppress(OSError, ValueError):
             await asyncio.to_thread(platform_versions.record_fallback, self._home, self.number)
         if problem := await asyncio.to_thread(platform_versions.broken_version, self._home):
-            fault = Fault("version", problem, platform_versions.REINSTALL, final=True)
-            controller.faults.set("version", [fault])
+            fault = Condition("version", problem, platform_versions.REINSTALL, final=True)
+            controller.conditions.set("version", [fault])
         await asyncio.to_thread(self._report_versions, controller)
         await asyncio.sleep(self._own.healthy_for_s)
         controller.die("before_proof")

@@ -16,7 +16,7 @@ import msgspec
 from headworks import files
 from headworks.errors import Unavailable
 from headworks.home import Layout
-from headworks.model.faults import Fault, FaultRegistry
+from headworks.model.conditions import Condition, ConditionRegistry, Kind
 from headworks.names import short
 
 INCIDENTS_MAX = 10  # per stage; older ones remain only in its log
@@ -33,7 +33,7 @@ class StageIncident(msgspec.Struct, frozen=True):
 class StageIncidents:
     """The unacknowledged incidents of this node, by the full name of the stage."""
 
-    def __init__(self, home: Path, faults: FaultRegistry) -> None:
+    def __init__(self, home: Path, faults: ConditionRegistry) -> None:
         self._path, self._faults = home / Layout.STAGE_INCIDENTS, faults
         self._by_stage: dict[str, list[StageIncident]] = {}
         self._lock = asyncio.Lock()
@@ -74,13 +74,14 @@ class StageIncidents:
         self._faults.set("stages", (_fault(stage, incident) for stage in by_stage for incident in by_stage[stage]))
 
 
-def _fault(stage: str, incident: StageIncident) -> Fault:
+def _fault(stage: str, incident: StageIncident) -> Condition:
     name, when = short(stage), time.strftime("%Y-%m-%d %H:%M", time.localtime(incident.at))
-    return Fault(
+    return Condition(
         f"stage:{stage}:{zlib.crc32(incident.key.encode()):08x}",
         f"stage {name} at {when}: {incident.text}",
         fix=f"check the data, then run `hw stage acknowledge {name}` on the stage's node",
         command=f"hw logs {name}",
         affects=(stage,),
         final=True,
+        kind=Kind.INCIDENT,
     )

@@ -99,7 +99,7 @@ class UnitData:
         self.controller, self.clock = controller, clock
         self.tokens = Tokens(token)
         self.reporter = Reporter(home)
-        self.incidents = StageIncidents(home, controller.faults)
+        self.incidents = StageIncidents(home, controller.conditions)
         self.pushes = Pushes(store)
         self.tables = SharedTables(home / Layout.SHARED_DATA)
         self.values: Embedded
