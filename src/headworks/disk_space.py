@@ -1,0 +1,42 @@
+"""Disk space thresholds: the size of the reserve, and the free space below which a disk is about to fill.
+
+The broker and the system process share these numbers, so that consumed records are trimmed before the reserve is
+needed. Free space never includes the reserve, which is allocated (`system/cleanup/disk_reserve.py`).
+"""
+
+from __future__ import annotations
+
+import os
+from typing import NamedTuple
+
+MIB = 1 << 20
+RESERVE_SHARE, RESERVE_BYTES_MAX = 1 / 12, 16 * MIB  # the store needs no more on a larger disk
+LOW_SHARE, LOW_BYTES_MIN, LOW_BYTES_MAX = 0.05, 4 * MIB, 1024 * MIB
+
+
+class DiskSpace(NamedTuple):
+    """The size of a file system, and the space that an unprivileged process can still use."""
+
+    total_bytes: int
+    free_bytes: int
+
+    @property
+    def reserve_bytes(self) -> int:
+        """The size of the reserve: 2 MiB of a 24 MiB disk, and 16 MiB from 192 MiB on."""
+        return min(int(self.total_bytes * RESERVE_SHARE), RESERVE_BYTES_MAX)
+
+    @property
+    def low_bytes(self) -> int:
+        """The free space below which the disk is about to fill: 5%, but between 4 MiB and 1 GiB."""
+        return min(max(int(self.total_bytes * LOW_SHARE), LOW_BYTES_MIN), LOW_BYTES_MAX, self.total_bytes // 4)
+
+    @property
+    def is_low(self) -> bool:
+        """Whether the disk is about to fill. Never true for a file system that reports no size."""
+        return self.free_bytes < self.low_bytes
+
+
+def disk_space(path: str | os.PathLike[str]) -> DiskSpace:
+    """Measure the file system that holds a path. Raises OSError."""
+    status = os.statvfs(path)
+    return DiskSpace(status.f_blocks * status.f_frsize, status.f_bavail * status.f_frsize)
