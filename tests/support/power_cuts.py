@@ -15,6 +15,8 @@ there must be started with `hw` or `run`, so that they die with the machine.
 
 A cut drops the page cache; it does not tear or reorder writes. A sync() by any program of the host can make a test pass
 by luck, but never fail. `power_cuts_init.py` is the machine's PID 1.
+
+With `machine(fake_clock=True)`, the machine also has its own clocks: `box.clock`, described in `fake_clock.py`.
 """
 
 from __future__ import annotations
@@ -33,6 +35,7 @@ import pytest
 
 from support import power_cuts_init
 from support.cli import COMMAND_S, HW, Done, Site
+from support.fake_clock import FakeClock
 from support.platform import print_logs
 from support.ports import own_folder
 from support.waiting import TIMEOUT_S, wait_for
@@ -46,17 +49,34 @@ class Machine(Site):
 
     def __init__(self, root: Path) -> None:
         super().__init__(root)
+        self._clock: FakeClock | None = None
         self.image, self.disk = root / "disk.img", root / DISK
         self.home = self.disk / "home"
         self.disk.parent.mkdir()
         self._unshare: subprocess.Popen[str] | None = None
         self._init_pid = 0
 
+    @property
+    def clock(self) -> FakeClock:
+        assert self._clock is not None, "use machine(fake_clock=True)"
+        return self._clock
+
+    @property
+    def is_on(self) -> bool:
+        return self._unshare is not None
+
+    def install_clock(self) -> None:
+        """Give the machine its own clocks, from the next boot."""
+        self._clock = FakeClock(self.root / "clock")
+
     def power_on(self) -> None:
         """Mount the disk under a new boot ID. Nothing starts by itself."""
         assert self._unshare is None, "the power is already on"
         wait_for(lambda: not subprocess.check_output(["losetup", "-j", self.image]), "the loop device to be released")
         command = [*UNSHARE, sys.executable, "-IS", power_cuts_init.__file__, str(self.image), str(self.disk)]
+        if self._clock is not None:
+            self._clock.boot()
+            command.append(str(self._clock.etc))
         self._unshare = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         assert self._unshare.stdout is not None
         assert self._unshare.stdout.readline() == "ready\n", "the machine did not start; see stderr"
@@ -124,13 +144,15 @@ class Machine(Site):
 
 
 @contextmanager
-def machine(size_mb: int = 4000) -> Iterator[Machine]:
+def machine(size_mb: int = 4000, *, fake_clock: bool = False) -> Iterator[Machine]:
     """A running machine with an empty disk. Skips the test where namespaces or loop devices are unavailable."""
     root = own_folder(f"{DISK}/home")
     root.chmod(0o755)  # for units and builds of other users
     box = Machine(root)
     try:
         _format(box, size_mb)
+        if fake_clock:
+            box.install_clock()
         box.power_on()
         yield box
     except Exception:

@@ -33,8 +33,8 @@ def open_own_disk(image: Path, mount_point: Path) -> int:
     return descriptor
 
 
-def main(image: Path, disk: Path) -> None:
-    """One life of the machine."""
+def main(image: Path, disk: Path, etc: Path | None = None) -> None:
+    """One life of the machine. The files in `etc` appear in its /etc, which is then read-only."""
     if os.getpid() != 1:
         sys.exit("not in a PID namespace of its own")
     subprocess.run(["mount", "-o", MOUNT_OPTIONS, image, disk.parent], check=True)
@@ -47,6 +47,8 @@ def main(image: Path, disk: Path) -> None:
     boot_id = image.with_name("boot_id")
     boot_id.write_text(f"{uuid.uuid4()}\n")
     subprocess.run(["mount", "--bind", boot_id, "/proc/sys/kernel/random/boot_id"], check=True)
+    if etc is not None:
+        subprocess.run(["mount", "-t", "overlay", "-o", f"ro,lowerdir={etc}:/etc", "hw-test", "/etc"], check=True)
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # reaps orphans
     print("ready", flush=True)
 
@@ -61,4 +63,4 @@ def main(image: Path, disk: Path) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), Path(sys.argv[2]))
+    main(*map(Path, sys.argv[1:]))

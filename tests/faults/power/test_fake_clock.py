@@ -1,0 +1,71 @@
+"""The fake clocks of a test machine reach its programs, file times and sleeping threads, and nothing outside it."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from support.fake_clock import DAY, HOUR, YEAR
+from support.power_cuts import Machine, machine
+from support.waiting import TIMEOUT_S, wait_for
+
+SLEEPERS = """
+import asyncio, select, threading, time
+from headworks.host.clock import ClockWatch
+
+async def main():
+    stepped = asyncio.Event()
+    ClockWatch(stepped.set)
+    waits = (time.sleep, 3600), (threading.Event().wait, 3600), (select.poll().poll, 3600_000)
+    sleeping = asyncio.gather(asyncio.sleep(3600), *(asyncio.to_thread(*wait) for wait in waits))
+    await asyncio.sleep(0.5)
+    open("asleep", "w").close()
+    await stepped.wait()
+    assert not sleeping.done()
+    open("stepped", "w").close()
+    await sleeping
+
+asyncio.run(main())
+"""
+
+
+@pytest.fixture
+def box() -> Iterator[Machine]:
+    with machine(64, fake_clock=True) as started:
+        yield started
+
+
+def offset_s(box: Machine, expression: str) -> float:
+    """The difference between a time on the machine and the real time."""
+    return float(box.run(sys.executable, "-Sc", f"import os, time; print({expression})").good().out) - time.time()
+
+
+def test_steps_and_passing_time(box: Machine) -> None:
+    monotonic = f"time.monotonic() + {time.time() - time.monotonic()}"
+    box.clock.step(2 * YEAR)
+    box.run("touch", "ahead").good()
+    box.clock.advance(8 * DAY)
+    assert offset_s(box, "time.time()") == pytest.approx(2 * YEAR + 8 * DAY, abs=HOUR)
+    assert offset_s(box, monotonic) == pytest.approx(8 * DAY, abs=HOUR)
+    box.cut()
+    box.clock.set(0)
+    box.power_on()
+    assert box.run("date", "-u", "+%F").good().out == "1970-01-01\n"
+    assert offset_s(box, monotonic) == pytest.approx(0, abs=HOUR)
+    assert offset_s(box, "os.stat('ahead').st_mtime") == pytest.approx(2 * YEAR, abs=HOUR)
+    assert not Path("/etc/fake-clock").exists()
+
+
+def test_a_step_is_announced_and_passing_time_ends_waits(box: Machine) -> None:
+    with ThreadPoolExecutor() as pool:
+        program = pool.submit(box.run, sys.executable, "-c", SLEEPERS, timeout_s=TIMEOUT_S)
+        wait_for((box.folder / "asleep").exists)
+        box.clock.step(DAY)
+        wait_for((box.folder / "stepped").exists)
+        box.clock.advance(DAY)
+        program.result().good()
