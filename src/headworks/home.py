@@ -78,6 +78,7 @@ class Layout:
     STAGE_INCIDENTS = "runtime/system/stage-incidents.json"  # losses of stages that are not acknowledged yet
     STAGE_HISTORY = "runtime/system/stages.json"  # the epochs by which stages recognize this home
     SYSTEM_CLOCK = "runtime/system/clock"  # the clock that all durations are measured on
+    TIMELINE = "runtime/system/timeline"  # steps of the wall clock and boots, for the true age of timestamps
     RESTORED_START = "runtime/system/restored"  # in a restored home: the platform start in which the backup was made
     SYSTEM_SOCKET = "runtime/system/sock"  # the API, for the user of the platform
     CHANNEL_SOCKET = "runtime/channel/sock"  # the API for units that run as other users; it takes tokens only

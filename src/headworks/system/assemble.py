@@ -63,6 +63,7 @@ from headworks.system.triggers.changed_files import FileWatcher
 from headworks.system.triggers.input_watcher import InputWatcher
 from headworks.system.triggers.store_changes import StoreWatcher
 from headworks.system.unit_data.unit_data import UnitData
+from headworks.timeline import timeline_of
 
 
 async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
@@ -80,6 +81,7 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
     state_store = StateStore(store, history)
     entries = await store_repair.load(state_store, store, home, lost)
     clock = clock_of(home, entries)
+    timeline_of(home).record(starting=True)
 
     installation = installation_of(home)
     controller = Controller(clock, state_store, with_derived(entries), failpoint(folder))
@@ -207,6 +209,7 @@ def follow_releases(context: SystemContext) -> list[Coroutine[Any, Any, None]]:
 def clock_set(context: SystemContext) -> None:
     """Schedules read the wall clock again; durations are not affected."""
     context.clock.keep(Path(context.home))
+    timeline_of(context.home).record()
     context.controller.report(ClockSet(context.clock.jumped_s()))
 
 
