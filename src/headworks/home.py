@@ -79,6 +79,7 @@ class Layout:
     STAGE_HISTORY = "runtime/system/stages.json"  # the epochs by which stages recognize this home
     SYSTEM_CLOCK = "runtime/system/clock"  # the clock that all durations are measured on
     TIMELINE = "runtime/system/timeline"  # steps of the wall clock and boots, for the true age of timestamps
+    TIMELINE_SYNCED = "runtime/system/timeline.synced"  # a durable copy from the last step or boot
     RESTORED_START = "runtime/system/restored"  # in a restored home: the platform start in which the backup was made
     SYSTEM_SOCKET = "runtime/system/sock"  # the API, for the user of the platform
     CHANNEL_SOCKET = "runtime/channel/sock"  # the API for units that run as other users; it takes tokens only

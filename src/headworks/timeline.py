@@ -229,9 +229,9 @@ class Timeline:
     """The ledger of one home, as this process sees it. Thread-safe."""
 
     def __init__(self, home: str | os.PathLike[str]) -> None:
-        self._path = Path(home, Layout.TIMELINE)
+        self._path, self._synced_path = Path(home, Layout.TIMELINE), Path(home, Layout.TIMELINE_SYNCED)
         self._lock = threading.Lock()
-        self._content = b""
+        self._content: bytes | None = None
         self._last: Moment | None = None
 
     def now(self) -> Moment:
@@ -247,17 +247,26 @@ class Timeline:
                 now = self._last = replace(now, watched_since=now.elapsed)
             content = msgspec.json.encode(now)
             with suppress(OSError):  # a full disk: readers notice steps themselves, and the next record catches up
-                # Without the ledger, the next boot would trust any clock. Only routine updates may be lost.
-                files.replace(self._path, content, durable=_history(content) != _history(self._content))
+                if _history(content) != _history(self._content or b""):  # routine updates are not worth a sync
+                    files.replace(self._synced_path, content, durable=True)
+                files.replace(self._path, content, durable=False)
                 self._content = content
             return now
 
     def _advance(self) -> Moment:
-        with suppress(OSError):
-            if (content := self._path.read_bytes()) != self._content:
-                self._content, self._last = content, _decode(content) or self._last
+        if (content := _read(self._path)) != self._content:
+            # A power cut can leave the routine copy empty or outdated.
+            ledgers = filter(None, (_decode(content), _decode(_read(self._synced_path))))
+            self._content, self._last = content, max(ledgers, key=lambda ledger: ledger.elapsed, default=self._last)
         self._last = advance(self._last, sample_clocks())
         return self._last
+
+
+def _read(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError:
+        return b""
 
 
 def _decode(content: bytes) -> Moment | None:
@@ -276,6 +285,11 @@ def _history(content: bytes) -> object:
 def timeline_of(home: str | os.PathLike[str]) -> Timeline:
     """The timeline that all components of this process share."""
     return _shared(os.fspath(home))
+
+
+def timeline_above(path: Path) -> Timeline:
+    """The timeline of the home that contains a path."""
+    return timeline_of(next((home for home in path.parents if (home / Layout.SYSTEM_FOLDER).is_dir()), path))
 
 
 _shared = lru_cache(maxsize=16)(Timeline)

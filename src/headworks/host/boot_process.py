@@ -28,6 +28,7 @@ from headworks import errors, files
 from headworks.home import Layout
 from headworks.host.boot_client_blocking import ask
 from headworks.host.processes import all_pids, arguments, is_running, running_pid, stat
+from headworks.timeline import timeline_above
 
 PRESERVED_ENVIRONMENT = ("PATH", "HOME", "USER", "LANG", "LC_ALL", "TZ", "TMPDIR")
 START_S = 90.0  # for a busy disk; a boot that cannot start is noticed much earlier
@@ -147,9 +148,10 @@ def _copy_package(link: Path) -> None:
             shutil.rmtree(link)
         files.link(link, copy.name, shared=True)
         files.sync(modules)
+    now = timeline_above(modules).now()
     for old in modules.iterdir():
         with suppress(FileNotFoundError):  # another command may have renamed its new copy meanwhile
-            if old.name not in (link.name, copy.name) and time.time() - old.lstat().st_mtime > OLD_COPY_S:
+            if old.name not in (link.name, copy.name) and now.age_s(old.lstat().st_mtime) > OLD_COPY_S:
                 shutil.rmtree(old, ignore_errors=True)
 
 

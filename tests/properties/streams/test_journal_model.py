@@ -68,7 +68,7 @@ class JournalAgainstList(RuleBasedStateMachine):
 
     @rule()
     def retain(self) -> None:
-        self.journal.retain(0)
+        self.journal.retain()
         assert self.journal.statistics()["size_bytes"] <= 9000
 
     @rule(timestamp_ms=st.integers(0, 2**43))

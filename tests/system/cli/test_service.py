@@ -91,7 +91,7 @@ def test_the_unit_file_says_this_and_nothing_that_children_would_inherit() -> No
 def test_units_end_before_the_databases_of_the_machine() -> None:
     with site() as here:
         after = unit_lines(here)["After"].split()
-    assert {"network-online.target", "postgresql.service"} <= set(after)
+    assert {"network-online.target", "time-sync.target", "postgresql.service"} <= set(after)
 
 
 def test_children_outlive_boot_and_an_ordered_end_is_respected() -> None:

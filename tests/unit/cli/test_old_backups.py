@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from headworks.operations.backup.old_backups import mark_incomplete, mark_of, new_name, remove_old
+from headworks.timeline import Moment, Sample, advance
 
 DAY = 86400.0
 NOW = 1_800_000_000.0
@@ -27,34 +28,60 @@ def left(tmp_path: Path, made: list[Path]) -> list[int]:
 def test_by_count(tmp_path: Path) -> None:
     made = folder_with(tmp_path, 6)
     mark_of(made[4]).touch()
-    assert list(remove_old(tmp_path, "plant", 2, None, NOW)) == [made[2], made[3], made[5]]
+    assert list(remove_old(tmp_path / new_name("plant", NOW), "plant", 2, None, Moment.at(NOW))) == [
+        made[2],
+        made[3],
+        made[5],
+    ]
     assert left(tmp_path, made) == [0, 1, 4], "the marked one stays"
     assert (tmp_path / "plant-2-2020-01-01T000000Z.tar.gz").exists(), "it belongs to another platform"
 
 
 def test_by_age_and_the_newest_always_stays(tmp_path: Path) -> None:
     made = folder_with(tmp_path, 6)
-    list(remove_old(tmp_path, "plant", None, 2.5 * DAY, NOW))
+    list(remove_old(tmp_path / new_name("plant", NOW), "plant", None, 2.5 * DAY, Moment.at(NOW)))
     assert left(tmp_path, made) == [0, 1, 2]
-    list(remove_old(tmp_path, "plant", None, 1.0, NOW + 100 * DAY))
+    list(remove_old(tmp_path / new_name("plant", NOW), "plant", None, 1.0, Moment.at(NOW + 100 * DAY)))
     assert left(tmp_path, made) == [0]
 
 
 def test_each_rule_keeps_what_the_other_would_remove(tmp_path: Path) -> None:
     made = folder_with(tmp_path, 6)
-    list(remove_old(tmp_path, "plant", 4, 1.5 * DAY, NOW))
+    list(remove_old(tmp_path / new_name("plant", NOW), "plant", 4, 1.5 * DAY, Moment.at(NOW)))
     assert left(tmp_path, made) == [0, 1, 2, 3]
 
 
 def test_without_a_rule_nothing_goes(tmp_path: Path) -> None:
     made = folder_with(tmp_path, 3)
-    assert list(remove_old(tmp_path, "plant", None, None, NOW)) == [] and left(tmp_path, made) == [0, 1, 2]
+    assert list(remove_old(tmp_path / new_name("plant", NOW), "plant", None, None, Moment.at(NOW))) == [] and left(
+        tmp_path, made
+    ) == [0, 1, 2]
 
 
 def test_the_last_complete_backup_outlives_incomplete_ones(tmp_path: Path) -> None:
     backups = folder_with(tmp_path, 6)
     for backup in backups[:4]:
         mark_incomplete(backup)
-    list(remove_old(tmp_path, "plant", 2, DAY, NOW))
+    list(remove_old(tmp_path / new_name("plant", NOW), "plant", 2, DAY, Moment.at(NOW)))
     assert left(tmp_path, backups) == [0, 1, 4]
     assert len(list(tmp_path.glob("*.incomplete"))) == 2
+
+
+def test_the_new_backup_stays_when_the_clock_is_behind(tmp_path: Path) -> None:
+    made = folder_with(tmp_path, 3)
+    new = tmp_path / new_name("plant", 60.0)
+    new.touch()
+    assert list(remove_old(new, "plant", 3, None, _after_step(60.0))) == [made[2]]
+    assert list(remove_old(new, "plant", 1, None, Moment.at(60.0))) == made[:2]
+    assert new.exists()
+
+
+def test_a_clock_that_is_ahead_ages_no_backup(tmp_path: Path) -> None:
+    made = folder_with(tmp_path, 6)
+    new = tmp_path / new_name("plant", NOW + 700 * DAY)
+    new.touch()
+    assert list(remove_old(new, "plant", None, 4.5 * DAY, _after_step(NOW + 700 * DAY))) == [made[5]]
+
+
+def _after_step(wall: float) -> Moment:
+    return advance(advance(None, Sample("boot", 0.0, NOW)), Sample("boot", 0.0, wall))

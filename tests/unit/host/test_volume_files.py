@@ -13,6 +13,7 @@ from headworks.host.volumes.allocations import Allocator
 from headworks.host.volumes.contents import expire_files
 from headworks.host.volumes.local import LocalVolume
 from headworks.model.volumes import VolumeSpec
+from headworks.timeline import Moment
 
 
 @pytest.fixture
@@ -42,10 +43,10 @@ def test_expiry_keeps_new_open_and_linked_files(volume: LocalVolume, tmp_path: P
         path.touch()
     (volume.path / "link").symlink_to(outside.parent)
     os.utime(nested, (0, 0))
-    expire_files(volume.path, time.time() - 3600)
+    expire_files(volume.path, 3600, lambda: Moment.at(time.time()))
     assert nested.exists()
     with (volume.path / "file").open():
-        expire_files(volume.path, time.time() + 3600)
+        expire_files(volume.path, 3600, lambda: Moment.at(time.time() + 7200))
     assert sorted(os.listdir(volume.path)) == ["day", "file", "link"]
     assert outside.exists() and not nested.exists()
 

@@ -14,6 +14,7 @@ from headworks.streams.log.reader import Reader
 from headworks.streams.log.record_batch import Record, pack, seal
 from headworks.streams.log.recovery.recovery_point import decode_point
 from headworks.streams.log.segment import base_offsets, path_of, size_of
+from headworks.timeline import Moment
 
 SMALL = Keep(segment_bytes_max=20_000)
 
@@ -101,13 +102,13 @@ def test_retention_needs_no_time_index(tmp_path: Path) -> None:
     filled(tmp_path)
     with Journal.open(tmp_path, Keep(segment_bytes_max=20_000, bytes_max=50_000)) as journal:
         min(tmp_path.glob("*.timeindex")).unlink()
-        assert journal.retain(0) > 0
+        assert journal.retain() > 0
 
 
 def test_retention_by_size_removes_the_oldest_first(tmp_path: Path) -> None:
     filled(tmp_path)
     with Journal.open(tmp_path, Keep(segment_bytes_max=20_000, bytes_max=50_000)) as journal:
-        assert journal.retain(0) > 0
+        assert journal.retain() > 0
         assert journal.statistics()["size_bytes"] <= 50_000
         assert keys(read_all(journal, journal.first_offset)) == list(range(journal.first_offset, 1000))
         with pytest.raises(NotFound) as gone:
@@ -118,9 +119,9 @@ def test_retention_by_size_removes_the_oldest_first(tmp_path: Path) -> None:
 def test_retention_by_time_keeps_the_newest_segment(tmp_path: Path) -> None:
     filled(tmp_path)
     with Journal.open(tmp_path, Keep(segment_bytes_max=20_000, ms_max=100)) as journal:
-        assert journal.retain(1500) > 0
+        assert journal.retain(Moment.at(1.5)) > 0
         assert journal.find(1400) <= 400 < journal.next_offset
-        journal.retain(10**12)
+        journal.retain(Moment.at(1e9))
         assert len(base_offsets(tmp_path)) == 1
         assert journal.append(numbered(1000, 1)) == 1000
 

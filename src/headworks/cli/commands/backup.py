@@ -60,6 +60,7 @@ def backup(cli: CliContext, /, file: str, keep: int | None, keep_for: str | None
     """
     from headworks.operations.backup.old_backups import new_name, remove_old
     from headworks.operations.backup.writing import back_up
+    from headworks.timeline import timeline_of
 
     home, now, keep_s = cli.home, time.time(), _keep_s(keep_for)
     if not (home / Layout.RUNTIME).is_dir():
@@ -75,7 +76,7 @@ def backup(cli: CliContext, /, file: str, keep: int | None, keep_for: str | None
             )
         raise Refused(f"cannot back up into {file}: the directory does not exist", hint="create it, or mount its disk")
     answer = back_up(home.absolute(), target.absolute(), **options)
-    removed = [str(path) for path in remove_old(target.absolute().parent, platform, keep, keep_s, now)]
+    removed = [str(path) for path in remove_old(target.absolute(), platform, keep, keep_s, timeline_of(home).now())]
     cli.show({**answer, "removed": removed}, backup_lines, lambda shown: [shown["file"]])
     _print_gaps(cli, answer)
     if not answer["complete"]:

@@ -13,6 +13,7 @@ them.
 * `Slice=`, with `User=`: shared with the service that holds the cgroups of runs (`host/cgroups/delegation.py`).
 * `After=` with databases: at a shutdown of the machine units write their last records before these end. systemd ignores
 names that it does not have.
+* `After=time-sync.target` without `Wants=`: it waits for NTP only on machines that are set up to wait at boot.
 * No sandboxing: every line of it would be inherited by all children.
 """
 
@@ -132,7 +133,9 @@ def unit_name(platform: str) -> str:
 def unit_file(platform: str, argv: list[str], *, root: bool, user: str = "", home: Path | None = None) -> str:
     """The whole text. `user`: who it runs as, if that is not the user of the manager. Pure."""
     program = " ".join(quoted(word) for word in argv)
-    after = " ".join(["network-online.target", *(f"{name}.service" for name in DATABASES)])
+    after = " ".join(
+        ["network-online.target", "time-set.target", "time-sync.target", *(f"{name}.service" for name in DATABASES)]
+    )
     order = f"After={after}\nWants=network-online.target\n" if root else ""
     identity = f"User={user}\n" if user else ""
     if user and home is not None:

@@ -12,7 +12,6 @@ import io
 import os
 import shutil
 import tarfile
-import time
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -25,6 +24,7 @@ from headworks.home import Layout
 from headworks.host.containers.pins import read_pins, release_images, write_pins
 from headworks.host.containers.podman import Podman, run_tool, tool_environment
 from headworks.model.containers import ImageReference
+from headworks.timeline import timeline_of
 
 AUTH_SECRET = "registry-auth"
 PULL_TIMEOUT_S = 3600.0
@@ -97,9 +97,10 @@ class ImageStore:
     def prune(self, used: Collection[str], retention_s: float = RETENTION_S) -> None:
         """Remove the images and pins that neither `used`, a release nor a container needs."""
         with self._locked():
+            now = timeline_of(self._home).now()
             needed = set(map(self._record, {*used, *release_images(self._home)}))
             for record in self._records.glob("*.json"):
-                if record not in needed and time.time() - record.stat().st_mtime >= retention_s:
+                if record not in needed and now.age_s(record.stat().st_mtime) >= retention_s:
                     files.remove_durably(record)
             pins = read_pins(self._pins)
             write_pins(self._pins, {tag: pinned for tag, pinned in pins.items() if tag in used or self.find(pinned)})

@@ -349,7 +349,7 @@ class Drain:
             if (self.folder / "log").exists():
                 journal = self._open()
                 journal.keep = self._keep()
-                journal.retain(round(now * 1000))
+                journal.retain()
 
     def close(self) -> None:
         """Close the journal's files; the next step opens them again."""

@@ -25,7 +25,6 @@ from __future__ import annotations
 import fcntl
 import os
 import shutil
-import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from itertools import count
@@ -34,6 +33,7 @@ from pathlib import Path
 from headworks import files
 from headworks.errors import Refused
 from headworks.home import apps_folder
+from headworks.timeline import timeline_above
 
 ARCHIVE_ENDINGS = (".tar.gz", ".tgz", ".tar", ".zip")
 CHECKSUM, SIGNATURE, RESULT = ".sha256", ".sig", ".result"  # endings of the files beside an archive
@@ -236,7 +236,7 @@ def remove_orphans(app: AppFolder, directory: Path, suffixes: Sequence[str]) -> 
     for path in directory.glob("*"):
         is_temporary = path.name.startswith(".") or path.name.endswith(".new")
         with suppress(FileNotFoundError):
-            if is_temporary and time.time() - path.stat().st_mtime < TEMPORARY_AGE_S:
+            if is_temporary and timeline_above(directory).now().age_s(path.stat().st_mtime) < TEMPORARY_AGE_S:
                 continue
             if not any(app.has(path.name.removesuffix(suffix)) for suffix in suffixes):
                 path.unlink()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -12,6 +12,7 @@ from pathlib import Path
 from headworks.host.data_directories import LOST_AND_FOUND
 from headworks.host.disk_usage import BLOCK_BYTES
 from headworks.host.processes import all_pids
+from headworks.timeline import Moment
 
 
 def content_bytes(root: Path) -> int:
@@ -19,15 +20,20 @@ def content_bytes(root: Path) -> int:
     return sum(status.st_blocks for _, _, status in _files(root, [])) * BLOCK_BYTES
 
 
-def expire_files(root: Path, before: float) -> None:
-    """Delete closed files that last changed before a time. Raises the first OSError after trying all files.
+def expire_files(root: Path, keep_s: float, clock: Callable[[], Moment]) -> None:
+    """Delete closed files that have not changed for `keep_s`. Raises the first OSError after trying all files.
 
     The ctime counts too: a file that was just copied or restored with an old mtime is not old.
     """
     errors: list[OSError] = []
-    open_inodes = cache(_open_inodes)
+    open_inodes, started = cache(_open_inodes), clock()
+
+    def has_expired(status: os.stat_result, now: Moment) -> bool:
+        return min(now.age_s(status.st_mtime), now.age_s(status.st_ctime)) > keep_s
+
     for directory, name, status in _files(root, errors):
-        if not stat.S_ISREG(status.st_mode) or max(status.st_mtime, status.st_ctime) >= before:
+        # The clock may be stepped back during the sweep.
+        if not (stat.S_ISREG(status.st_mode) and has_expired(status, started) and has_expired(status, clock())):
             continue
         try:
             is_open = (status.st_dev, status.st_ino) in open_inodes()

@@ -1,8 +1,9 @@
 """Old backups: `hw backup DIRECTORY --keep 7 --keep-for 30d` names the new file itself, and removes older ones.
 
 Only files with names that this module gives are removed, and none with a mark (`FILE.keep`, from `hw keep backup`). A
-backup stays if one of the two rules keeps it. The newest backup always stays, and so does the newest complete one:
-incomplete backups have a marker `FILE.incomplete`.
+backup stays if one of the two rules keeps it. The new backup always stays, and so does the newest complete one:
+incomplete backups have a marker `FILE.incomplete`. Ages and order follow the home's timeline, because the clock may
+have been wrong when a name was chosen.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from headworks import files
+from headworks.timeline import Moment
 
 ENDING, MARK = ".tar.gz", ".keep"
 _TIME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z", re.ASCII)
@@ -59,14 +61,14 @@ def _seconds(at: str) -> int:
         return 0
 
 
-def remove_old(folder: Path, platform: str, count: int | None, keep_s: float | None, now: float) -> Iterator[Path]:
-    """Remove what neither the number of backups nor their age keeps. Yields the names."""
+def remove_old(new: Path, platform: str, count: int | None, keep_s: float | None, now: Moment) -> Iterator[Path]:
+    """Remove the backups beside `new` that neither their number nor their age keeps. Yields the names."""
     if count is None and keep_s is None:
         return
-    backups = backups_in(folder, platform)
+    backups = sorted(backups_in(new.parent, platform), key=lambda backup: (backup[1] != new, now.age_s(backup[0])))
     last_complete = next((path for _, path in backups if not _incomplete_marker(path).exists()), None)
     for place, (at, path) in enumerate(backups):
-        is_kept = place < max(1, count or 0) or (keep_s is not None and now - at <= keep_s)
+        is_kept = place < max(1, count or 0) or (keep_s is not None and now.age_s(at) <= keep_s)
         if not is_kept and path != last_complete and not mark_of(path).exists():
             path.unlink(missing_ok=True)
             files.remove(_incomplete_marker(path))

@@ -14,7 +14,7 @@ tells what was removed. Damage does not prevent opening a journal, or reading pa
 
 `segment.py` writes the format, here as for the broker's `partition.py`. Unlike a partition, a journal has no producers
 and no syncing threads. Calls block on the disk: an asyncio program makes them in a thread. Other processes read the
-folder through `reader.py`. There is no clock here: `retain` gets the time as an argument.
+folder through `reader.py`. `retain` measures ages on the home's timeline, so a clock step expires nothing.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ import fcntl
 import os
 import threading
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
@@ -50,6 +51,7 @@ from headworks.streams.log.segment import (
     size_of,
     sync_folder,
 )
+from headworks.timeline import Moment, timeline_above
 
 
 class Keep(Struct, frozen=True):
@@ -222,7 +224,9 @@ class Journal:
         active = self._active
         if not active.size:
             return False
-        aged = packed.max_timestamp_ms - active.first_timestamp_ms > self.keep.segment_ms_max > 0
+        span_ms = packed.max_timestamp_ms - active.first_timestamp_ms
+        # After a step back, a segment would otherwise stay open until the clock has caught up, and never expire.
+        aged = (abs(span_ms) if self.keep.ms_max else span_ms) > self.keep.segment_ms_max > 0
         return aged or active.size + len(packed.body) + 1024 > self.keep.segment_bytes_max
 
     def _roll(self) -> None:
@@ -278,7 +282,7 @@ class Journal:
     # --- maintenance
     # -------------------------------------------------------------------------------------------------------
 
-    def retain(self, now_ms: int) -> int:
+    def retain(self, now: Moment | None = None) -> int:
         """Remove the oldest segments beyond the limits of `keep`; how many. The newest with records always stays."""
         with self._lock:
             known = base_offsets(self.folder)
@@ -287,17 +291,20 @@ class Journal:
             sizes = {base: path_of(self.folder, base).stat().st_size for base in known}
             total, removed = sum(sizes.values()), 0
             for base in known[:-1]:
-                try:
-                    newest_ms = index.last_timestamp(path_of(self.folder, base, TIMES).read_bytes())
-                except FileNotFoundError:
-                    newest_ms = path_of(self.folder, base).stat().st_mtime_ns // 1_000_000
-                aged = 0 < self.keep.ms_max < now_ms - newest_ms
-                if not aged and not 0 < self.keep.bytes_max < total:
+                if not 0 < self.keep.bytes_max < total and not self._has_expired(base, now):
                     break
                 remove_segment(self.folder, base)
                 total -= sizes[base]
                 removed += 1
             return removed
+
+    def _has_expired(self, base: int, now: Moment | None) -> bool:
+        if self.keep.ms_max <= 0:
+            return False
+        newest = path_of(self.folder, base).stat().st_mtime
+        with suppress(FileNotFoundError):
+            newest = min(newest, index.last_timestamp(path_of(self.folder, base, TIMES).read_bytes()) / 1000)
+        return (now or timeline_above(self.folder).now()).age_s(newest) > self.keep.ms_max / 1000
 
     def statistics(self) -> dict[str, int]:
         """Counts since opening, and what there is."""

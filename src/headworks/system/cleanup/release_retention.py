@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from headworks.host.releases.folders import AppFolder, remove_old
 from headworks.host.releases.shared_sources import forget_sources
 from headworks.model.state import State
 from headworks.system.context import SystemContext
+from headworks.timeline import timeline_above
 
 PUSH_S_MAX = 600.0  # between the two hooks of a git push; an older marker belongs to an interrupted push
 
@@ -81,7 +81,8 @@ def _pinned(state: State, app: str) -> set[str]:
 
 def _is_receiving_push(folder: AppFolder) -> bool:
     """Between `pre-receive` and `post-receive` no process holds the lock of the new release."""
-    return any(abs(time.time() - at) < PUSH_S_MAX for at in _modified(folder.repository / "headworks").values())
+    now = timeline_above(folder.repository).now()
+    return any(now.age_s(at) < PUSH_S_MAX for at in _modified(folder.repository / "headworks").values())
 
 
 def _modified(directory: Path) -> dict[str, float]:

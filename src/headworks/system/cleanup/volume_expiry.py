@@ -15,6 +15,7 @@ from headworks.model.volumes import VolumeSpec
 from headworks.names import short
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
+from headworks.timeline import timeline_of
 
 SWEEPS_PER_LIFETIME = 10
 INTERVAL_S_MIN, INTERVAL_S_MAX = 1.0, 3600.0
@@ -48,16 +49,16 @@ class VolumeExpiry:
             return None
         spec = min(self._due, key=self._due.__getitem__)
         if self._due[spec] <= time.monotonic():
-            self._report(spec, await asyncio.to_thread(self._sweep, spec, time.time() - lifetimes[spec]))
+            self._report(spec, await asyncio.to_thread(self._sweep, spec, lifetimes[spec]))
             interval_s = min(INTERVAL_S_MAX, max(INTERVAL_S_MIN, lifetimes[spec] / SWEEPS_PER_LIFETIME))
             self._due[spec] = time.monotonic() + interval_s
         return max(0.0, min(self._due.values()) - time.monotonic())
 
-    def _sweep(self, spec: VolumeSpec, before: float) -> str:
+    def _sweep(self, spec: VolumeSpec, keep_s: float) -> str:
         try:
             volume = LocalVolume(self._home, spec)
             if volume.path.is_dir():  # health reports an unavailable volume
-                expire_files(volume.path, before)
+                expire_files(volume.path, keep_s, timeline_of(self._home).now)
         except (OSError, Refused) as error:
             return f"cannot expire files in volume {short(spec.name)}: {error}"
         return ""

@@ -83,4 +83,4 @@ def _append(journal: Journal, records: list[Record]) -> None:
             raise
         _append(journal, records[:half])
         _append(journal, records[half:])
-    journal.retain(int(time.time() * 1000))
+    journal.retain()

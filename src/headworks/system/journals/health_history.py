@@ -53,7 +53,7 @@ class HealthHistory:
         for report in reports:
             data = zlib.compress(msgspec.json.encode(report))
             self._journal.append([Record(None, data, timestamp_ms=int(report.at * 1000))], durable=False)
-            self._journal.retain(int(report.at * 1000))
+            self._journal.retain()
 
     def close(self) -> None:
         """Write what is left, and give the folder back."""

@@ -168,8 +168,8 @@ class History:
                 raise SystemExit(f"{error}") from error  # what the disk holds is unknown: the next process reads it
             if time.monotonic() - self._retained_at > RETAIN_EVERY_S and not self.moving.locked():
                 self._retained_at = time.monotonic()
-                self._notes.retain(int(time.time() * 1000))
-                self._requests.retain(int(time.time() * 1000))
+                self._notes.retain()
+                self._requests.retain()
 
     def sizes(self) -> list[int]:
         """How long both journals are, in bytes."""
@@ -182,7 +182,7 @@ class History:
             for journal in (self._notes, self._requests):
                 journal.keep = keep
                 if not self.moving.locked():
-                    journal.retain(int(time.time() * 1000))
+                    journal.retain()
 
     async def begin_segments(self) -> int:
         """Finish the newest segments of both journals, so that all that is there now can be put away; the place of

@@ -43,7 +43,7 @@ class ProcessTable:
         self.entries = entries(folder)
         self._fresh_bytes = keep.bytes_max if self.entries else 0  # since the last refresh; unknown means many
         if not self.entries:
-            self._journal.retain(0)  # nothing there counts any more; `put` may never write enough to come to it
+            self._journal.retain()  # nothing there counts any more; `put` may never write enough to come to it
 
     @property
     def next_offset(self) -> int:
@@ -69,7 +69,7 @@ class ProcessTable:
             records = [Record(key.encode(), _encoded(value), timestamp_ms=int(at * 1000)) for key, value in some]
             self._journal.append(records, durable=False)
         self._fresh_bytes = 0
-        self._journal.retain(int(at * 1000))
+        self._journal.retain()
 
     def archive(self, to: Path) -> int:
         """Put all records away in the folder `to`; how many. A death on the way leaves each in one of both places."""

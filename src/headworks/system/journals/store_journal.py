@@ -81,7 +81,7 @@ class StoreJournal:
             self._journal = Journal.open(self._folder, KEEP)
         for records in filter(None, batches):
             self._journal.append(records, durable=False)
-        self._journal.retain(int(time.time() * 1000))
+        self._journal.retain()
         self._retained_at = time.monotonic()
 
     def close(self) -> None:

@@ -29,6 +29,7 @@ from headworks.model.home_format import FORMAT
 from headworks.model.releases import OF_PLATFORM
 from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.controller import Controller
+from headworks.timeline import timeline_of
 
 
 class OwnVersion:
@@ -103,7 +104,13 @@ class OwnVersion:
                     controller.report(_event("UpgradeFailed", text, release=name, reason=reason))
 
     def _remove_old(self, started_at: list[float]) -> None:
-        app = AppFolder(self._home, OF_PLATFORM)
+        app, now = AppFolder(self._home, OF_PLATFORM), timeline_of(self._home).now()
+        if (
+            now.jump
+            and not now.jump.at_boot
+            and any(now.wall - at > now.elapsed - now.jump.noticed for at in started_at)
+        ):
+            return  # start times from before a clock step do not reveal the version of a run
 
         def needed() -> set[str]:
             found = platform_versions.versions_of(self._home)

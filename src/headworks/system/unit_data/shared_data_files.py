@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -110,7 +109,7 @@ class OpenTable:
         self.journal.sync()
         if self.table.written - self._retained > RETAIN_EVERY_BYTES:
             self._retained = self.table.written
-            self.journal.retain(int(time.time() * 1000))
+            self.journal.retain()
 
 
 class TableFiles:
