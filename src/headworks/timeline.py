@@ -35,6 +35,8 @@ JUMP_S_MIN = 60.0  # a larger step unsettles the clock
 SETTLE_S = 300.0  # for this long
 DOWNTIME_SETTLE_S = 3600.0  # an unsynchronised clock must run this long without a step before downtime counts
 AHEAD_S_MAX = 3600.0  # a timestamp that is no further ahead may come from another machine's clock
+UNSET_BEFORE = 1e9  # September 2001: a clock without a battery starts in 1970 or 2000
+RECORD_EVERY_S = 3600.0  # a power cut loses at most this much elapsed time
 PERIODS_MAX = 200
 _TIME_ERROR = 5  # adjtimex(2): the clock is not synchronised
 _TIMEX_BYTES = 512  # more than `struct timex` on any architecture
@@ -158,29 +160,32 @@ def _in_same_boot(last: Moment, sample: Sample) -> Moment:
     step_s = sample.wall - elapsed - periods[-1].offset_s
     if abs(step_s) < STEP_S_MIN:
         return replace(last, periods=periods)
+    is_jump = abs(step_s) >= JUMP_S_MIN
     return replace(
         last,
         periods=(*periods, Period(last.elapsed, elapsed, sample.wall - elapsed)),
         stable_since=elapsed,
         unconfirmed=last.unconfirmed and last.unconfirmed + 1,
-        jump=Jump(elapsed, step_s) if abs(step_s) >= JUMP_S_MIN else last.jump,
+        jump=Jump(elapsed, step_s) if is_jump else last.jump,
+        stale_until=None if is_jump and step_s > 0 else last.stale_until,  # somebody has set the clock
     )
 
 
 def _after_boot(last: Moment, sample: Sample) -> Moment:
     """Until it is confirmed, downtime is treated like a step."""
-    elapsed = last.elapsed + sample.uptime_s
+    elapsed = last.elapsed
     gap_s = sample.wall - elapsed - last.periods[-1].offset_s
     # The difference between a wrong clock and a correct one is no downtime.
     was_wrong = last.stale_until is not None or (sample.synchronised and not last.synchronised)
-    is_stale = sample.wall < last.wall - JUMP_S_MIN
+    known = last.wall - (max(0.0, last.jump.by_s) if last.jump and last.settles_in_s else 0.0)
+    is_stale = sample.wall < known - JUMP_S_MIN
     return replace(
         last,
-        periods=(*last.periods, Period(last.elapsed, elapsed, sample.wall - elapsed)),
+        periods=(*last.periods, Period(elapsed, elapsed, sample.wall - elapsed)),
         stable_since=elapsed,
         unconfirmed=int(gap_s > 0 and not was_wrong),
-        jump=Jump(elapsed, gap_s, at_boot=True) if is_stale or gap_s >= JUMP_S_MIN else None,
-        stale_until=max(last.wall, last.stale_until or 0.0) if is_stale else last.stale_until,
+        jump=Jump(elapsed, gap_s, at_boot=True) if is_stale or gap_s > RECORD_EVERY_S + JUMP_S_MIN else None,
+        stale_until=max(known, last.stale_until or 0.0) if is_stale else last.stale_until,
     )
 
 

@@ -18,7 +18,7 @@ commit it.
     looks UNIT WORD [PATH …]               the files that it watches look like this now; these have just changed
     tick 1.5s                              let time pass, looking whenever something is due
     sleep 4h                               let time pass without a look, as when the machine was off
-    clock -30m                             a user sets the wall clock; told times are steady
+    clock -30m [doubted]                   a user sets the wall clock; told times are steady. doubted: for SETTLE_S
     boot lost|seen|down|up|lose|remember RUN…                what boot does
 """
 
@@ -40,6 +40,7 @@ from headworks.model.trigger_input import InputItem
 from headworks.model.triggers import After, Cron, Data, Every, File, Hours, Manual, OnStart, StoreChange, Trigger
 from headworks.schedules.calendar import Blackout, DayRule, Window, time_of_day, weekdays
 from headworks.schedules.clock_change import ClockChange
+from headworks.timeline import SETTLE_S
 
 START = 1_750_000_000.0  # a Sunday in June 2025, 15:06:40 UTC
 
@@ -58,12 +59,13 @@ class Teller:
         self.done: set[str] = set()
         self.asked = 0
         self.ahead_s = 0.0  # the wall clock, as it was set
+        self.settles_at = 0.0
         self.ended: tuple[str, ...] = ()
         self.starts = 1
         self.state = fold(State(), [e.BootSeen(1, {})], self.now())
 
     def now(self) -> Now:
-        return Now(self.at, self.at + self.ahead_s)
+        return Now(self.at, self.at + self.ahead_s, self.settles_at)
 
     def tell(self, block: list[str]) -> list[str]:
         """What follows from the commands of one block."""
@@ -175,6 +177,7 @@ class Teller:
 
     def _clock(self, words: list[str]) -> list[str]:
         self.ahead_s += seconds(words[0])
+        self.settles_at = self.at + SETTLE_S if "doubted" in words else 0.0
         return self._turn(e.ClockSet(seconds(words[0])))
 
     def _boot(self, words: list[str]) -> list[str]:

@@ -126,7 +126,7 @@ def month(seed: int, *, deaths_per_call: float = 0.003, idempotent: bool = True)
         made.plan(
             sometime(),
             "call",
-            partial(Machine.set_clock, by_s=rng.choice((-2 * HOUR_S, -30.0, 45.0, HOUR_S, 30 * HOUR_S))),
+            partial(Machine.set_clock, by_s=rng.choice((-30 * HOUR_S, -2 * HOUR_S, -30.0, 45.0, HOUR_S, 30 * HOUR_S))),
         )
     made.plan(end - 2 * DAY_S, "call", _calm)
     return made

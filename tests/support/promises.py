@@ -7,6 +7,7 @@ platform is as wanted.
 from __future__ import annotations
 
 import itertools
+from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
@@ -66,7 +67,9 @@ def _next_for_same_reason(machine: Machine, name: str) -> Run | None:
 
 
 def _instants(machine: Machine) -> Iterator[str]:
-    """Every nominal instant since a schedule was armed is on record exactly once, and is run at most once."""
+    """Every nominal instant since a schedule was armed is on record, and is run at most once. It is on record only
+    once, unless the clock passes it again.
+    """
     covered: dict[tuple[str, int], list[tuple[float, float, int]]] = defaultdict(list)
     for note in machine.notes:
         if note.kind in {"ScheduleFired", "ScheduleSkipped"}:
@@ -80,10 +83,16 @@ def _instants(machine: Machine) -> Iterator[str]:
             if not isinstance(trigger, Cron | Every) or since is None or (isinstance(trigger, Every) and trigger.pause):
                 continue
             cursor = entries.trigger_states[unit.full_name].cursors[str(number)]
-            expected = Counter(firing.at for firing in firings(trigger, since, cursor))
-            yield from (
-                f"{unit.full_name}: {text}" for text in _compared(expected, sorted(covered[unit.full_name, number]))
-            )
+            records = sorted(covered[unit.full_name, number])
+            first, last = min([since, *(low for low, _ in machine.repeated)]), max(cursor, machine.latest_wall)
+            instants = [firing.at for firing in firings(trigger, first, last)]
+            for at, times in _times_on_record(instants, records).items():
+                is_repeated = any(low <= at <= high for low, high in machine.repeated)
+                if (times > 1 and not is_repeated) or (not times and since < at <= cursor):
+                    yield f"{unit.full_name}: the instant {at} is on record {times} times"
+            for start, end, count in records:
+                if (within := bisect_right(instants, end) - bisect_left(instants, start)) != count:
+                    yield f"{unit.full_name}: {count} instants are on record from {start} to {end}, not {within}"
     twice = Counter(  # two people may each ask for the same range again: both get it
         (run.id.partition("#")[0], run.cause, run.nominal_at, run.attempt, run.request)
         for run in machine.runs.values()
@@ -96,15 +105,11 @@ def _instants(machine: Machine) -> Iterator[str]:
     )
 
 
-def _compared(expected: Counter[float], records: list[tuple[float, float, int]]) -> Iterator[str]:
-    for first, last, count in records:
-        within = [at for at in expected if first <= at <= last]
-        if len(within) != count:
-            yield f"{count} instants are on record from {first} to {last}, where there are {len(within)}"
-        expected.subtract(within)
-    for at, left in expected.items():
-        if left:
-            yield f"the instant {at} is {'not' if left > 0 else 'twice'} on record"
+def _times_on_record(instants: list[float], records: list[tuple[float, float, int]]) -> dict[float, float]:
+    recorded = Counter(
+        at for first, last, _ in records for at in instants[bisect_left(instants, first) : bisect_right(instants, last)]
+    )
+    return {at: recorded[at] / count for at, count in Counter(instants).items()}
 
 
 def finally_(machine: Machine) -> Iterator[str]:

@@ -19,7 +19,7 @@ from typing import Any
 
 from headworks.core.apply_config import with_derived
 from headworks.core.releases import smoke_tests
-from headworks.core.scheduling.fire_triggers import CLOCK_BACK_S_MAX
+from headworks.core.scheduling.clock_steps import REWIND_S_MIN
 from headworks.core.turn import Turn
 from headworks.model import actions as a
 from headworks.model import codec
@@ -83,6 +83,7 @@ class Machine:
     going_down: bool = False
     off_s: float = 1.0  # from a `down` to the next `up`
     latest_wall: float = 0.0
+    repeated: list[tuple[float, float]] = field(default_factory=list)  # readings that the clock shows again
     runs: dict[str, Run] = field(default_factory=dict)  # what was decided about each run that was begun
     broken: dict[str, float] = field(default_factory=dict)  # digests of what fails, and after how many seconds
     smoke_fails: set[str] = field(default_factory=set)  # digests of what gives wrong answers to smoke tests
@@ -101,11 +102,12 @@ class Machine:
         return self.t + self.wall_offset_s
 
     def set_clock(self, by_s: float) -> None:
-        """Someone sets it. (Three hours behind what it showed would count as a clock that had been wrong.)"""
+        """Someone sets it."""
         self.latest_wall = max(self.latest_wall, self.wall)
-        if self.wall + by_s > self.latest_wall - CLOCK_BACK_S_MAX + 60:
-            self.wall_offset_s += by_s
-            self.mail.append(e.ClockSet(by_s))
+        self.wall_offset_s += by_s
+        if self.latest_wall - self.wall > REWIND_S_MIN:
+            self.repeated.append((self.wall, self.latest_wall))
+        self.mail.append(e.ClockSet(by_s))
 
     def plan(self, at: float, what: str, value: Any = None) -> None:
         """Something will happen at simulated instant `at`."""

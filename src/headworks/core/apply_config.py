@@ -193,6 +193,7 @@ def rearmed(trigger_state: TriggerState, old: tuple[object, ...], new: tuple[obj
     return msgspec.structs.replace(
         trigger_state,
         cursors=cursors,
+        histories={places[place]: history for place, history in trigger_state.histories.items() if place in places},
         seen=seen,
         platform_start=0
         if OnStart() in new and OnStart() not in old

@@ -33,7 +33,8 @@ from headworks.core.draft import (
 )
 from headworks.core.fold import ready
 from headworks.core.releases import apply_upgrade
-from headworks.core.scheduling import finish_by
+from headworks.core.scheduling import clock_steps, finish_by
+from headworks.core.scheduling.fire_times import Repeating
 from headworks.core.scheduling.overlap import queued
 from headworks.core.supervision import operator_requests, standby
 from headworks.core.supervision.lifecycle import INPUT_OF
@@ -41,8 +42,8 @@ from headworks.core.supervision.supervise import AUTOMATIC_RESTART, restart_budg
 from headworks.model import actions as a
 from headworks.model.keys import instance_key, retired_key
 from headworks.model.proxy import RunRoute
-from headworks.model.state import Exit, Instance, Now, Run, Start, Status
-from headworks.model.triggers import After
+from headworks.model.state import Exit, Instance, Now, Run, RunHistory, Start, Status
+from headworks.model.triggers import After, Hours
 
 
 def apply(draft: Draft, decision: a.Decision, now: Now) -> None:
@@ -245,8 +246,38 @@ def _resume_triggers(draft: Draft, decision: a.ResumeTriggers, now: Now) -> None
 
 def _set_cursor(draft: Draft, decision: a.SetCursor, now: Now) -> None:
     trigger_state = draft.trigger_states[decision.unit]
-    cursors = {**trigger_state.cursors, **{intern(str(number)): decision.at for number in decision.triggers}}
-    put_trigger_state(draft, msgspec.structs.replace(trigger_state, cursors=cursors))
+    cursors, histories = dict(trigger_state.cursors), dict(trigger_state.histories)
+    for number in decision.triggers:
+        place = intern(str(number))
+        if _schedule(draft, decision.unit, number) is not None:
+            old = cursors.get(place)
+            history = RunHistory() if old is None else clock_steps.history_or_assumed(histories.get(place), old)
+            histories[place] = clock_steps.with_cursor_moved(history, old or 0.0, decision.at)
+        cursors[place] = decision.at
+    put_trigger_state(draft, msgspec.structs.replace(trigger_state, cursors=cursors, histories=histories))
+
+
+def _schedule(draft: Draft, unit: str, number: int) -> Repeating | Hours | None:
+    spec = draft.unit(unit)
+    trigger = spec.triggers[number] if spec is not None else None
+    return trigger if isinstance(trigger, Repeating | Hours) else None
+
+
+def _drop_premature_starts(draft: Draft, decision: a.DropPrematureStarts, now: Now) -> None:
+    cause = "the clock was set back to before the scheduled time"
+    for name, starts in decision.starts.items():
+        instance = drop_starts(draft, draft.instances[name], starts, cause, now)
+        if instance.run is None and not instance.starts and instance.status in operator_requests.WAITS:
+            change_status(draft, instance, "rest", cause, now, again_at=None)
+    times = [start.nominal_at or 0.0 for starts in decision.starts.values() for start in starts]
+    trigger_state = draft.trigger_states[decision.unit]
+    cursors, histories = dict(trigger_state.cursors), dict(trigger_state.histories)
+    for place, cursor in trigger_state.cursors.items():
+        if _schedule(draft, decision.unit, int(place)) is not None:
+            history = clock_steps.history_or_assumed(histories.get(place), cursor)
+            histories[place] = clock_steps.without_runs(history, min(times), max(times))
+            cursors[place] = min(cursor, min(times) - clock_steps.EPSILON_S)
+    put_trigger_state(draft, msgspec.structs.replace(trigger_state, cursors=cursors, histories=histories))
 
 
 def _judge_finish(draft: Draft, decision: a.JudgeFinish, now: Now) -> None:
@@ -282,8 +313,14 @@ def _end_late(draft: Draft, instance: Instance, cause: str, now: Now) -> None:
 
 def _record_firings(draft: Draft, decision: a.RecordFirings, now: Now) -> None:
     trigger_state, place = draft.trigger_states[decision.unit], intern(str(decision.trigger))
-    cursor = max(decision.last, trigger_state.cursors.get(place, 0.0))
-    put_trigger_state(draft, msgspec.structs.replace(trigger_state, cursors={**trigger_state.cursors, place: cursor}))
+    cursor, histories = trigger_state.cursors.get(place, 0.0), trigger_state.histories
+    if (trigger := _schedule(draft, decision.unit, decision.trigger)) is not None:
+        history = clock_steps.history_or_assumed(histories.get(place), cursor)
+        if decision.fate != "skipped":
+            history = clock_steps.with_run(history, trigger, decision.last)
+        histories = {**histories, place: history}
+    cursors = {**trigger_state.cursors, place: max(decision.last, cursor)}
+    put_trigger_state(draft, msgspec.structs.replace(trigger_state, cursors=cursors, histories=histories))
     if decision.count:
         record_firings(draft, decision, now)
 
@@ -377,6 +414,7 @@ _HANDLERS: dict[type, Callable[[Draft, Any, Now], None]] = {
     a.StartBookedRun: _start_booked_run,
     a.ResumeTriggers: _resume_triggers,
     a.SetCursor: _set_cursor,
+    a.DropPrematureStarts: _drop_premature_starts,
     a.RecordFirings: _record_firings,
     a.ResetTrigger: _reset_trigger,
     a.JudgeFinish: _judge_finish,

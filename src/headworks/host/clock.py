@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import math
 import os
 import struct
 import time
@@ -27,6 +28,7 @@ from headworks import files
 from headworks.home import Layout
 from headworks.model.state import Now
 from headworks.procfs import boot_id
+from headworks.timeline import STEP_S_MIN, Timeline
 
 _CLOCK_REALTIME = 0
 _TFD_FLAGS = os.O_NONBLOCK | os.O_CLOEXEC
@@ -53,9 +55,11 @@ class SavedClock(msgspec.Struct, frozen=True):
 class Clock:
     """The two clocks of this process."""
 
-    def __init__(self, offset_s: float | None = None) -> None:
+    def __init__(self, offset_s: float | None = None, timeline: Timeline | None = None) -> None:
         self._told_s = time.time() - time.monotonic()
         self._offset_s = self._told_s if offset_s is None else offset_s
+        self._timeline, self._assessed_s = timeline, math.inf
+        self._settles_at, self._is_stale = 0.0, False
 
     @classmethod
     def of(cls, home: Path) -> Clock:
@@ -65,7 +69,20 @@ class Clock:
 
     def now(self) -> Now:
         """This instant."""
-        return Now(time.monotonic() + self._offset_s, time.time())
+        monotonic, wall = time.monotonic(), time.time()
+        if abs(wall - monotonic - self._assessed_s) >= STEP_S_MIN:  # the kernel's notice may come too late
+            self.assess()
+            monotonic, wall = time.monotonic(), time.time()
+        return Now(monotonic + self._offset_s, wall, self._settles_at, self._is_stale)
+
+    def assess(self) -> None:
+        """Ask the timeline how far the wall clock can be trusted."""
+        wall_offset_s = time.time() - time.monotonic()
+        if self._timeline is not None:
+            moment = self._timeline.now()
+            self._settles_at = moment.settles_in_s and time.monotonic() + self._offset_s + moment.settles_in_s
+            self._is_stale = moment.stale_until is not None
+        self._assessed_s = wall_offset_s
 
     def keep(self, home: Path) -> None:
         """Save it for the next process; repeated whenever the wall clock is set."""

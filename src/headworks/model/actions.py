@@ -98,6 +98,13 @@ class SetCursor(msgspec.Struct, frozen=True):
     at: float
 
 
+class DropPrematureStarts(msgspec.Struct, frozen=True):
+    """The clock was set back to before the scheduled times of these queued starts, by instance."""
+
+    unit: str
+    starts: dict[str, tuple[Start, ...]]
+
+
 class RecordFirings(msgspec.Struct, frozen=True):
     """Instants of a schedule are on record: all from `first` to `last`, with one fate."""
 
@@ -209,6 +216,7 @@ Decision = (
     | StartBookedRun
     | ResumeTriggers
     | SetCursor
+    | DropPrematureStarts
     | RecordFirings
     | ResetTrigger
     | ConsumeInput

@@ -53,11 +53,13 @@ NOT_READY = "not ready yet: "  # prefix of the status of a run whose `ready:` pr
 PLATFORM_START = "platform start"  # the cause of what an on-start trigger starts
 
 
-class Now(msgspec.Struct, frozen=True):
+class Now(msgspec.Struct, frozen=True, omit_defaults=True):
     """This instant. `steady` never jumps (for durations), `wall` is what clocks on walls show (for schedules)."""
 
     steady: float
     wall: float
+    settles_at: float = 0.0  # steady; until then the wall clock is in doubt, because it has jumped
+    is_stale: bool = False  # the machine booted with a wall clock that is still behind
 
 
 class Exit(msgspec.Struct, frozen=True):
@@ -202,6 +204,13 @@ class Pause(msgspec.Struct, frozen=True):
     everything: bool = False
 
 
+class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a time trigger must not repeat after the clock was set back (core/scheduling/clock_steps.py)."""
+
+    ranges: tuple[tuple[float, float], ...] = ()  # first and last of consecutive instants that were started, in order
+    former_cursors: tuple[float, ...] = ()  # from which the cursor was moved back
+
+
 class TriggerState(msgspec.Struct, frozen=True):
     """What the triggers of a unit remember. Keys of `seen`: `<trigger index>:<instance name>`, values: run ids."""
 
@@ -222,6 +231,7 @@ class TriggerState(msgspec.Struct, frozen=True):
         str, Reached
     ] = {}  # its runs that other nodes have not been told of (core/cluster/remote_dependencies.py) …
     heard: dict[str, str] = {}  # … and those of other units that it has answered: with `after`, or with `follow`
+    histories: dict[str, RunHistory] = {}  # by trigger index
 
 
 REQUEST_TTL = 16  # how many requests in a row may follow from each other

@@ -21,16 +21,15 @@ from headworks.core.apply_config import with_derived
 from headworks.home import Layout
 from headworks.host import processes
 from headworks.host.cgroups.delegation import release_subtree
-from headworks.host.clock import ClockWatch
 from headworks.host.failpoints import failpoint
 from headworks.host.permissions import close_to_others
-from headworks.model.events import ClockSet
 from headworks.model.keys import PLATFORM_KEY
 from headworks.model.state import State
 from headworks.system import stage_history
 from headworks.system.api.sockets import ApiSockets
 from headworks.system.boot.connection import BootConnection
 from headworks.system.context import SystemContext
+from headworks.system.health.clock_monitor import ClockMonitor
 from headworks.system.journals.boot_journal import BootJournal
 from headworks.system.journals.history import History
 from headworks.system.journals.runtime_plans import RuntimePlans
@@ -80,8 +79,8 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
     closing.push_async_callback(history.finish)
     state_store = StateStore(store, history)
     entries = await store_repair.load(state_store, store, home, lost)
-    clock = clock_of(home, entries)
     timeline_of(home).record(starting=True)
+    clock = clock_of(home, entries)
 
     installation = installation_of(home)
     controller = Controller(clock, state_store, with_derived(entries), failpoint(folder))
@@ -165,7 +164,8 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
         closing.callback(close)
     told = StoreJournal(context.store, Path(context.home) / Layout.STORE_CHANGES)
     closing.callback(told.close)
-    closing.callback(ClockWatch(partial(clock_set, context)).close)
+    clock_monitor = ClockMonitor(Path(context.home), controller, context.clock)
+    closing.callback(clock_monitor.close)
     images = ImageKeeper(context.home, controller)
     closing.callback(images.close)
     for work in (
@@ -180,6 +180,7 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
         *releases,
         context.topics.follow(),
         told.run(),
+        clock_monitor.run(),
     ):
         closing.callback(start_task(work).cancel)
 
@@ -204,13 +205,6 @@ def follow_releases(context: SystemContext) -> list[Coroutine[Any, Any, None]]:
     context.controller.on_commit.append(tree.on_commit)
     dropped = DroppedArchives(context.home, context.boot_connection, [tree.changed, repair.wake])
     return [repair.follow(), dropped.follow(), tree.follow()]
-
-
-def clock_set(context: SystemContext) -> None:
-    """Schedules read the wall clock again; durations are not affected."""
-    context.clock.keep(Path(context.home))
-    timeline_of(context.home).record()
-    context.controller.report(ClockSet(context.clock.jumped_s()))
 
 
 def note_name(installation: Installation, state: State, keys: set[str]) -> None:

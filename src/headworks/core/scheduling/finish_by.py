@@ -14,7 +14,6 @@ from datetime import datetime
 
 from headworks.core.draft import instances_of
 from headworks.core.scheduling.fire_times import Repeating, instants, is_plain, is_resting, last_instant, next_instant
-from headworks.core.scheduling.fire_triggers import CLOCK_BACK_S_MAX
 from headworks.durations import span
 from headworks.model.actions import JudgeFinish
 from headworks.model.specs import FinishBy, UnitSpec
@@ -22,6 +21,7 @@ from headworks.model.state import Instance, Now, Run, State, TriggerState
 from headworks.model.triggers import After
 from headworks.schedules.zones import zone_info
 
+CLOCK_BACK_S_MAX = 3 * 3600.0  # after a smaller step back, no finish time is judged again
 LOOK_BACK_S = 32 * 86_400.0  # for the finish time before
 INSTANTS_MAX = 100_000  # of a schedule with a calendar, in that time
 

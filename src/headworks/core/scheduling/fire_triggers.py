@@ -5,8 +5,8 @@ cursor and now, and decides for each: a start, or a reason why not. Cursor and s
 instant is lost or used twice, however often the system process crashes. Instants that came while the system process was
 away are *missed*, and the trigger says what becomes of those; neighbours with the same fate share one record.
 
-An instant is wall clock. When the clock goes back by less than `CLOCK_BACK_S_MAX`, instants already covered do not come
-again; when it goes back further, it was wrong before, and the cursor follows it.
+An instant is wall clock. When the clock is set back, the cursor follows it, but passes over instants that have run
+(core/scheduling/clock_steps.py).
 
 Which instants there are: core/scheduling/fire_times.py. Busy units: core/scheduling/overlap.py. Windows of services:
 core/supervision/service_hours.py. Data and files: core/scheduling/data_triggers.py. Who calls this: core/decide.py.
@@ -19,7 +19,8 @@ from collections.abc import Iterator
 from itertools import groupby, islice
 
 from headworks.core.cluster import remote_dependencies
-from headworks.core.scheduling import data_triggers
+from headworks.core.scheduling import clock_steps, data_triggers
+from headworks.core.scheduling.clock_steps import LATE_S_MAX, REWIND_S_MIN, awaits_clock, corrected_cursor
 from headworks.core.scheduling.fire_times import (
     Repeating,
     all_fire,
@@ -35,6 +36,7 @@ from headworks.core.supervision import service_hours
 from headworks.durations import duration_text
 from headworks.model.actions import (
     Decision,
+    DropPrematureStarts,
     RecordFirings,
     RequestStart,
     ResetTrigger,
@@ -47,11 +49,10 @@ from headworks.model.state import PLATFORM_START, Now, Start, State, TriggerStat
 from headworks.model.triggers import After, Cron, Data, Every, File, Hours, OnStart, Overlap, StoreChange
 from headworks.schedules.day_rules import Firing
 
-LATE_S_MAX = 30.0  # later than this, an instant counts as missed
-CLOCK_BACK_S_MAX = 3 * 3600.0
 INSTANTS_MAX = 1000  # enumerated in one look; the rest is covered by the next
 RECORD_AFTER_S = 60.0  # so late the record of what a calendar suppressed may come
 LATER_ONE = "missed while Headworks was down; only the latest is run (missed: latest)"
+ALREADY_RUN = "already run before the clock was set back"
 LOOK_AHEAD_S = 400 * 86_400.0
 APPLIED = "configuration applied"  # the cause of a start by `on-apply`
 
@@ -63,14 +64,12 @@ def fire(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now) ->
     the unit busy.
     """
     for request, at in trigger_state.booked.items():
-        if at <= now.wall:
+        if at <= now.wall and not awaits_clock(at, now):
             yield StartBookedRun(spec.full_name, request, at)
-    if trigger_state.paused_until is not None and trigger_state.paused_until <= now.wall:
+    if (until := trigger_state.paused_until) is not None and until <= now.wall and not awaits_clock(until, now):
         yield ResumeTriggers(spec.full_name)
-    if fresh := tuple(
-        number for number, trigger in enumerate(spec.triggers) if _is_fresh(trigger, number, trigger_state, now)
-    ):
-        yield SetCursor(spec.full_name, fresh, now.wall)
+    if corrections := list(_correct_cursors(state, spec, trigger_state, now)):
+        yield from corrections
         return  # the others are asked right after
     started, waiting = False, []
     for number, trigger in enumerate(spec.triggers):
@@ -87,12 +86,32 @@ def fire(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now) ->
         yield from max(waiting)[2]
 
 
-def _is_fresh(trigger: object, number: int, trigger_state: TriggerState, now: Now) -> bool:
-    """Whether a trigger that comes back by the clock has no past: it is new, or the clock was far ahead."""
-    if not isinstance(trigger, Repeating) or (isinstance(trigger, Every) and trigger.pause):
-        return False
-    cursor = trigger_state.cursors.get(str(number))
-    return cursor is None or cursor - now.wall > CLOCK_BACK_S_MAX
+def schedules_of(spec: UnitSpec) -> dict[int, Repeating]:
+    """The triggers that have a cursor on the wall clock, by index."""
+    return {
+        number: trigger
+        for number, trigger in enumerate(spec.triggers)
+        if isinstance(trigger, Repeating) and not (isinstance(trigger, Every) and trigger.pause)
+    }
+
+
+def _correct_cursors(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now) -> Iterator[Decision]:
+    """Give new triggers a cursor, and follow a clock that was set."""
+    schedules, cursors = schedules_of(spec), trigger_state.cursors
+    if new := tuple(number for number in schedules if str(number) not in cursors):
+        yield SetCursor(spec.full_name, new, now.wall)
+        return
+    if any(cursors[str(number)] - now.wall > REWIND_S_MIN for number in schedules):
+        instances = (state.instances[name] for name in spec.instance_names())
+        if premature := clock_steps.premature_starts(instances, now):
+            yield DropPrematureStarts(spec.full_name, premature)
+            return
+    for number, trigger in schedules.items():
+        cursor, history = cursors[str(number)], trigger_state.histories.get(str(number))
+        if (corrected := corrected_cursor(cursor, history, now.wall)) != cursor:
+            if corrected > cursor and clock_steps.has_run(history, next_instant(trigger, cursor)):
+                yield from skipped(spec, number, cursor, corrected, ALREADY_RUN)
+            yield SetCursor(spec.full_name, (number,), corrected)
 
 
 def quiet_until(spec: UnitSpec, trigger_state: TriggerState, now: Now) -> float | None:
@@ -104,7 +123,7 @@ def quiet_until(spec: UnitSpec, trigger_state: TriggerState, now: Now) -> float 
     first = math.inf
     for number, trigger in enumerate(spec.triggers):
         cursor = trigger_state.cursors.get(str(number))
-        if cursor is None or cursor - now.wall > CLOCK_BACK_S_MAX:
+        if cursor is None or cursor - now.wall > REWIND_S_MIN:
             return None
         if not isinstance(trigger, Repeating) or not is_plain(trigger):
             return None
@@ -153,19 +172,30 @@ def _of_trigger(state: State, spec: UnitSpec, number: int, trigger_state: Trigge
 
 def next_due(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now) -> float | None:
     """When to look at this unit's triggers again, on the steady clock."""
-    coming: list[float | None] = [trigger_state.paused_until, *trigger_state.booked.values()]
+    settles_at = now.wall + now.settles_at - now.steady
+    coming: list[float | None] = [
+        settles_at if at is not None and awaits_clock(at, now) else at
+        for at in (trigger_state.paused_until, *trigger_state.booked.values())
+    ]
     for number, trigger in enumerate(spec.triggers):
         cursor = trigger_state.cursors.get(str(number), now.wall)
         if isinstance(trigger, Every) and trigger.pause:
             coming.append(None if trigger_state.paused_until is not None else after_pause(state, spec, trigger, now))
         elif isinstance(trigger, Repeating):
-            coming.append(_look_at(trigger, cursor))
+            is_deferred = clock_steps.defers_catch_up(trigger, cursor, now) or awaits_clock(
+                _pause_end(trigger_state), now
+            )
+            coming.append(settles_at if is_deferred else _look_at(trigger, cursor))
         elif isinstance(trigger, Hours) and trigger_state.paused_until is None:
             coming.append(service_hours.next_change_at(trigger, cursor))
         elif isinstance(trigger, Data | File):
             coming.append(data_triggers.next_due(state, spec, number, trigger_state, now))
     known = [at for at in coming if at is not None]
     return now.steady + (min(known) - now.wall) if known else None
+
+
+def _pause_end(trigger_state: TriggerState) -> float:
+    return math.inf if trigger_state.paused_until is None else trigger_state.paused_until
 
 
 def _look_at(trigger: Repeating, cursor: float) -> float | None:
@@ -252,6 +282,8 @@ def _timed(state: State, spec: UnitSpec, number: int, trigger_state: TriggerStat
             yield from _requests(state, spec, trigger.overlap, Start(describe(trigger), now.steady))
         return
     cursor = trigger_state.cursors[str(number)]
+    if clock_steps.defers_catch_up(trigger, cursor, now):
+        return
     if trigger_state.paused_until is not None:
         yield from skipped(spec, number, cursor, min(now.wall, trigger_state.paused_until), "paused by an operator")
     else:

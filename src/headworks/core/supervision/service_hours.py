@@ -14,6 +14,7 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
+from headworks.core.scheduling.clock_steps import REWIND_S_MIN, has_run
 from headworks.model.actions import Decision, RecordFirings, RequestStart, ResetTrigger, SetCursor, WithdrawStart
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Now, Start, State, TriggerState
@@ -59,6 +60,12 @@ def fire(state: State, spec: UnitSpec, number: int, trigger_state: TriggerState,
     cursor = trigger_state.cursors.get(place)
     names = spec.instance_names()  # also those that are held: what their hours want counts once they are free
     free = [name for name in names if not state.instances[name].held]
+    if cursor is not None and cursor - now.wall > REWIND_S_MIN:  # the clock was set back
+        edge = next_change(replace(trigger.window, restart=()), now.wall)
+        if edge is None or edge.at > cursor:
+            yield SetCursor(spec.full_name, (number,), now.wall)
+            return
+        cursor = None
     if cursor is None:
         yield SetCursor(spec.full_name, (number,), now.wall)
         yield ResetTrigger(spec.full_name, number)
@@ -76,11 +83,12 @@ def fire(state: State, spec: UnitSpec, number: int, trigger_state: TriggerState,
             break
         edges.append(change)
     last = edges[-1]
+    is_repeated = has_run(trigger_state.histories.get(place), last.at)
     yield RecordFirings(spec.full_name, number, edges[0].at, last.at, len(edges), *_fate(last.kind, free))
     for name in names:
         if not is_open(trigger.window, now.wall):
             yield WithdrawStart(name, "service hours ended")
         elif any(edge.kind == "open" for edge in edges):
-            yield RequestStart(name, Start("service hours began", now.steady, nominal_at=last.at))
-        elif state.instances[name].up:
+            yield RequestStart(name, Start("service hours began", now.steady, None if is_repeated else last.at))
+        elif state.instances[name].up and not is_repeated:
             yield RequestStart(name, Start("scheduled restart", now.steady, nominal_at=last.at, replace="stop"))

@@ -21,6 +21,7 @@ from headworks.host import processes
 from headworks.host.clock import Clock, SavedClock, saved_clock
 from headworks.host.output.files import folder_of
 from headworks.model.state import State
+from headworks.timeline import timeline_of
 
 SAME_S = 2.0  # a difference up to this comes from the precision of start times, not from a change of the clock
 
@@ -29,7 +30,7 @@ def clock_of(home: Path, state: State) -> Clock:
     """The clock for a new system process, saved for the next one."""
     kept = saved_clock(home)
     of_runs = list(_offsets(home, state)) if kept is None else []  # several files to read for each run
-    clock = Clock(offset_s(kept, of_runs, _newest(state)))
+    clock = Clock(offset_s(kept, of_runs, _newest(state)), timeline_of(home))
     clock.keep(home)
     return clock
 

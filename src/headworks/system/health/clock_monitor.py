@@ -1,0 +1,103 @@
+"""Watches this machine's wall clock: records the timeline, wakes the schedules after a step, and reports conditions.
+
+The clocks of other nodes are compared in `system/nodes/check_ins.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+
+from headworks.core.scheduling.clock_steps import REWIND_S_MIN
+from headworks.core.scheduling.fire_times import next_instant
+from headworks.core.scheduling.fire_triggers import schedules_of
+from headworks.durations import span
+from headworks.host.clock import Clock, ClockWatch
+from headworks.model.conditions import Condition, Kind
+from headworks.model.events import ClockSet
+from headworks.model.state import State
+from headworks.names import short
+from headworks.system.loop.controller import Controller
+from headworks.system.loop.tasks import repeat
+from headworks.timeline import RECORD_EVERY_S, Moment, timeline_of
+
+CHECK_S = 5.0  # while the clock settles
+SYNCHRONISE = "synchronise the clock with NTP"
+
+
+class ClockMonitor:
+    """Wakes once an hour while the clock is steady."""
+
+    def __init__(self, home: Path, controller: Controller, clock: Clock) -> None:
+        self._home, self._controller, self._clock = home, controller, clock
+        self._timeline, self._recorded_at = timeline_of(home), time.monotonic()
+        self._wake, self._watch = asyncio.Event(), ClockWatch(self._on_set)
+        self._was_in_doubt = False
+
+    def _on_set(self) -> None:
+        self._timeline.record()
+        self._clock.keep(self._home)
+        self._controller.report(ClockSet(self._clock.jumped_s()))
+        self._wake.set()
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        await repeat(self._check, self._wake)
+
+    async def _check(self) -> float:
+        now = self._timeline.now()
+        is_in_doubt = now.settles_in_s > 0 or now.stale_until is not None
+        has_settled, self._was_in_doubt = self._was_in_doubt and not is_in_doubt, is_in_doubt
+        if has_settled or time.monotonic() - self._recorded_at >= RECORD_EVERY_S:
+            self._recorded_at = time.monotonic()
+            await asyncio.to_thread(self._timeline.record)
+        if has_settled:
+            self._clock.assess()
+            self._controller.report(ClockSet(0.0))
+        conditions = list(clock_conditions(now))
+        if not is_in_doubt:
+            conditions += suspended_schedules(self._controller.state, now.wall)
+        self._controller.conditions.set("clock", conditions)
+        if now.settles_in_s > 0:
+            return CHECK_S
+        return REWIND_S_MIN if conditions else RECORD_EVERY_S
+
+    def close(self) -> None:
+        """Record the last instant before the downtime."""
+        self._watch.close()
+        self._timeline.record()
+
+
+def clock_conditions(now: Moment) -> Iterator[Condition]:
+    """A stale clock, or a recent step. Ordinary downtime is neither."""
+    if now.stale_until is not None:
+        text = f"the machine booted with a stale clock, behind its last known time {_utc(now.stale_until)}"
+        yield Condition("clock:stale", text, SYNCHRONISE, "timedatectl", kind=Kind.CLOCK)
+    elif now.jump is not None and not now.jump.at_boot and now.settles_in_s > 0:
+        direction = "forward" if now.jump.by_s > 0 else "back"
+        text = f"the clock was set {direction} by {span(abs(now.jump.by_s))}; catch-up runs wait until it is stable"
+        yield Condition("clock:step", text, f"if the time is wrong, {SYNCHRONISE}", "timedatectl", kind=Kind.CLOCK)
+
+
+def suspended_schedules(state: State, wall: float) -> Iterator[Condition]:
+    """Schedules whose next times have run already, while the clock was ahead."""
+    for name, trigger_state in state.trigger_states.items():
+        if (spec := state.unit(name)) is None:
+            continue
+        cursors = [
+            cursor
+            for number, trigger in schedules_of(spec).items()
+            if (cursor := trigger_state.cursors.get(str(number), wall)) - wall > REWIND_S_MIN
+            and (next_instant(trigger, wall) or wall) <= cursor
+        ]
+        if cursors:
+            text = f"the scheduled times of {short(name)} until {_utc(max(cursors))} ran before the clock was set back"
+            fix = "they do not run twice; to resume the schedule earlier, change its trigger"
+            yield Condition(f"clock:schedule:{name}", text, fix, f"hw next {short(name)}", (name,), kind=Kind.CLOCK)
+
+
+def _utc(at: float) -> str:
+    return f"{datetime.fromtimestamp(at, UTC):%Y-%m-%d %H:%M} UTC"
