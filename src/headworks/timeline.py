@@ -100,6 +100,22 @@ class Moment(msgspec.Struct, frozen=True):
             return 0.0
         return max(0.0, self.jump.noticed + SETTLE_S - self.elapsed)
 
+    @property
+    def highest_reading(self) -> float:
+        """The latest time that the wall clock is known to have shown."""
+        return max(period.end + period.offset_s for period in self.periods)
+
+    @property
+    def shown_until(self) -> float | None:
+        """Up to where the clock has been here before: the highest reading of the earlier periods that began below the
+        current one. After an excursion into the future, that is where the excursion began.
+        """
+        starts = (self.periods[0].start, *(period.end for period in self.periods))
+        earlier = zip(self.periods[:-1], starts, strict=False)
+        return max(
+            (one.end + one.offset_s for one, start in earlier if start + one.offset_s <= self.wall), default=None
+        )
+
     def age_s(self, timestamp: float) -> float:
         """The time since the wall clock last showed `timestamp`; negative for the near future.
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import os
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from math import inf
 
@@ -24,10 +24,11 @@ from headworks.stage.route import Route
 from headworks.stage.transform import Unchanged
 from headworks.stage.window_buffer import WindowBuffer
 from headworks.stage.window_grid import grid_of
-from headworks.stage.windows import Mark, Windows, split_mark
+from headworks.stage.windows import SET_BACK_MS_MIN, Mark, Windows, split_mark
 from headworks.streams.client.dead_letters import WINDOW_RESULT
 from headworks.streams.log.record_batch import Record
 from headworks.streams.window_sql import WindowQuery
+from headworks.timeline import timeline_of
 
 RECORDS_MAX = 20_000_000  # in open windows
 WRITE_RECORDS_MAX, WRITE_S_MAX = 500, 1.0  # no further window joins a write that has reached one of these
@@ -51,6 +52,7 @@ class WindowDelivery(Delivery):
         self._grid = grid_of(route.spec.window_s, os.environ)
         self._late_ms = round(route.spec.late_s * 1000)
         self._barrier, self._buffer = barrier_of(route, ends.source), WindowBuffer()
+        self._timeline = timeline_of(os.environ.get("HEADWORKS_HOME", ""))
         self._reset({})
 
     def _reset(self, marks: Mapping[int, Mark]) -> None:
@@ -68,6 +70,9 @@ class WindowDelivery(Delivery):
         if (group := self._awaited) and time.monotonic() - self._unblocked_at > BLOCKED_S:
             stage = stage_of_group(group).removeprefix("main.")
             doubts.append(f"windows stay open until the upstream stage {stage} has caught up (group {group})")
+        if self._windows.closed_ms > _now_ms() + SET_BACK_MS_MIN:
+            closed = _time_text(self._windows.closed_ms)
+            doubts.append(f"the clock is behind the closed windows, so records before {closed} are late")
         return "; ".join(filter(None, doubts))
 
     def _resume(self, known: Mapping[int, Position]) -> None:
@@ -106,9 +111,11 @@ class WindowDelivery(Delivery):
 
     def _deliver_all(self, batches: Sequence[Batch]) -> None:
         """Add records to their windows."""
-        self._batches = batches
+        self._batches, clock = batches, self._timeline.now()
+        self._windows.follow_clock(clock)
         for batch in batches:
-            accepted, late, future = self._windows.assign(batch, self._places[batch.partition], _now_ms())
+            position = self._places[batch.partition]
+            accepted, late, future = self._windows.assign(batch, position, int(clock.wall * 1000), clock)
             for end_ms, records in accepted.items():
                 self._buffer.add(end_ms, batch.partition, records)
                 self._input_at = time.monotonic()
@@ -117,7 +124,7 @@ class WindowDelivery(Delivery):
         self._needs_checkpoint |= not self._buffer.count
 
     def _reject(self, partition: int, late: Sequence[Record], future: Sequence[Record]) -> None:
-        closed = datetime.fromtimestamp(self._windows.closed_ms / 1000, UTC).isoformat(timespec="seconds")
+        closed = _time_text(self._windows.closed_ms)
         failures = [
             (record, f"the record arrived late, after the windows up to {closed} had closed") for record in late
         ]
@@ -134,6 +141,9 @@ class WindowDelivery(Delivery):
         """Close complete windows."""
         self._barrier.advance(self._places, self._batches)
         self._batches = ()
+        if not self._follow_clock():
+            super()._write_due()
+            return
         if self._is_resumed:  # otherwise it is draining a former source, which ends with `_flush`
             self._awaited = next(self._rounds)
             if self._awaited and self._blocks_handover():
@@ -144,11 +154,27 @@ class WindowDelivery(Delivery):
             self._commit([])
         super()._write_due()
 
+    def _follow_clock(self) -> bool:
+        """Recover from a clock that was ahead. Returns false while the records of open windows are being read again."""
+        self._windows.follow_clock(self._timeline.now())
+        if (stranded := self._windows.close_stranded(self._places)) is not None:
+            self._rounds = self._close_in_rounds()  # its proposal is from the wrong clock
+            with self._writing():
+                self._write_results(stranded, [])
+            log.warning("%s: the clock was set back; closed %s windows in the future", self.name, len(stranded))
+        return not self._windows.is_rewinding
+
+    def _trusted_now_ms(self) -> int:
+        """The clock, but 0 while a step forward may yet be undone: a closed window would lose its later records."""
+        clock = self._timeline.now()
+        is_in_doubt = clock.jump and clock.jump.by_s > 0 and not clock.jump.at_boot and clock.settles_in_s
+        return 0 if is_in_doubt else int(clock.wall * 1000)
+
     def _close_in_rounds(self) -> Iterator[str]:
         """Runs a little in each step. Yields the upstream group that it is waiting for, if any."""
         limited_by = ""
         while True:
-            now_ms, input_at = _now_ms(), self._input_at
+            now_ms, input_at = self._trusted_now_ms(), self._input_at
             by_events_ms = self._windows.watermark(now_ms)
             if_idle_ms = self._windows.watermark(now_ms, round((time.monotonic() - input_at) * 1000))
             if not self._windows.has_due(if_idle_ms):
@@ -200,9 +226,18 @@ class WindowDelivery(Delivery):
 
     def _write_windows(self, watermark_ms: float) -> None:
         """Close some of the oldest windows in one transaction."""
-        results, count, until = list[Record](), 0, time.monotonic() + WRITE_S_MAX
-        while self._windows.has_due(watermark_ms) and len(results) < WRITE_RECORDS_MAX and time.monotonic() < until:
-            start_ms, end_ms = self._windows.close_oldest()
+        results, until = list[Record](), time.monotonic() + WRITE_S_MAX
+
+        def due() -> Iterator[tuple[int, int]]:
+            while self._windows.has_due(watermark_ms) and len(results) < WRITE_RECORDS_MAX and time.monotonic() < until:
+                yield self._windows.close_oldest()
+
+        self._write_results(due(), results)
+
+    def _write_results(self, windows: Iterable[tuple[int, int]], results: list[Record]) -> None:
+        """Run the query on closed windows, and commit their `results` in one transaction."""
+        count = 0
+        for start_ms, end_ms in windows:
             undecodable = dict[int, str]()
             records, failed = self._query.run(self._decoded(end_ms, undecodable), start_ms)
             if failed := failed | undecodable:
@@ -255,6 +290,10 @@ class WindowDelivery(Delivery):
         log.error(
             "%s rejected window results, which were dead-lettered (%s): %s", self.name, len(letters), letters[0][1]
         )
+
+
+def _time_text(time_ms: int) -> str:
+    return datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="seconds")
 
 
 def _now_ms() -> int:

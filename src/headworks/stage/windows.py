@@ -5,6 +5,9 @@ may still be in another partition or in an upstream stage. `window_delivery.py` 
 
 Open windows are not stored. A checkpoint has, for each partition, the position of the first record of an open window
 and a `Mark`. After a restart the stage reads from there and skips the records that the mark covers.
+
+If windows closed while the clock was ahead, `follow_clock` reopens the time that it had skipped. Windows that are still
+open in that future are *stranded*, and close out of order.
 """
 
 from __future__ import annotations
@@ -12,15 +15,17 @@ from __future__ import annotations
 import re
 from collections import OrderedDict, defaultdict
 from collections.abc import Mapping
-from heapq import heappop, heappush
+from heapq import heapify, heappop, heappush
 from typing import NamedTuple
 
 from headworks.stage.interface import Batch, Position
 from headworks.stage.notes import WINDOW
 from headworks.stage.window_grid import DAY_MS, WindowGrid
 from headworks.streams.log.record_batch import Record
+from headworks.timeline import UNSET_BEFORE, Moment
 
 FUTURE_MS_MAX = DAY_MS  # a record that is further ahead would hold back the checkpoint for too long
+SET_BACK_MS_MIN = 60_000  # windows that closed further ahead of the clock reveal a step back
 BACKFILL_IDLE_MS = 60_000  # without input, until a window that ended long ago closes
 _MARKED = re.compile(rf"(.*){WINDOW}(\d+):(\d+)", re.ASCII | re.DOTALL)
 
@@ -59,17 +64,26 @@ class Windows:
         self._first_positions = defaultdict[int, OrderedDict[int, Position]](OrderedDict)
         self._partition_times = defaultdict[int, int](int)
         self._event_time_ms = 0
+        self._former_marks: dict[int, Mark] = {}  # while rewinding
+        self._stranded_after_ms: int | None = None
 
-    def assign(self, batch: Batch, position: Position, now_ms: int) -> Assignment:
-        """Add a batch that was read from `position`."""
+    def assign(self, batch: Batch, position: Position, now_ms: int, clock: Moment | None = None) -> Assignment:
+        """Add a batch that was read from `position`. `clock` tells whether the clock has been further ahead."""
         result, first_positions = Assignment({}, [], []), self._first_positions[batch.partition]
         closed_ms, seen = self._closed_in(batch.partition), self.seen(batch.partition)
-        limit_ms, newest_ms = max(now_ms, closed_ms) + FUTURE_MS_MAX, self._partition_times[batch.partition]
+        former_ms = self._former_marks.get(batch.partition, Mark()).closed_ms
+        newest_ms = self._partition_times[batch.partition]
+        stale_until_ms = (clock.stale_until or 0) * 1000 if clock else 0
+        limit_ms = max(now_ms, closed_ms, former_ms, stale_until_ms) + FUTURE_MS_MAX
+        # An earlier process may have accepted records up to here, so the mark does not prove that they were rejected.
+        former_limit_ms = (clock.highest_reading * 1000 if clock else 0) + FUTURE_MS_MAX
         start_ms, end_ms, window = 0, 0, list[Record]()
         for index, record in enumerate(batch.records):
             time_ms = record.timestamp_ms
+            if time_ms < former_ms and record.offset < seen:
+                continue
             if not closed_ms <= time_ms <= limit_ms:
-                if record.offset >= seen:
+                if record.offset >= seen or limit_ms < time_ms <= former_limit_ms:
                     (result.late if time_ms < closed_ms else result.future).append(record)
                 continue
             if not start_ms <= time_ms < end_ms:
@@ -115,6 +129,53 @@ class Windows:
             first_positions.pop(end_ms, None)
         return start_ms, end_ms
 
+    def follow_clock(self, clock: Moment) -> None:
+        """Recover from a clock that was ahead. A stale clock changes nothing, because it is the one that is wrong."""
+        if self.is_rewinding or clock.stale_until is not None or clock.wall < UNSET_BEFORE:
+            return
+        now_ms = round(clock.wall * 1000)
+        closed_ms = max([self.closed_ms, *(mark.closed_ms for mark in self._marks.values())])
+        if (
+            closed_ms > now_ms + SET_BACK_MS_MIN
+            and (reopened_ms := self._reopening_point(clock, closed_ms)) < closed_ms
+        ):
+            self._rewind(reopened_ms, closed_ms)
+        elif self._event_time_ms > now_ms + SET_BACK_MS_MIN:
+            self._stranded_after_ms = self._grid.bounds(now_ms + FUTURE_MS_MAX)[1]
+
+    def _reopening_point(self, clock: Moment, closed_ms: int) -> int:
+        """The start of the first window that cannot have a result yet."""
+        if (shown_until := clock.shown_until) is not None:
+            return self._grid.bounds(round(shown_until * 1000))[1]
+        if closed_ms <= clock.highest_reading * 1000 or closed_ms > clock.wall * 1000 + FUTURE_MS_MAX:
+            current = clock.periods[-1]
+            return self._grid.bounds(round((current.start + current.offset_s) * 1000))[0]
+        return closed_ms  # the clock of the partition's previous owner may be slightly ahead
+
+    def _rewind(self, reopened_ms: int, closed_ms: int) -> None:
+        self._former_marks = {number: Mark(self._closed_in(number), self.seen(number)) for number in self._marks}
+        for number, mark in self._former_marks.items():
+            self._marks[number] = Mark(min(mark.closed_ms, reopened_ms), mark.seen)
+        self.closed_ms, self._stranded_after_ms = min(self.closed_ms, reopened_ms), closed_ms
+
+    @property
+    def is_rewinding(self) -> bool:
+        """While this is true, no checkpoint is valid and no window may close."""
+        return self._stranded_after_ms is not None
+
+    def close_stranded(self, positions: Mapping[int, Position]) -> list[tuple[int, int]] | None:
+        """Finish the rewind and return the bounds of the stranded windows; None until their records were read again."""
+        if self._stranded_after_ms is None or any(at.offset < self.seen(number) for number, at in positions.items()):
+            return None
+        ends = self._ends.pop_after(self._stranded_after_ms)
+        for first_positions in self._first_positions.values():
+            for end_ms in ends:
+                first_positions.pop(end_ms, None)
+        self._future_times.pop_after(self._stranded_after_ms)
+        self._former_marks, self._stranded_after_ms, self._event_time_ms = {}, None, 0
+        self._partition_times.clear()
+        return [self._grid.bounds(end_ms - 1) for end_ms in ends]
+
     def seen(self, partition: int) -> int:
         """The offset up to which an earlier process had read."""
         return self._marks[partition].seen
@@ -146,6 +207,13 @@ class _TimeQueue:
 
     def has_due(self, time_ms: float) -> bool:
         return bool(self._heap) and self._heap[0] <= time_ms
+
+    def pop_after(self, time_ms: int) -> list[int]:
+        later = sorted(member for member in self._members if member > time_ms)
+        self._members.difference_update(later)
+        self._heap = list(self._members)
+        heapify(self._heap)
+        return later
 
     def pop(self) -> int:
         self._members.remove(self._heap[0])

@@ -116,8 +116,6 @@ def test_dead_late_and_lost_records_have_a_metric_each() -> None:
             producer, now = client.producer(), time.time() / 3600
             wait_for(lambda: any(client.committed(group) for group in client.list_groups()), "the first position")
             place.hw("stop", "count").good()
-            takes_future = {"message.timestamp.after.max.ms": str(72 * 3_600_000)}
-            client.change_configs("raw", takes_future)
             producer.append("raw", at(now) * 3)
             client.delete_records([("raw", 0)])
             producer.append("raw", at(now - 2) * 4 + at(now, now + 48))

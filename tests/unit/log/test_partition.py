@@ -89,7 +89,7 @@ def test_offsets_outside_of_the_log_are_out_of_range(log: Log, offset: int) -> N
 
 
 def test_what_is_refused_is_not_written(log: Log) -> None:
-    partition = new(log, max_message_bytes="500", durability="none")
+    partition = new(log, max_message_bytes="500", durability="none", message_timestamp_after_max_ms="3600000")
     good = seal(pack(values("a", "b")), 0)
     broken, short, control = bytearray(good), bytearray(good), bytearray(good)
     broken[-1] ^= 1

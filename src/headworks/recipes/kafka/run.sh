@@ -48,6 +48,8 @@ transaction.state.log.num.partitions=3
 log.flush.interval.messages=1
 # Ten years: these offsets include the positions of stages on offline nodes.
 offsets.retention.minutes=5256000
+# A hundred years: a node whose clock is ahead must still deliver its records.
+log.message.timestamp.after.max.ms=3153600000000
 # After a cold start, wait for the other members instead of exiting.
 initial.broker.registration.timeout.ms=2000000000
 group.initial.rebalance.delay.ms=0

@@ -1,7 +1,7 @@
 """Check-ins: each node records its version and backlog in the cluster store, and servers track when they arrive.
 
 They provide the last contact for `hw node status`, and let a rollout detect an offline edge node before its heartbeat
-expires (`core/cluster/fleet.py`).
+expires (`core/cluster/fleet.py`). Their timestamps also reveal a node whose clock differs (`clock_skew.py`).
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from headworks.model.placement import Node
 from headworks.model.stages import TargetState
 from headworks.model.state import State
 from headworks.system.nodes.app_registry import AppRegistry, ThisNode
+from headworks.system.nodes.clock_skew import ClockSkew
 from headworks.system.nodes.members import ALIVE_S
 from headworks.system.nodes.mirror import Mirror, decode, encode
 
@@ -35,12 +36,15 @@ class CheckIns:
     def __init__(self, node: ThisNode, registry: AppRegistry, report: Callable[[], NodeReport]) -> None:
         self._node, self._registry, self._report = node, registry, report
         self.mirror = Mirror(node.store, CHECK_INS, self._receive)
+        self._skew = ClockSkew(node.name, node.controller.conditions)
         self._latest: dict[str, CheckIn] = {}
         self._received_at: dict[str, float] = {}
         self._awaited: dict[str, tuple[CheckIn | None, float]] = {}  # the latest check-in, and since when (steady)
 
     def _receive(self, name: str, data: bytes) -> CheckIn:
         check_in = decode(data, CheckIn)
+        is_first = self.mirror.place is not None and name not in self._latest
+        self._skew.note(name, check_in.at, is_live=is_first or name in self.mirror.values)
         if name in self.mirror.values:  # a live update, not a listing after a reconnection
             self._received_at[name] = time.time()
         elif check_in != self._latest.get(name):
@@ -79,11 +83,14 @@ class CheckIns:
         while True:
             backlog, age_s = _backlog(self._node.controller.state, stage_targets()), time.monotonic() - sent_at
             interval_s = IDLE_S if backlog == sent_backlog else 0.0 if sent_backlog is None else CHANGED_S
-            if age_s >= min(interval_s, self._node.members.connected_s() or inf) or self._is_awaited():
+            self._skew.update(self._node.members)
+            is_due = age_s >= min(interval_s, self._node.members.connected_s() or inf) or self._skew.is_check_in_due()
+            if is_due or self._is_awaited():
                 with suppress(Error):  # the heartbeat reports store outages
                     check_in = CheckIn(round(time.time(), 3), headworks.__version__, backlog)
                     await self._node.store.put(f"{CHECK_INS}/{self._node.name}", encode(check_in))
                     sent_at, sent_backlog = time.monotonic(), backlog
+                    self._skew.checked_in()
             await asyncio.sleep(AWAITED_S)
 
     def _is_awaited(self) -> bool:
