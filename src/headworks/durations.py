@@ -7,6 +7,7 @@ from __future__ import annotations
 import re
 
 DURATION_S_MAX = 100 * 365 * 86400.0
+CLOCK_UNSET_BEFORE = 1e9  # September 2001: a clock without a battery starts in 1970 or 2000
 _SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0}
 _IN_WORDS = re.compile(
     r"(?<=\d) ?(?:(s)(?:ec(?:ond)?s?)?|(m)(?:in(?:ute)?s?)?|(h)(?:(?:ou)?rs?)?|(d)(?:ays?)?|(w)(?:eeks?)?)(?![a-z])"

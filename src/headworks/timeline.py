@@ -8,7 +8,7 @@ deleting anything. The home therefore keeps a ledger of the periods in which the
 *elapsed* time: CLOCK_BOOTTIME, continued across boots. Steps add no elapsed time. Downtime does, once the clock that
 measured it is synchronised or has proved stable.
 
-Only the system process writes the ledger (`system/health/clock_monitor.py`). Every reader compares it with the clocks
+Only the system process writes the ledger (`system/clock_monitor.py`). Every reader compares it with the clocks
 itself, so a step counts before it is recorded, and also if it cannot be recorded.
 """
 
@@ -35,7 +35,6 @@ JUMP_S_MIN = 60.0  # a larger step unsettles the clock
 SETTLE_S = 300.0  # for this long
 DOWNTIME_SETTLE_S = 3600.0  # an unsynchronised clock must run this long without a step before downtime counts
 AHEAD_S_MAX = 3600.0  # a timestamp that is no further ahead may come from another machine's clock
-UNSET_BEFORE = 1e9  # September 2001: a clock without a battery starts in 1970 or 2000
 RECORD_EVERY_S = 3600.0  # a power cut loses at most this much elapsed time
 PERIODS_MAX = 200
 _TIME_ERROR = 5  # adjtimex(2): the clock is not synchronised
@@ -183,7 +182,7 @@ def _in_same_boot(last: Moment, sample: Sample) -> Moment:
         stable_since=elapsed,
         unconfirmed=last.unconfirmed and last.unconfirmed + 1,
         jump=Jump(elapsed, step_s) if is_jump else last.jump,
-        stale_until=None if is_jump and step_s > 0 else last.stale_until,  # somebody has set the clock
+        stale_until=None if is_jump and step_s > 0 else last.stale_until,  # NTP or an operator has set it
     )
 
 
@@ -261,7 +260,7 @@ class Timeline:
             return self._advance()
 
     def record(self, *, starting: bool = False) -> Moment:
-        """Save this instant. `starting`: nobody has watched the clock since the last record."""
+        """Save this instant. `starting`: no system process has watched the clock since the last record."""
         with self._lock:
             now = self._advance()
             if starting:

@@ -18,11 +18,12 @@ from collections.abc import Mapping
 from heapq import heapify, heappop, heappush
 from typing import NamedTuple
 
+from headworks.durations import CLOCK_UNSET_BEFORE
 from headworks.stage.interface import Batch, Position
 from headworks.stage.notes import WINDOW
 from headworks.stage.window_grid import DAY_MS, WindowGrid
 from headworks.streams.log.record_batch import Record
-from headworks.timeline import UNSET_BEFORE, Moment
+from headworks.timeline import Moment
 
 FUTURE_MS_MAX = DAY_MS  # a record that is further ahead would hold back the checkpoint for too long
 SET_BACK_MS_MIN = 60_000  # windows that closed further ahead of the clock reveal a step back
@@ -131,7 +132,7 @@ class Windows:
 
     def follow_clock(self, clock: Moment) -> None:
         """Recover from a clock that was ahead. A stale clock changes nothing, because it is the one that is wrong."""
-        if self.is_rewinding or clock.stale_until is not None or clock.wall < UNSET_BEFORE:
+        if self.is_rewinding or clock.stale_until is not None or clock.wall < CLOCK_UNSET_BEFORE:
             return
         now_ms = round(clock.wall * 1000)
         closed_ms = max([self.closed_ms, *(mark.closed_ms for mark in self._marks.values())])

@@ -28,8 +28,8 @@ from headworks.model.state import State
 from headworks.system import stage_history
 from headworks.system.api.sockets import ApiSockets
 from headworks.system.boot.connection import BootConnection
+from headworks.system.clock_monitor import ClockMonitor
 from headworks.system.context import SystemContext
-from headworks.system.health.clock_monitor import ClockMonitor
 from headworks.system.journals.boot_journal import BootJournal
 from headworks.system.journals.history import History
 from headworks.system.journals.runtime_plans import RuntimePlans
@@ -126,10 +126,8 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
     """Start everything except the loop itself. The first event that the loop gets is `BootSeen`."""
     controller, state = context.controller, context.controller.state
     data_dirs = DataDirectories(context.installation, controller)
-    probes, changes = (
-        Probes(context.installation, context.log_subscriptions, controller.report, data_dirs),
-        StoreWatcher(context.store, controller),
-    )
+    probes = Probes(context.installation, context.log_subscriptions, controller.report, data_dirs)
+    changes = StoreWatcher(context.store, controller)
     smoke = SmokeTests(probes, controller.report)
     arrivals, files_read = InputWatcher(context.home, controller), FileWatcher(context.home, controller)
     proxy = ProxyReconciler(Path(context.home), controller, context.boot_connection)
@@ -164,8 +162,7 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
         closing.callback(close)
     told = StoreJournal(context.store, Path(context.home) / Layout.STORE_CHANGES)
     closing.callback(told.close)
-    clock_monitor = ClockMonitor(Path(context.home), controller, context.clock)
-    closing.callback(clock_monitor.close)
+    clock_monitor = closing.enter_context(ClockMonitor(Path(context.home), controller, context.clock))
     images = ImageKeeper(context.home, controller)
     closing.callback(images.close)
     for work in (

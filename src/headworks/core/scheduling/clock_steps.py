@@ -15,10 +15,10 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from headworks.core.scheduling.fire_times import Repeating, next_instant
+from headworks.durations import CLOCK_UNSET_BEFORE
 from headworks.model.state import Instance, Now, RunHistory, Start
 from headworks.model.triggers import Hours
 from headworks.schedules.windows import next_change
-from headworks.timeline import UNSET_BEFORE
 
 LATE_S_MAX = 30.0  # later than this, an instant counts as missed
 REWIND_S_MIN = 60.0  # a schedule waits out a smaller step back
@@ -35,7 +35,7 @@ def history_or_assumed(history: RunHistory | None, cursor: float) -> RunHistory:
 def corrected_cursor(cursor: float, history: RunHistory | None, wall: float) -> float:
     """Where a trigger continues at this reading of the clock. Usually that is its cursor."""
     history = history_or_assumed(history, cursor)
-    if cursor - wall > REWIND_S_MIN or cursor < UNSET_BEFORE < wall - ASSUMED_S:
+    if cursor - wall > REWIND_S_MIN or cursor < CLOCK_UNSET_BEFORE < wall - ASSUMED_S:
         cursor = max((at for at in history.former_cursors if cursor < at <= wall), default=wall)
     for at in history.former_cursors:
         if cursor < at <= wall - LATE_S_MAX:  # times before it were handled before the clock went back

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import time
 
-from headworks.durations import span
+from headworks.durations import CLOCK_UNSET_BEFORE, span
 from headworks.model.conditions import Condition, ConditionRegistry, Kind
 from headworks.store.kept_lease import boottime
 from headworks.system.nodes.members import EDGE_ALIVE_S, Members
-from headworks.timeline import STEP_S_MIN, UNSET_BEFORE
+from headworks.timeline import STEP_S_MIN
 
 SKEW_S_MAX = 60.0
 EDGE_BEHIND_S_MAX = EDGE_ALIVE_S + SKEW_S_MAX  # a congested uplink delays check-ins, which looks like a slow clock
@@ -27,7 +27,7 @@ class ClockSkew:
 
     def note(self, node: str, at: float, *, is_live: bool) -> None:
         """A check-in has arrived. One from a listing may be old, so it proves only a clock that is ahead or unset."""
-        if node != self._name and (is_live or not UNSET_BEFORE < at < time.time()):
+        if node != self._name and (is_live or not CLOCK_UNSET_BEFORE < at < time.time()):
             self._offsets_s[node] = at - boottime()
 
     def checked_in(self) -> None:

@@ -65,7 +65,10 @@ class ClockMonitor:
             return CHECK_S
         return REWIND_S_MIN if conditions else RECORD_EVERY_S
 
-    def close(self) -> None:
+    def __enter__(self) -> ClockMonitor:
+        return self
+
+    def __exit__(self, *_: object) -> None:
         """Record the last instant before the downtime."""
         self._watch.close()
         self._timeline.record()
