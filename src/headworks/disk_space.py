@@ -1,17 +1,20 @@
 """Disk space thresholds: the size of the reserve, and the free space below which a disk is about to fill.
 
 The broker and the system process share these numbers, so that consumed records are trimmed before the reserve is
-needed. Free space never includes the reserve, which is allocated (`system/cleanup/disk_reserve.py`).
+needed. Free space never includes the reserve, which is allocated (`disk_reserve.py`).
 """
 
 from __future__ import annotations
 
+import errno
 import os
 from typing import NamedTuple
 
 MIB = 1 << 20
 RESERVE_SHARE, RESERVE_BYTES_MAX = 1 / 12, 16 * MIB  # the store needs no more on a larger disk
 LOW_SHARE, LOW_BYTES_MIN, LOW_BYTES_MAX = 0.05, 4 * MIB, 1024 * MIB
+FULL_BYTES = MIB  # with less free space, a disk counts as full
+DISK_FULL = (errno.ENOSPC, errno.EDQUOT)
 
 
 class DiskSpace(NamedTuple):
@@ -40,3 +43,17 @@ def disk_space(path: str | os.PathLike[str]) -> DiskSpace:
     """Measure the file system that holds a path. Raises OSError."""
     status = os.statvfs(path)
     return DiskSpace(status.f_blocks * status.f_frsize, status.f_bavail * status.f_frsize)
+
+
+def is_full(directory: str | os.PathLike[str]) -> bool:
+    """Whether this process can allocate less than `FULL_BYTES`. Root may have more than the free space shows."""
+    try:
+        if disk_space(directory).free_bytes >= FULL_BYTES:
+            return False
+        if os.geteuid():
+            return disk_space(directory).total_bytes > 0
+        with open(os.open(directory, os.O_TMPFILE | os.O_WRONLY, 0o600), "wb") as probe:
+            os.posix_fallocate(probe.fileno(), 0, FULL_BYTES)
+    except OSError as error:
+        return error.errno in DISK_FULL
+    return False

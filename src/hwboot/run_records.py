@@ -32,7 +32,21 @@ def replace(path: str, text: str, *, durable: bool = False) -> None:
         if durable:
             _sync(os.path.dirname(path))
     except OSError as problem:
-        log(f"cannot write {path}: {problem.strerror}")
+        remove(path + ".new")
+        try:
+            _overwrite(path, text)
+        except (OSError, ValueError):
+            log(f"cannot write {path}: {problem.strerror}")
+
+
+def _overwrite(path: str, text: str) -> None:
+    """Write without allocating: into the old file, or into the smallest spare of the disk reserve."""
+    if not proc.read(path):
+        reserve = os.path.dirname(os.path.dirname(path)) + "/reserve"
+        os.replace(f"{reserve}/{min(map(int, filter(str.isdigit, os.listdir(reserve))))}", path)
+    with open(path, "r+b", buffering=0) as file:
+        file.truncate(file.write(text.encode()))
+        os.fsync(file.fileno())
 
 
 def _sync(path: str) -> None:

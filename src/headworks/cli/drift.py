@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import headworks
-from headworks import files
+from headworks import disk_reserve, files
 from headworks.cli.context import CliContext
 from headworks.cli.machine_hints import folders_of, missing_folders, other_cases, patterns_of
 from headworks.client import Answer, Client
@@ -71,7 +71,7 @@ def note_files(home: Path, loaded: Loaded) -> None:
     if reads := files_read(home, units):
         about |= {"reads": reads, "states": _states(reads)}
     with suppress(OSError):
-        files.replace(home / Layout.APPLIED_FILES, json.dumps(about).encode(), durable=True, shared=True)
+        disk_reserve.replace(home / Layout.APPLIED_FILES, json.dumps(about).encode(), durable=True, shared=True)
 
 
 def note_states(home: Path) -> None:

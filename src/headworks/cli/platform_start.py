@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 
 from headworks.client import Answer, Client, new_config
 from headworks.client.boot import connect_to_boot, pid_of
+from headworks.disk_space import DISK_FULL
 from headworks.errors import Error, Refused, Unavailable
 from headworks.home import Layout
 
@@ -74,12 +75,14 @@ def begin_boot(home: Path) -> BootStart:
         runs = pid_of(home) is not None
         env = (runs and boot_process.saved_env(home)) or boot_process.preserved_environment()
         boot_process.install_boot(home, system_argv(home), env, keep_code=bool(_launcher_argv(home)))
-        if not runs:
+        if not runs and not (home / Layout.DISK_RESERVE).is_dir():
             _see_that_there_is_room(home)
         return boot_process.BootStart(home, lambda: platform_service.start_service(home))
     except OSError as error:
         reason = (error.strerror or "unknown error").lower()
-        raise Refused(f"cannot use {home} as a home directory: {reason}", hint="choose another with --home") from error
+        is_in_use = error.errno in DISK_FULL and (home / Layout.PLATFORM_NAME).exists()
+        hint = "free 1 MB on its disk, then try again" if is_in_use else "choose another with --home"
+        raise Refused(f"cannot use {home} as a home directory: {reason}", hint=hint) from error
     finally:
         platform_service.give_up_right(home)
 
@@ -100,7 +103,7 @@ def home_mode() -> int:
 
 
 def _see_that_there_is_room(home: Path) -> None:
-    """Raises OSError on a full disk, where a system process could only end again and again."""
+    """Raises OSError on a full disk, where without a reserve a system process could only end again and again."""
     probe = home / Layout.RUNTIME / f".room.{os.getpid()}"
     try:
         probe.write_bytes(bytes(ROOM_BYTES))

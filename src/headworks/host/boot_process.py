@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Any
 
 import hwboot
-from headworks import errors, files
+from headworks import disk_reserve, errors, files
 from headworks.home import Layout
 from headworks.host.boot_client_blocking import ask
 from headworks.host.processes import all_pids, arguments, is_running, running_pid, stat
@@ -68,7 +68,7 @@ def install_boot(
     }
     file, data = home / Layout.BOOT_SETTINGS, json.dumps(settings, indent=1).encode()
     if not file.exists() or file.read_bytes() != data:
-        files.replace(file, data, durable=True, shared=True)
+        disk_reserve.replace(file, data, durable=True, shared=True)
 
 
 def _can_start(copy: Path) -> bool:

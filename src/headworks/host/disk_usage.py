@@ -1,7 +1,7 @@
 """Disk usage: how many bytes of the disk the parts of a home occupy.
 
 What counts is what files occupy, not how long they are: parts of output files are given back while they are written.
-A file with several names counts once.
+A file with several names counts once. The disk reserve does not count.
 
 Who calls this: `system/cleanup/disk_cleaner.py`.
 """
@@ -50,6 +50,8 @@ def used_bytes(home: Path) -> dict[str, int]:
                 try:
                     about = entry.stat(follow_symlinks=name.count("/") < 2)
                 except OSError:
+                    continue
+                if name == Layout.DISK_RESERVE:
                     continue
                 if stat.S_ISDIR(about.st_mode):
                     folders.append(name)

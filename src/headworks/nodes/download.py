@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import json
 import re
 from contextlib import suppress
@@ -10,11 +9,11 @@ from io import BufferedReader
 from pathlib import Path
 
 from headworks import files, http_client
+from headworks.disk_space import DISK_FULL
 from headworks.errors import Unavailable, from_dict
 from headworks.nodes.calls import context_of, open_tls, unreachable
 from headworks.nodes.identity import Identity, Peer
 
-DISK_FULL = (errno.ENOSPC, errno.EDQUOT)
 PART_BYTES = 1 << 18
 SILENCE_S = 30.0
 ERROR_BYTES_MAX = 1 << 16

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import argparse
 import gc
+import io
 import signal
 import sys
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from headworks.errors import Error
 from headworks.sd_notify import Notify
@@ -25,8 +27,21 @@ from headworks.streams.handover import NodeClients
 from headworks.streams.log.log import Log
 from headworks.streams.log.topic_metadata import partitions_max
 
+if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer
+
 CLOSE_S = 3.0  # for the last bytes to clients of other machines
 REUSED_BUFFER_BYTES = 4 << 20
+
+
+class _LogFile(io.FileIO):
+    """Drops what it cannot write: a full disk must not stop the broker, which is needed to delete records."""
+
+    def write(self, data: ReadableBuffer, /) -> int:
+        try:
+            return super().write(data)
+        except OSError:
+            return memoryview(data).nbytes
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -102,4 +117,8 @@ def serve(home: Path, host: str | None, port: int, partitions: int = 1) -> None:
 
 
 if __name__ == "__main__":
+    sys.stdout, sys.stderr = (
+        io.TextIOWrapper(_LogFile(fd, "w", closefd=False), errors="backslashreplace", line_buffering=True)
+        for fd in (1, 2)
+    )
     sys.exit(main())

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from headworks import files
+from headworks import disk_reserve, files
 from headworks.core.apply_config import with_derived
 from headworks.home import Layout
 from headworks.host import processes
@@ -74,7 +74,7 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
     store, lost = await store_repair.open_store_of(home, keep_format=version.on_trial)
     closing.push_async_callback(store.close)
     with suppress(OSError):  # a full disk: programs that look for this process ask boot
-        files.replace(folder / "pid", processes.pid_file_content(os.getpid()), durable=False)
+        disk_reserve.replace(folder / "pid", processes.pid_file_content(os.getpid()), durable=False)
     history = History(folder)
     closing.push_async_callback(history.finish)
     state_store = StateStore(store, history)

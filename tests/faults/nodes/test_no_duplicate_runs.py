@@ -14,7 +14,7 @@ import pytest
 from support import exclusive
 from support.cables import cables
 from support.cli import Site
-from support.disks import fill
+from support.disks import unwritable_store
 from support.machines import machines
 from support.node_checker import TASKS, WRITERS, deploy, findings, summary
 from support.node_trouble import NAMES, AllTrouble, FirstNodeTrouble, ServerTrouble, Trouble
@@ -45,12 +45,11 @@ def test_an_exclusive_service_that_ends_on_a_full_disk_comes_back_on_another_nod
         file = first.root / "beats"
         deploy(first, first.root)
         (ended, pid), (healthy, other) = wait_for(lambda: len(found := pids(edge)) == 2 and found).items()
-        fill(edge.home / "filler")
-        wait_for(lambda: "edge cannot persist its state" in first.hw("status").out)  # by the runs of its task
-        psutil.Process(pid).kill()
-        wait_for(lambda: ended in pids(first), f"{ended} to start on the first node")
-        assert psutil.pid_exists(other) and healthy not in pids(first)
-        (edge.home / "filler").unlink()
+        with unwritable_store(edge.home):
+            wait_for(lambda: "edge cannot persist its state" in first.hw("status").out)  # by the runs of its task
+            psutil.Process(pid).kill()
+            wait_for(lambda: ended in pids(first), f"{ended} to start on the first node")
+            assert psutil.pid_exists(other) and healthy not in pids(first)
         wait_for(lambda: ended not in edge.units() and pids(edge) == {healthy: other})
         lives = exclusive.lives(file)
         assert not list(exclusive.overlaps(lives, ended)) and not any(exclusive.repeated(lives, one) for one in TASKS)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 
 import pytest
@@ -34,9 +35,10 @@ def test_a_home_that_cannot_be_written_to() -> None:
         here.hw("down").good()
 
 
-def test_a_disk_that_is_full_before_the_start() -> None:
+def test_a_disk_that_is_full_before_a_start_without_a_reserve() -> None:
     with site() as here, mounted(here.home, "size=24m,mode=700"):
         _used(here)
+        shutil.rmtree(here.home / "runtime/reserve", ignore_errors=True)
         fill(here.home / "filler")
         done = here.hw("up", "-d")
         assert done.code == 2 and f"cannot use {here.home} as a home directory: no space left on device" in done.err

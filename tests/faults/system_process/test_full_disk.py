@@ -1,5 +1,4 @@
-"""A full disk: nothing is done that cannot be written down, units run on, and it all keeps running when there is
-room."""
+"""A full disk beyond the reserve: nothing is done that cannot be recorded, and units keep running."""
 
 from __future__ import annotations
 
@@ -18,7 +17,7 @@ from headworks.errors import Unavailable
 from headworks.model.specs import Ready
 from headworks.system.api.archives import _put_away
 from support.cli import site
-from support.disks import fill, mounted
+from support.disks import fill, mounted, unwritable_store
 from support.platform import running, service
 from support.waiting import wait_for
 
@@ -37,18 +36,17 @@ def test_a_full_disk_stops_decisions_and_no_unit(small_disk: Path) -> None:
         )
         a, b = platform.until_found("a", "ready"), platform.until_found("b", "ready")
         system = platform.system_pid()
-        fill(small_disk / "filler")
-        wait_for(
-            lambda: platform.call("POST", "/v1/requests", {"verb": "restart", "targets": ["a"]})[0] == 503,
-            "the disk to be full",
-        )
-        assert platform.call("GET", "/readyz")[0] == 503
-        before = platform.instance("b")
-        assert before["pid"] == b["pid"]
-        os.kill(b["pid"], signal.SIGKILL)
-        assert platform.system_pid() == system
+        with unwritable_store(small_disk):
+            wait_for(
+                lambda: platform.call("POST", "/v1/requests", {"verb": "restart", "targets": ["a"]})[0] == 503,
+                "the disk to be full",
+            )
+            assert platform.call("GET", "/readyz")[0] == 503
+            before = platform.instance("b")
+            assert before["pid"] == b["pid"]
+            os.kill(b["pid"], signal.SIGKILL)
+            assert platform.system_pid() == system
 
-        (small_disk / "filler").unlink()
         wait_for(lambda: platform.call("GET", "/readyz")[0] == 200, "the platform to continue")
         assert platform.until_other_run("b", than=b["run"])["restarts"] == 1
         wait_for(lambda: platform.instance("a")["run"] != a["run"], "the restart that was asked for")
@@ -78,23 +76,22 @@ def test_people_are_told_that_nothing_can_be_written_down() -> None:
     with site() as here, mounted(here.home, "size=24m,mode=700"):
         here.up()
         pid = here.units()["sleeper"]["pid"]
-        fill(here.home / "filler")
-        os.kill(pid, signal.SIGKILL)
-        told = wait_for(lambda: (found := here.hw("ps")).err and found, "the warning about the full disk")
-        assert "CANNOT PERSIST STATE: " in told.err and "the disk is full" in told.err
-        assert "unknown" in told.out and str(pid) not in told.out and " ready " not in told.out
-        status = here.hw("status")
-        assert status.code == 3 and "cannot persist state" in status.out and "all healthy" not in status.out
-        assert here.hw("status", "sleeper").code == 3
-        why = here.hw("why", "sleeper").good()
-        assert "its exit could not be recorded" in why.out and "cannot persist its state" in why.out
-        began = time.monotonic()
-        for command in ("stop", "start", "restart", "hold"):
-            refused = here.hw(command, "sleeper")
-            assert refused.code == 69 and "cannot persist the change: " in refused.err, refused
-        assert time.monotonic() - began < 30, "they wait for nothing"
+        with unwritable_store(here.home):
+            os.kill(pid, signal.SIGKILL)
+            told = wait_for(lambda: (found := here.hw("ps")).err and found, "the warning about the full disk")
+            assert "CANNOT PERSIST STATE: " in told.err and "the disk is full" in told.err
+            assert "unknown" in told.out and str(pid) not in told.out and " ready " not in told.out
+            status = here.hw("status")
+            assert status.code == 3 and "cannot persist state" in status.out and "all healthy" not in status.out
+            assert here.hw("status", "sleeper").code == 3
+            why = here.hw("why", "sleeper").good()
+            assert "its exit could not be recorded" in why.out and "cannot persist its state" in why.out
+            began = time.monotonic()
+            for command in ("stop", "start", "restart", "hold"):
+                refused = here.hw(command, "sleeper")
+                assert refused.code == 69 and "cannot persist the change: " in refused.err, refused
+            assert time.monotonic() - began < 30, "they wait for nothing"
 
-        (here.home / "filler").unlink()
         assert here.until("sleeper", "ready")["pid"] != pid
         here.hw("status").good()
         here.hw("down").good()

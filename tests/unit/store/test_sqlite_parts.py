@@ -13,6 +13,7 @@ from headworks.store import Put, open_store
 from headworks.store.errors import LeaseNotFound, NotSent, Unknown
 from headworks.store.kept_lease import boottime
 from headworks.store.sqlite.engine import Options, Sqlite
+from headworks.store.sqlite.file_space import FileSpace
 from headworks.store.sqlite.lease_timers import LeaseTimers
 from headworks.store.sqlite.retention import Retention
 from headworks.store.sqlite.revision_times import Mark, RevisionTimes
@@ -125,7 +126,8 @@ def test_after_a_failed_sync_nothing_is_written_any_more(tmp_path: Path) -> None
     prepare(db)
     answers: list[Any] = []
     tables = SyncFails(db, Limits("x"), 0)
-    writer = Writer(tables, Retention(3600, 100), 0, lambda new, _: answers.extend(new))
+    space = FileSpace(tmp_path / "x", tables, 0)
+    writer = Writer(tables, Retention(3600, 100), 0, lambda new, _: answers.extend(new), space=space)
     writer.start()
     try:
         for number in (1, 2):

@@ -19,6 +19,7 @@ import msgspec
 
 from headworks.client import Client
 from headworks.config.deployed_app import PlatformContext
+from headworks.disk_space import DISK_FULL
 from headworks.errors import Denied, Error, NotFound, Unavailable
 from headworks.exit_codes import Exit
 from headworks.home import Layout, apps_folder
@@ -26,7 +27,7 @@ from headworks.host.releases.folders import SIGNATURE, AppFolder
 from headworks.host.releases.shared_sources import ARCHIVE, NOTE, SourceNote
 from headworks.host.releases.signatures import checked_archive
 from headworks.model.assignments import FetchTask
-from headworks.nodes.download import DISK_FULL, download
+from headworks.nodes.download import download
 from headworks.nodes.identity import Identity, Peer, load
 from headworks.operations.listener import Listener
 from headworks.operations.releases.deployment import (

@@ -26,11 +26,12 @@ from headworks.errors import Unavailable
 from headworks.store.errors import NotSent, Unknown
 from headworks.store.kept_lease import boottime
 from headworks.store.sqlite.damaged_rows import OnDamage, repair
+from headworks.store.sqlite.file_space import FileSpace, open_with_reserve
 from headworks.store.sqlite.folder_lock import lock_folder
 from headworks.store.sqlite.reader import Reader
-from headworks.store.sqlite.retention import Retention
+from headworks.store.sqlite.retention import HISTORY_BYTES_MAX, Retention
 from headworks.store.sqlite.revision_times import RevisionTimes
-from headworks.store.sqlite.tables import Tables, log_bytes, opened, translated
+from headworks.store.sqlite.tables import Tables, log_bytes, translated
 from headworks.store.sqlite.writer import Answer, Job, Writer, end_lease
 from headworks.store.types import (
     Batch,
@@ -55,14 +56,17 @@ FILE = "store.sqlite"
 class Options(Struct, frozen=True, kw_only=True):
     """`owner_timeout_s`: how long to wait for the lock of a killed owner.
 
-    History is kept for `history_s` and `history_revs`, the longer. `on_damage` is called for each damaged entry.
-    `keep_format`: an older version may have to open the store again.
+    History is kept for `history_s` and `history_revs`, the longer, within `history_bytes`. `on_damage` is called for
+    each damaged entry. `keep_format`: an older version may have to open the store again. `headroom_bytes`: see
+    `file_space.py`.
     """
 
     owner_timeout_s: float = 10.0
     quota_bytes: int = 2 << 30
     history_s: float = 3600.0
     history_revs: int = 10_000
+    history_bytes: int = HISTORY_BYTES_MAX
+    headroom_bytes: int = 0
     lease_ttl_s_min: float = 2.0
     on_damage: OnDamage = lambda entry, restored: None
     keep_format: bool = False
@@ -74,7 +78,7 @@ class Sqlite:
     def __init__(self, folder: Path, lock: int, options: Options) -> None:
         path = folder / FILE
         self._lock = lock
-        self._db = opened(path, keep_format=options.keep_format)
+        self._db = open_with_reserve(path, keep_format=options.keep_format)
         self.limits = Limits(
             "embedded",
             ops_max=400_000,  # a turn may change the state of 100,000 instances
@@ -91,7 +95,9 @@ class Sqlite:
         self._feed = Feed(self._tables.place, self._history)
         ages = RevisionTimes(folder, self._tables.place)
         retention = Retention(options.history_s, options.history_revs, ages, boottime())
-        self._writer = Writer(self._tables, retention, options.quota_bytes, self._deliver)
+        retention.keep_bytes = options.history_bytes
+        space = FileSpace(path, self._tables, options.headroom_bytes)
+        self._writer = Writer(self._tables, retention, options.quota_bytes, self._deliver, space=space)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._closed = False
 

@@ -1,4 +1,5 @@
-"""How much history the embedded engine keeps: the last hour or the last 10,000 revisions, whichever is more.
+"""How much history the embedded engine keeps: the last hour or the last 10,000 revisions, whichever is more, but at
+most 64 MiB.
 
 Time is told by marks set now and then while the store is written to. They outlive their owner (`revision_times.py`), so
 it does not matter how long each one lives. A new owner leaves the first moments to those who wait for its start, and
@@ -15,6 +16,7 @@ from headworks.store.sqlite.revision_times import Mark, RevisionTimes
 
 MARK_EVERY_S = 60.0
 START_S = 5.0
+HISTORY_BYTES_MAX = 64 << 20
 
 
 class Retention:
@@ -23,6 +25,7 @@ class Retention:
     def __init__(self, keep_s: float, keep_revs: int, ages: RevisionTimes | None = None, now: float = 0.0) -> None:
         self._keep_s = keep_s
         self.keep_revs = keep_revs
+        self.keep_bytes = HISTORY_BYTES_MAX
         self._ages = ages
         self._marks = deque(ages.read(now) if ages else ())
         self._every_s = min(MARK_EVERY_S, keep_s / 4)

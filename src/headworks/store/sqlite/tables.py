@@ -25,6 +25,7 @@ from __future__ import annotations
 import sqlite3
 import uuid
 from collections.abc import Iterable, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -176,6 +177,7 @@ class Tables:
         self.db = db
         self.batches: list[Batch] = []  # what the open group has changed
         self.written_bytes = 0  # since the last checkpoint, about
+        self.history_bytes = 0  # appended since this store was opened
         self._limits = limits
         self._quota_bytes = quota_bytes
         store_id, epoch, rev, self.compact_rev = db.execute(
@@ -274,6 +276,16 @@ class Tables:
         first = self.db.execute("SELECT min(rev) FROM history").fetchone()[0]
         return first is not None and first <= self.compact_rev
 
+    def rev_beyond(self, size_bytes: int) -> int:
+        """The revision up to which history must go so that the rest fits into this size; never the newest one."""
+        query = "SELECT rev, length(events) FROM history WHERE rev < ? ORDER BY rev DESC"
+        with closing(self.db.execute(query, (self.place.rev,))) as rows:
+            for rev, length in rows:
+                size_bytes -= length
+                if size_bytes < 0:
+                    return int(rev)
+        return 0
+
     def size_bytes(self) -> int:
         """What is in use; pages that were freed do not count."""
         return used_bytes(self.db)
@@ -320,6 +332,7 @@ class Tables:
         body = encode(events)
         self.db.execute(self._put_change, (rev, body, checksum(rev, body))[: self._columns])
         self.written_bytes += 2 * len(body)
+        self.history_bytes += len(body)
         self._size_bytes = self._size_bytes and self._size_bytes + len(body)
         self.place = Token(self.place.store_id, self.place.epoch, rev)
         self.batches.append(Batch(self.place, tuple(events)))

@@ -28,6 +28,7 @@ from msgspec import Struct
 from headworks.errors import Error, Unavailable
 from headworks.store.errors import DiskFull, NotSent, Unknown
 from headworks.store.kept_lease import boottime
+from headworks.store.sqlite.file_space import FileSpace
 from headworks.store.sqlite.retention import Retention
 from headworks.store.sqlite.tables import Tables
 from headworks.store.types import Batch
@@ -35,9 +36,9 @@ from headworks.store.types import Batch
 JOBS_WAITING_MAX = 100_000
 JOBS_PER_COMMIT_MAX = 512
 WEIGHT_PER_COMMIT_MAX = 20_000
-CHECKPOINT_BYTES = 8 << 20
 RETRY_S = 1.0
 SOFT_QUOTA = 0.8
+HISTORY_SLACK = 0.125  # history is measured each time that it has grown by this share of its limit
 
 
 class Job(Struct, eq=False):
@@ -56,10 +57,14 @@ Deliver: TypeAlias = Callable[[Sequence[Answer], Sequence[Batch]], None]
 class Writer(threading.Thread):
     """`deliver` is called in this thread after each commit, in the order of the commits."""
 
-    def __init__(self, tables: Tables, retention: Retention, quota_bytes: int, deliver: Deliver) -> None:
+    def __init__(
+        self, tables: Tables, retention: Retention, quota_bytes: int, deliver: Deliver, *, space: FileSpace
+    ) -> None:
         super().__init__(name="store-write", daemon=True)
         self._tables = tables
         self._retention = retention
+        self._space = space
+        self._measure_at_bytes = 0  # of `Tables.history_bytes`
         self._quota_bytes = quota_bytes
         self._deliver = deliver
         self._waiting: deque[Job] = deque()
@@ -156,6 +161,7 @@ class Writer(threading.Thread):
         answers: list[Answer] = []
         committing = False
         try:
+            self._space.before_commit()
             tables.begin()
             for job in jobs:
                 try:
@@ -196,17 +202,19 @@ class Writer(threading.Thread):
             return
         tables = self._tables
         try:
+            self._space.before_commit()
             self._forget(boottime())
             if self._untidy:
                 tables.begin()
                 tables.tidy()
                 tables.commit()
                 self._untidy = tables.is_untidy()
-            if tables.written_bytes >= CHECKPOINT_BYTES:
-                tables.written_bytes = 0
-                tables.db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
         except sqlite3.Error as error:
             self._untidy = False
+            self._undo([], error, committing=False)
+        try:
+            self._space.maintain()
+        except (sqlite3.Error, OSError) as error:
             self._undo([], error, committing=False)
 
     def _forget(self, now: float) -> None:
@@ -218,6 +226,12 @@ class Writer(threading.Thread):
             upto = self._retention.mark(now, rev)
         if self._quota_bytes and (size_bytes := tables.size_bytes()) > SOFT_QUOTA * self._quota_bytes:
             upto = rev if size_bytes > self._quota_bytes else max(upto, rev - self._retention.keep_revs)
+        if tables.history_bytes >= self._measure_at_bytes and tables.size_bytes() > self._retention.keep_bytes:
+            slack_bytes = int(self._retention.keep_bytes * HISTORY_SLACK)
+            self._measure_at_bytes = tables.history_bytes + slack_bytes
+            upto = max(upto, tables.rev_beyond(self._retention.keep_bytes - slack_bytes))
+        if self._space.needs_pages:
+            upto = rev
         if upto > tables.compact_rev:
             tables.begin()
             tables.compact(upto)

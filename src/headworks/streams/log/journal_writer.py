@@ -45,7 +45,7 @@ class JournalWriter(Generic[T]):
         self._put = self._written = 0  # items, since this process began
         self._wake = asyncio.Event()
         self._tried = asyncio.Event()  # a new one after each attempt
-        self._trouble = False  # nothing can be written now
+        self.trouble = False  # nothing can be written now
         self.executor: Executor | None = None  # None: the shared pool, where each write wakes several threads
         self.writing = threading.Lock()  # a cancelled write may still be under way when the last one begins
 
@@ -64,7 +64,7 @@ class JournalWriter(Generic[T]):
     async def written(self, *, or_trouble: bool = False) -> None:
         """Return when all that was put so far is written; with `or_trouble` also when that is not possible now."""
         put = self._put
-        while self._written < put and not (or_trouble and self._trouble):
+        while self._written < put and not (or_trouble and self.trouble):
             await self._tried.wait()
 
     async def run(self) -> None:
@@ -86,7 +86,7 @@ class JournalWriter(Generic[T]):
         except Unavailable as error:
             if written:
                 self._then(written)
-            if not self._trouble:
+            if not self.trouble:
                 self._log(f"{error}; retrying")
             self._end_attempt(trouble=True)
             self._wake.set()
@@ -97,7 +97,7 @@ class JournalWriter(Generic[T]):
             self._end_attempt(trouble=False)
 
     def _end_attempt(self, *, trouble: bool) -> None:
-        self._trouble = trouble
+        self.trouble = trouble
         self._tried.set()
         self._tried = asyncio.Event()
 

@@ -104,7 +104,7 @@ class Partition:
 
     def snapshot(self) -> None:
         """Remember what is known now, once it is on the disk."""
-        self.state.snapshot(self.segments, self.log_start, self.damage)
+        self.state.snapshot(self.segments, self.damage)
 
     # --- state ------------------------------------------------------------------------------------------------------
 
@@ -241,6 +241,7 @@ class Partition:
             self.roll()
         if not self.segments.active.size:
             self.began_ms = now_ms
+            self.state.allocate_start()
 
     def is_old(self, now_ms: int) -> bool:
         """Whether the newest segment should end because of its age. The times of its records do not count: a client
@@ -438,16 +439,23 @@ class Partition:
     # --- maintenance ------------------------------------------------------------------------------------------------
 
     def delete_records(self, before: int) -> int:
-        """Forget the records below `before` (-1 = the last stable offset); the new start of the log."""
+        """Forget the records below `before` (-1 = the last stable offset); the new start of the log. Needs no free
+        space. Whole segments are removed before this returns; after an error, another call completes the deletion.
+        """
         before = self.last_stable_offset if before == -1 else before
         if not 0 <= before <= self.last_stable_offset:
             raise self._out_of_range(before)
-        if before > self.log_start:
-            self.log_start = before
-            self.state.start_at(before, durable=True)
-            if before == self.end:
+        try:
+            if before > self.log_start:
+                self.state.start_at(before, durable=True)
+                self.log_start = before
+            self.drop_unused_segments()  # first, in case the next segment needs their inodes
+            if self.log_start == self.end and self.size_bytes:
                 self.roll()  # so that none of their bytes stay on the disk
-            self.drop_unused_segments()
+                self.flush()  # a segment is removed only after its successor is durable
+                self.drop_unused_segments()
+        except OSError as error:
+            raise self._disk(error, "delete records of") from error
         return self.log_start
 
     def drop_unused_segments(self) -> None:

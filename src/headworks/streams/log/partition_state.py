@@ -7,16 +7,20 @@ it is damaged, all headers are read. It also lists the segments, so that a missi
 `recovery/inventory.py`.
 
 The start of the log moves when a client deletes records, or when retention does. It cannot be derived, so it is written
-to `log-start` before files are removed.
+to `log-start` before files are removed. That file is allocated with the first record, so that deletion needs no space.
 """
 
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from headworks import disk_reserve
+from headworks.disk_space import DISK_FULL
 from headworks.files import replace
 from headworks.streams.log.producer_state import CONTROL, LogPosition, ProducerStates
 from headworks.streams.log.record_batch import BatchHeader
@@ -97,7 +101,7 @@ class PartitionState:
                     hidden += min(header.records, log_start - header.base_offset)
         return sum(count for base, count in self.counts.items() if base not in segments.lost) - hidden
 
-    def snapshot(self, segments: LogSegments, log_start: int, damaged: Iterable[int] = ()) -> None:
+    def snapshot(self, segments: LogSegments, damaged: Iterable[int] = ()) -> None:
         """Keep the view at the end of the log until `save` may write it."""
         offset = segments.active.next_offset
         counts = {str(base): count for base, count in self.counts.items()}
@@ -111,7 +115,6 @@ class PartitionState:
             "cleaned_to": self.cleaned_to,
         }
         self._snapshot = (offset, {**facts, **self.producers.encode()})
-        self.log_start = log_start
 
     def save(self, synced: int) -> None:
         """Write the snapshot if the log is on the disk up to there."""
@@ -123,7 +126,25 @@ class PartitionState:
                 return  # the next start will read more headers
 
     def start_at(self, offset: int, *, durable: bool) -> None:
-        """Records below `offset` are deleted."""
-        if offset != self.log_start:
-            self.log_start = offset
-            replace(self.folder / START_NAME, str(offset).encode(), durable=durable)
+        """Records below `offset` are deleted. OSError leaves the start as it was."""
+        if offset == self.log_start:
+            return
+        path, data = self.folder / START_NAME, str(offset).encode()
+        try:
+            replace(path, data, durable=durable)
+        except OSError as error:
+            if error.errno not in DISK_FULL:
+                raise
+            if path.exists() and (size := path.stat().st_size):
+                with path.open("r+b", buffering=0) as file:  # a write within one sector is atomic
+                    file.write(data.ljust(size))
+                    os.fdatasync(file.fileno())
+            else:
+                disk_reserve.replace(path, data, durable=durable)
+        self.log_start = offset
+
+    def allocate_start(self) -> None:
+        """Create `log-start` if it is missing, so that it can be overwritten on a full disk."""
+        if not (self.folder / START_NAME).exists():
+            with suppress(OSError):
+                replace(self.folder / START_NAME, str(self.log_start).encode(), durable=False)

@@ -18,8 +18,8 @@ from uuid import UUID, uuid4
 
 from msgspec import Struct, field
 
+from headworks import disk_reserve
 from headworks.errors import Corrupt, Refused
-from headworks.files import replace
 from headworks.streams.log.segment import path_of, sync_folder
 from headworks.streams.log.topic_settings import TopicSettings, settings_of
 
@@ -98,7 +98,7 @@ def save(folder: Path, topic: Topic) -> None:
         "internal": topic.internal,
         "created_ms": topic.created_ms,
     }
-    replace(path_of_topic(folder, topic.name), json.dumps(data, indent=1).encode(), durable=True)
+    disk_reserve.replace(path_of_topic(folder, topic.name), json.dumps(data, indent=1).encode(), durable=True)
 
 
 def mark_deleted(folder: Path, name: str) -> Path:

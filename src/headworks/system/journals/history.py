@@ -39,6 +39,7 @@ LOOK_BACK_MAX = 100_000  # notes that are searched for the newest ones about som
 SYNC_AFTER_S = 2.0
 RETAIN_EVERY_S = 3600.0
 TURNS_WAITING_MAX = 20_000  # while the journals cannot be written: about 40 MB
+OUTBOX_TURNS_MAX = 100  # of these, so many also stay in the store
 CLOCK_S = 60.0  # the clock may have been corrected by so much: notes are not quite in the order of their times
 
 
@@ -113,6 +114,8 @@ class History:
     def publish(self, turn: Batch) -> None:
         """Append this turn soon. It is in the store already. If too many wait, it will be missing in the history."""
         if self._appends.put(turn):
+            if self._appends.trouble and len(self._appends) > OUTBOX_TURNS_MAX:
+                self.synced.update(turn.keys)  # only in memory: the store needs its headroom for the state
             if self._lost:
                 log(f"{self._lost} commits are missing from the history because it was unwritable for too long")
             self._lost = 0

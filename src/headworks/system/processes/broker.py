@@ -18,7 +18,7 @@ from typing import Protocol
 
 import msgspec
 
-from headworks import files
+from headworks import disk_reserve
 from headworks.config.cluster_connection import broker_endpoint
 from headworks.home import Layout
 from headworks.host import installed_code
@@ -218,5 +218,5 @@ class Broker:
         users = [*self.unit_users(), *([OTHER_NODE] if self.topic_place.here else [])]
         guests = msgspec.json.encode({"topics": self._platform.shared_topics, "users": users})
         if guests != self._guests:
-            files.replace(Path(self._home, Layout.BROKER_GUESTS), guests, durable=False)
+            disk_reserve.replace(Path(self._home, Layout.BROKER_GUESTS), guests, durable=False)
             self._guests = guests

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
+from headworks import disk_reserve, files
 from headworks.config.secrets import private_problem, read_password, secret_path
 from headworks.errors import Error, Refused
 from headworks.home import Layout
@@ -37,7 +37,7 @@ class AccessWriter:
         if content == self._written:
             return
         if content:
-            files.replace(self._path, content, durable=True)
+            disk_reserve.replace(self._path, content, durable=True)
         else:
             files.remove(self._path)
         self._written = content

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from headworks import files
+from headworks import disk_reserve
 from headworks.durations import backoff_s
 from headworks.errors import Error, Refused
 from headworks.home import Layout
@@ -55,7 +55,7 @@ def keep_schemas(home: Path, topics: Mapping[str, TopicSpec]) -> None:
             file = home / Layout.TOPIC_SCHEMAS / topic.name / f"{topic.schema.version}.json"
             if not _stored_schema(file):
                 file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-                files.replace(file, topic.schema.text.encode(), durable=True)
+                disk_reserve.replace(file, topic.schema.text.encode(), durable=True)
 
 
 def _stored_schema(file: Path) -> str:

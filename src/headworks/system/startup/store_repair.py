@@ -42,6 +42,7 @@ from headworks.store import Delete, Entry, Store, open_store
 from headworks.system.loop.large_entries import joined, prefix_of
 from headworks.system.loop.state_store import Part, StateStore
 
+HEADROOM_BYTES = 512 << 10  # keeps the store writable on a full disk
 UNREADABLE = (msgspec.MsgspecError, ValueError, TypeError, LookupError, Error)  # errors from reading damaged data
 
 
@@ -57,7 +58,9 @@ async def open_store_of(home: Path, *, keep_format: bool = False) -> tuple[Store
             _keep(home, entry.key, entry.value, "checksum mismatch")
             lost.append(entry.key)
 
-    return await open_store(home / Layout.STORE_FOLDER, on_damage=report_entry, keep_format=keep_format), lost
+    folder = home / Layout.STORE_FOLDER
+    store = await open_store(folder, on_damage=report_entry, keep_format=keep_format, headroom_bytes=HEADROOM_BYTES)
+    return store, lost
 
 
 def _keep(home: Path, key: str, value: bytes, reason: str) -> None:

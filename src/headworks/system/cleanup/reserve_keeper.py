@@ -1,0 +1,58 @@
+"""Refills the disk reserve (`disk_reserve.py`), and reports a full disk as a condition, also with `health: off`."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from headworks import disk_reserve
+from headworks.disk_space import DISK_FULL, disk_space, is_full
+from headworks.home import Layout
+from headworks.model.conditions import Condition, Kind
+from headworks.model.state import State
+from headworks.system.loop.controller import Controller
+from headworks.system.loop.tasks import repeat
+
+CONDITION = "disk-reserve"
+INTERVAL_S, LOW_INTERVAL_S, FULL_INTERVAL_S = 60.0, 10.0, 2.0
+FIX = "free disk space, for example with `hw topic empty NAME` or a shorter retention; the reserve refills itself"
+
+
+class ReserveKeeper:
+    """Checks the disk after each commit, and periodically."""
+
+    def __init__(self, home: Path, controller: Controller) -> None:
+        self._home, self._runtime, self._controller = home, home / Layout.RUNTIME, controller
+        self._wake = asyncio.Event()
+        self._is_low = False
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        self._controller.on_commit.append(self._on_commit)
+        await repeat(self._check, self._wake)
+
+    def _on_commit(self, state: State, keys: set[str]) -> None:
+        try:
+            if self._is_low or disk_space(self._runtime).is_low:
+                self._wake.set()
+        except OSError:  # the home was removed
+            return
+
+    async def _check(self) -> float:
+        problem = ""
+        try:
+            self._is_low = disk_space(self._runtime).is_low
+            if disk_reserve.missing(self._home):
+                await asyncio.to_thread(disk_reserve.refill, self._home)
+        except FileNotFoundError:  # the home was removed
+            return INTERVAL_S
+        except OSError as error:
+            reason = "the disk is nearly full" if error.errno in DISK_FULL else error.strerror
+            problem = f"cannot allocate the disk reserve in {self._home}: {reason}"
+        if is_full(self._runtime):
+            problem = f"the disk of {self._home} is full, and the platform is running on its reserve"
+        conditions = [Condition(CONDITION, problem, FIX, "hw disk", kind=Kind.DISK)] if problem else []
+        self._controller.conditions.set(CONDITION, conditions)
+        if self._is_low:
+            return FULL_INTERVAL_S if problem else LOW_INTERVAL_S
+        return INTERVAL_S
