@@ -304,7 +304,7 @@ start_platform() {
         [ ! -e "$home/runtime/platform" ] && [ ! -e "$home/runtime/node/certificate.pem" ] || return 0
         folder=/etc/headworks
         mkdir -p "$folder"
-        [ -s "$folder/platform.yaml" ] || printf 'version: 1\nplatform: headworks\n' > "$folder/platform.yaml"
+        [ -s "$folder/platform.yaml" ] || printf 'version: 1\nplatform: headworks\nshared_topics: []\n' > "$folder/platform.yaml"
         say "platform: define your services in $folder/platform.yaml, then run: sudo hw up $folder"
     fi
     hw up "$folder" -d

@@ -76,7 +76,9 @@ class Layout:
     SYSTEM_SECRET = "runtime/system/secret"  # the key that the tokens of runs are made with
     INSTALLATION = "runtime/system/installation.json"  # the search paths of units, for dump commands
     SECRET_HISTORY = "runtime/system/secret-history"  # the secret values that runs have received, for redaction
-    STAGE_INCIDENTS = "runtime/system/stage-incidents.json"  # losses of stages that are not acknowledged yet
+    STAGE_INCIDENTS = "runtime/system/stage-incidents.json"  # unacknowledged incidents of stages and other readers
+    READER_LOSSES = "runtime/system/reader-losses.json"  # the missed records that were already reported as incidents
+    STAGE_MEMORY = "runtime/system/stage-memory.json"  # the MQTT sessions of stages, and which have had a position
     STAGE_HISTORY = "runtime/system/stages.json"  # the epochs by which stages recognize this home
     SYSTEM_CLOCK = "runtime/system/clock"  # the clock that all durations are measured on
     TIMELINE = "runtime/system/timeline"  # steps of the wall clock and boots, for the true age of timestamps
@@ -100,6 +102,8 @@ class Layout:
     BROKER_REJECTED = "runtime/broker/rejected"  # clients with an unsupported protocol version, one a line
     BROKER_USAGE = "runtime/broker/usage"  # what is used of its limits and of the quotas of its users
     BROKER_GUESTS = "runtime/broker/shared"  # which topics other programs may use
+    BROKER_READERS = "runtime/broker/readers"  # the consumer groups of stages, data triggers and other units
+    BROKER_RETENTION = "runtime/broker/retention"  # records that readers have missed or may miss, and trimmed topics
     BROKER_SOCKET = "runtime/broker/sock"  # where it is handed the clients of other nodes
     MIGRATION_LOCK = "runtime/broker/migration.lock"  # locked while `hw topic migrate` pauses the topics
     MIGRATION_COPIES = "runtime/broker/migration.json"  # the topics that it created in Kafka, with their end offsets

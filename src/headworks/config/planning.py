@@ -187,7 +187,11 @@ def _topic_as_first_stored(topic: TopicSpec) -> dict[str, Any]:
     fields: dict[str, Any] = msgspec.to_builtins(msgspec.structs.replace(topic, origin=""), order="deterministic")
     if topic.schema is not None and not topic.schema.convert:
         del fields["schema"]["convert"]
-    return {name: value for name, value in fields.items() if value or name not in ("replicas", "settings")}
+    return {
+        name: value
+        for name, value in fields.items()
+        if value or name not in ("replicas", "settings", "fixed_retention")
+    }
 
 
 def plan(old: PlatformSpec | None, new: PlatformSpec) -> Plan:
@@ -281,11 +285,13 @@ def _by_key(topic: TopicSpec) -> dict[str, Any]:
     fields = msgspec.structs.asdict(topic)
     schema = topic.schema
     settings = {f"settings.{name}": value for name, value in topic.settings.items()}
-    del fields["origin"], fields["schema"], fields["settings"]
+    del fields["origin"], fields["schema"], fields["settings"], fields["fixed_retention"]
     more = {} if schema is None else {"schema": schema.version, "compatibility": schema.compatibility}
     if schema is not None:
         more |= {"violation": schema.violation, **{f"convert.{name}": sql for name, sql in schema.convert.items()}}
     fields["retention_s"] = "forever" if topic.retention_s is None else duration_text(topic.retention_s)
+    if topic.has_default_retention:
+        fields["retention_s"] = "default"
     fields["retention_bytes"] = None if topic.retention_bytes is None else size_text(topic.retention_bytes)
     fields["backoff_s"] = duration_text(topic.backoff_s)
     named = {_TOPIC_WORDS.get(name, name): value for name, value in fields.items()}

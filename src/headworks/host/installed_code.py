@@ -22,6 +22,7 @@ from headworks import files
 
 BROKER = (
     "addresses.py",
+    "disk_space.py",
     "errors.py",
     "files.py",
     "home.py",
@@ -30,6 +31,7 @@ BROKER = (
     "regexes.py",
     "sd_notify.py",
     "sockets.py",
+    "timeline.py",
     "model",
     "schedules",
     "streams",

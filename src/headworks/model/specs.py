@@ -319,12 +319,15 @@ class TopicSchema(msgspec.Struct, frozen=True):
     convert: dict[str, str] = {}  # by older version: SQL that makes the next one of its records
 
 
+DEFAULT_RETENTION_S = 7 * 86400.0
+
+
 class TopicSpec(msgspec.Struct, frozen=True):
     """A topic that the platform looks after. None: no limit."""
 
     name: str
     partitions: int = 1
-    retention_s: float | None = 7 * 86400.0
+    retention_s: float | None = DEFAULT_RETENTION_S
     retention_bytes: int | None = None
     durability: Literal["group", "each", "none"] = "group"
     compact: bool = False
@@ -335,6 +338,13 @@ class TopicSpec(msgspec.Struct, frozen=True):
     origin: str = ""  # file:line of its declaration
     replicas: int | None = None  # copies in a cluster; None: 3, or as many as there are nodes
     settings: dict[str, str] = {}  # others, by Kafka's names
+    fixed_retention: bool = False  # `retention` is explicit, although it equals the default
+
+    @property
+    def has_default_retention(self) -> bool:
+        """Whether the embedded broker may keep records longer for readers, and trim consumed ones for space."""
+        is_default = (self.retention_s, self.retention_bytes) == (DEFAULT_RETENTION_S, None)
+        return is_default and not (self.fixed_retention or self.compact)
 
 
 class ProxySpec(msgspec.Struct, frozen=True):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import gc
 
-from headworks.stage import incidents
+from headworks.stage import incidents, memory
 
 if __name__ == "__main__":
     gc.disable()  # modules leave hardly any garbage, and records wait while a changed stage starts
@@ -55,6 +55,7 @@ def main() -> int:
     while not over.wait(1.0):
         reporter.send()
         incidents.send_pending()
+        memory.send_pending()
         if not all(thread.is_alive() for thread in threads):  # a fault of ours: the next run starts afresh
             return 1
     for thread in threads:

@@ -18,8 +18,8 @@ from typing import TypeVar
 
 import msgspec
 
-from headworks.streams.client.group_offsets import BARRIER_REPLY, BARRIER_REQUEST
 from headworks.streams.client.interface import KafkaClient
+from headworks.streams.declared_readers import BARRIER_REPLY, BARRIER_REQUEST
 
 
 class Request(msgspec.Struct, frozen=True):

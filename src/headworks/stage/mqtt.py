@@ -1,6 +1,7 @@
 """An MQTT subscription as a source. Messages are acknowledged only after the topic has stored them.
 
 The session's client id and filter are stored with the position, so they follow a stage that is renamed or fails over.
+The home has a copy for a target that is new or was deleted.
 Read next: `mqtt_connection.py`.
 """
 
@@ -15,6 +16,7 @@ from pathlib import Path
 from urllib.parse import parse_qsl, urlencode
 
 from headworks import files
+from headworks.stage import memory
 from headworks.stage.interface import Position
 from headworks.stage.live_source import LiveSource
 from headworks.stage.mqtt_connection import MqttConnection
@@ -46,7 +48,7 @@ class MqttSource(LiveSource):
 
     def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
         """See `Source`. The delivery stores a new client id before its first use."""
-        stored = dict(parse_qsl(known[0].note)) if known else {}
+        stored = dict(parse_qsl(known[0].note if known else memory.recall(memory.SESSION)))
         machine = digest(*files.lines_of(Path("/etc/machine-id")))
         previous = stored.get("client", "")
         is_copy = previous and stored.get("machine") != machine and fetch_home().placement != "chosen"
@@ -82,6 +84,7 @@ class MqttSource(LiveSource):
     def _store(self, **fields: str) -> None:
         self._session |= fields
         self.note = urlencode(self._session)
+        memory.remember(memory.SESSION, self.note)
 
     def confirm(self) -> None:
         """See `LiveSource`."""

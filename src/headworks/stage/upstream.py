@@ -25,8 +25,9 @@ from headworks.stage.interface import Position
 from headworks.stage.positions.claims import TAG
 from headworks.stage.route import Route
 from headworks.stage.windows import split_mark
-from headworks.streams.client.group_offsets import BARRIER_REPLY, offsets_at
+from headworks.streams.client.group_offsets import offsets_at
 from headworks.streams.client.interface import HIGH_WATERMARK, START, KafkaClient
+from headworks.streams.declared_readers import BARRIER_REPLY
 from headworks.unit.calls import Endpoint, call
 
 IDLE_S = 300.0  # of input from other writers, until an unresponsive one is skipped

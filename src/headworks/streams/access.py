@@ -6,6 +6,7 @@ few seconds. It has no passwords, only what `scram.py` needs to check them.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -32,6 +33,16 @@ class BrokerUser(msgspec.Struct, frozen=True):
     def may_use_group(self, name: str) -> bool:
         """Whether a consumer group or transactional id is this user's."""
         return any(fnmatchcase(name, pattern) for pattern in self.groups)
+
+
+class Guest(BrokerUser, frozen=True):
+    """Another user of the machine, without a login. `is_reserved`: whether a group belongs to the platform."""
+
+    is_reserved: Callable[[str], bool] = lambda _name: False
+
+    def may_use_group(self, name: str) -> bool:
+        """Any group that no unit owns, provided that some topic is shared."""
+        return bool(self.read) and not self.is_reserved(name)
 
 
 class ExternalAddress(msgspec.Struct, frozen=True):

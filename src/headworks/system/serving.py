@@ -28,6 +28,7 @@ from headworks.system.health.monitor import HealthMonitor, Watched
 from headworks.system.health.platform import StoreHealth, TopicsHealth
 from headworks.system.journals.damage_scan import DamageScan
 from headworks.system.loop.tasks import start_task
+from headworks.system.processes.reader_watch import ReaderWatch
 from headworks.system.replicas.catalog import ReplicaCatalog
 from headworks.system.replicas.guards import await_restart_turn
 from headworks.system.secrets.distribution import SecretDistribution
@@ -56,6 +57,7 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
         disk=disk,
         distribution=distribution,
         replicas=replicas,
+        readers=ReaderWatch(context),
     )
 
 
@@ -78,6 +80,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
         context.disk.follow(),
         ReserveKeeper(Path(context.home), context.controller).run(),
         context.replicas.follow(),
+        context.readers.follow(),
         context.damage.run(),
         health.history.run(),
         health.run(),

@@ -22,6 +22,7 @@ from headworks.model.specs import UnitSpec
 from headworks.model.stage_home import SourceChange, StageHome, plain_location, plain_table
 from headworks.nodes import topic_location
 from headworks.streams.epochs import Epoch, with_new_epoch
+from headworks.system import stage_memory
 
 DETACHED = "this node has left its cluster; records are kept until you run `hw node join` or `hw node invite`"
 
@@ -59,7 +60,13 @@ def current(home: Path) -> StageHistory:
 
 
 def _append_epoch(home: Path, history: StageHistory) -> StageHistory:
-    extended = StageHistory(with_new_epoch(history.epochs, home), history.legacy_sources)
+    """The epochs of a stage's latest claim stay, however often the home starts while the target is unreachable."""
+    latest = with_new_epoch(history.epochs, home)
+    claimed = {
+        word for entries in stage_memory.load(home).values() for text in entries.values() for word in text.split()
+    }
+    older = [epoch for epoch in history.epochs if epoch.id in claimed and epoch not in latest]
+    extended = StageHistory([*older, *latest], history.legacy_sources)
     try:
         files.replace(home / Layout.STAGE_HISTORY, msgspec.json.encode(extended), durable=True)
     except OSError as error:

@@ -75,6 +75,7 @@ LOOK_S = 30.0  # a reader asks so often what is declared now; and before it puts
 AWAY_S = 30.0  # so long it waits for that answer before it puts a record aside
 WAITING_BYTES_MAX = 16 * 1024 * 1024  # of a transaction; what is more is written before its end
 RENEW_S = 24 * 3600.0  # brokers forget a transactional id that was not used for a week
+REGISTER_S = 5.0  # a reader starts without the system process after this time
 DECLARED = "/v1/self/topics"
 log = logging.getLogger("headworks")  # without any settings of the program it writes to stderr
 Value = bytes | str | int | float | bool | None | Mapping[str, Any] | list[Any]
@@ -367,8 +368,19 @@ class Topics:
                 raise
 
     def _join(self, group: str, topics: Iterable[str], first: int, instance: str | None = None) -> GroupReader:
+        self._register(group)
         join = partial(self._cluster.consumer, group, list(topics), first, instance or instance_of_run(group))
         return HandoverReader(group, join, self._is_for_other)
+
+    def _register(self, group: str) -> None:
+        """Declare a group that is not named after the unit. For an external cluster, also check for missed records."""
+        endpoint = Endpoint(patience_s=REGISTER_S)
+        is_known = group == self.name.replace("/", ".") and not isinstance(self._place, ClusterConnection)
+        if endpoint.path and endpoint.token and not (is_known or self._is_foreign):
+            try:
+                call(endpoint, "POST", "/v1/self/readers", _encode({"group": group}).encode())
+            except Error as error:
+                log.warning("cannot declare the consumer group %s as a reader: %s", group, error.message)
 
     def _is_for_other(self, one: ConsumerRecord) -> bool:
         """Whether this release does not accept a record, and the other one of an upgrade does."""
@@ -423,7 +435,7 @@ class Topics:
 
 
 def make_dead(cluster: KafkaClient, topic: str) -> None:
-    """Create a dead-letter topic with unlimited retention, unless it exists."""
+    """Create a dead-letter topic without a time limit, unless it exists."""
     create_dead_letter_topic(cluster, topic)
 
 

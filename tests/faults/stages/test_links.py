@@ -187,7 +187,7 @@ def test_the_embedded_broker_keeps_the_position_of_a_stage_that_was_away_for_wee
             produce(broker.address, "raw", [{"n": 1}])
             catch_up(process(StageSpec("raw", ("copy",))))
             broker.end(signal.SIGKILL)
-            clock.advance(20 * DAY_S)
+            clock.advance(420 * DAY_S)
             broker.start()
             assert client.persist(lambda: client.committed("ordinary")), "consumers have time to reconnect"
             clock.advance(DAY_S)

@@ -39,7 +39,7 @@ def test_the_log_is_looked_after_again_when_the_thread_of_a_compaction_ends_late
         wake()
         taken.wait()
 
-    def look(now_ms: int) -> list[MaintenanceJob]:
+    def look(now_ms: int, _now: object) -> list[MaintenanceJob]:
         looks.append(now_ms)
         return [job] if len(looks) == 1 else []
 

@@ -2,13 +2,22 @@
 
 from __future__ import annotations
 
+import json
 import os
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
-from headworks.streams.broker.authorizer import Authorizer, Permissions
+from headworks.streams.access import Guest
+from headworks.streams.broker.authorizer import Authorizer
+from headworks.streams.broker.user_permissions import topic_guard
+from headworks.streams.protocol.fetch import Fetch
+
+
+def request_of(uid: int | None) -> Any:
+    return SimpleNamespace(api=Fetch, connection=SimpleNamespace(uid=uid, login=None, edge=None, secure=False))
 
 
 @pytest.mark.parametrize(
@@ -24,12 +33,18 @@ from headworks.streams.broker.authorizer import Authorizer, Permissions
     ],
 )
 def test_a_guest_sees_what_is_named(shared: tuple[str, ...], name: str, is_own: bool, may: bool) -> None:
-    assert Permissions(shared).may(name, is_own=is_own, is_unit=False) is may
+    guard = topic_guard(Guest({}, shared, shared), Fetch)
+    assert guard is not None and guard(name, is_own) is may
 
 
-def test_a_unit_of_another_user_has_the_platforms_topics_but_not_its_logs() -> None:
-    assert Permissions(()).may("orders", is_own=False, is_unit=True)
-    assert not Permissions(()).may("logs", is_own=True, is_unit=True)
+def test_a_unit_of_another_user_has_the_platforms_topics_but_not_its_logs(tmp_path: Path) -> None:
+    file, authorizer = tmp_path / "runtime" / "broker" / "shared", Authorizer(tmp_path)
+    file.parent.mkdir(parents=True)
+    file.write_text(json.dumps({"topics": [], "users": [4321]}))
+    authorizer.refresh()
+    guard = authorizer.guard(request_of(4321).connection)
+    assert authorizer.user(request_of(4321)) is None
+    assert guard is not None and guard("orders", False) and not guard("logs", True)
 
 
 def test_each_new_list_counts(tmp_path: Path) -> None:
@@ -42,5 +57,7 @@ def test_each_new_list_counts(tmp_path: Path) -> None:
         os.utime(new, (1e9, 1e9))
         new.replace(file)
         authorizer.refresh()
-        guard = authorizer.guard(SimpleNamespace(uid=None, login=None))
+        guest = authorizer.user(request_of(None))
+        assert guest is not None
+        guard = topic_guard(guest, Fetch)
         assert guard is not None and guard("orders", False) is may

@@ -37,6 +37,7 @@ FIRST = f"""\
 
 version: 1                  # file format version
 platform: NAME
+shared_topics: []           # topics that other users of this machine may read and write
 
 services:                   # long-running programs, restarted when they exit
 

@@ -16,6 +16,7 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, of_platform
+from headworks.cli.text import many
 from headworks.client import Answer
 from headworks.errors import Error, NotFound, Refused, Unavailable
 from headworks.home import Layout
@@ -322,6 +323,19 @@ def limits(cli: CliContext) -> None:
     with connected(cli) as (_, about):
         _only_there(about, "show the limits of the broker")
         cli.show(used(cli.home, about), limits_view)
+
+
+@topic.command()
+@click.argument("name")
+@answer_options
+@click.pass_obj
+def acknowledge(cli: CliContext, name: str) -> None:
+    """Clear the incidents about missed records.
+
+    NAME is the unit or topic that `hw status` shows with the incident. Run this on the node that reports it.
+    """
+    answer = cli.client().call("DELETE", "/v1/stages/incidents", stage=name)
+    cli.show(answer, lambda shown, _: [f"acknowledged {many(len(shown['incidents']), 'incident')} of {name}"])
 
 
 @topic.command()

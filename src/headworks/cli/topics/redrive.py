@@ -24,8 +24,9 @@ from headworks.stage import notes
 from headworks.streams.client import dead_letters
 from headworks.streams.client.dead_letter_topics import AFTER_REFUSAL
 from headworks.streams.client.dead_letters import DEAD, DEAD_HEADER
-from headworks.streams.client.group_offsets import REDRIVE_GROUP, short_id
+from headworks.streams.client.group_offsets import short_id
 from headworks.streams.client.interface import END, KafkaClient, Transactions
+from headworks.streams.declared_readers import REDRIVE_GROUP
 from headworks.streams.log.record_batch import Record, header_text
 
 TRANSACTION_RECORDS_MAX = 100

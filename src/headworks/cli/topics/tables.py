@@ -14,6 +14,7 @@ from headworks.names import short
 from headworks.streams.client import group_offsets
 from headworks.streams.client.interface import COUNT, END, START, KafkaClient, TopicPartition
 from headworks.streams.client.replicas import copies_of
+from headworks.streams.declared_readers import REDRIVE_GROUP
 
 EARLIEST, LATEST = "earliest", "latest"
 
@@ -51,7 +52,7 @@ def partitions_of(cluster: KafkaClient, name: str) -> list[TopicPartition]:
 def dead_letters_left(cluster: KafkaClient, topic: str) -> dict[TopicPartition, int]:
     """Where the dead letters begin that were not sent back yet."""
     own = partitions_of(cluster, topic)
-    done = group_offsets.committed_offsets(cluster, group_offsets.REDRIVE_GROUP)
+    done = group_offsets.committed_offsets(cluster, REDRIVE_GROUP)
     return {one: max(start, done.get(one, 0)) for one, start in cluster.offsets(own, START).items()}
 
 

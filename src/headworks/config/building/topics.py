@@ -58,7 +58,9 @@ def build_topics(
     for name, settings in sections.items():
         if _check_name(declared, name, known):
             topic = _topic(declared, name, settings, home)
-            yield replace(topic, **build_settings(declared, name, settings, external=external))
+            topic = replace(topic, **build_settings(declared, name, settings, external=external))
+            is_explicit = "retention" in settings.model_fields_set or "retention.ms" in settings.settings
+            yield replace(topic, fixed_retention=is_explicit and topic.has_default_retention)
 
 
 def _check_name(declared: Declared, name: str, known: Mapping[str, TopicSpec]) -> bool:

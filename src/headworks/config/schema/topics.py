@@ -63,7 +63,9 @@ class Topic(Section):
         "are fewer.",
     )
     retention: Annotated[Retention, BeforeValidator(scalar_as("time"), json_schema_input_type=str | Retention)] = Field(
-        default=Retention.defaults(), description="How long records are kept. A duration is shorthand for `{time: …}`."
+        default=Retention.defaults(),
+        description="How long records are kept. A duration is shorthand for `{time: …}`. Default: 7 days; the embedded "
+        "broker keeps them longer until all declared readers have consumed them.",
     )
     durability: Annotated[Literal["group", "each", "none"], one_of] = Field(
         default="group",

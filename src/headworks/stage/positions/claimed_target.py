@@ -15,6 +15,7 @@ from headworks.connectors.table import SOURCES, TARGETS
 from headworks.errors import Conflict, Unavailable
 from headworks.model.stage_home import StageHome
 from headworks.names import short
+from headworks.stage import memory
 from headworks.stage.interface import Position, Target
 from headworks.stage.positions.choice import (
     Choice,
@@ -25,7 +26,8 @@ from headworks.stage.positions.choice import (
     offsets_text,
     positions_in,
 )
-from headworks.stage.positions.claims import TAG, Claim, Slot, SlotStore
+from headworks.stage.positions.claims import TAG, Claim, Slot, SlotStore, digest
+from headworks.stage.positions.first_start import FirstStart
 from headworks.stage.positions.topic_slots import committed_positions
 from headworks.stage.positions.writer import Writer, WriterProbe, fetch_home
 from headworks.stage.route import Route
@@ -49,6 +51,7 @@ class ClaimedTarget:
         slots = "" if route.same_cluster else TARGETS[route.target.kind].scheme.slots
         self._slots: SlotStore | None = resolve_name(slots)(route) if slots else None
         self._claim_text, self._renewed_at = "", 0.0
+        self._first_start = FirstStart(route)
         self._held: Slot | None = None
         self._unverified: Slot | None = None  # claimed, but its previous writer is not fenced yet
         self.writer_name = self._key  # unique among the writers of the target, once it is open
@@ -61,7 +64,9 @@ class ClaimedTarget:
         """See `Target`."""
         self._probe.check_shared()
         if self._slots is None:
-            return self._target.open(source, partitions)
+            positions = self._target.open(source, partitions)
+            self._first_start.opened(source, positions)
+            return positions
         if self._claim_text:
             self._held = Slot(self._key, self._claim_text, dict(self._target.written))
         self._claim_text = ""
@@ -82,9 +87,17 @@ class ClaimedTarget:
                     self._claim_text, self._unverified = claim.text, None
                     self.writer_name = inherited or self._key
                     self._check_topic(writer, choice, positions, source)
+                    self._remember(writer, choice, claim)
+                    self._first_start.opened(source, positions, claim, is_fork=choice.fork_at is not None)
                     self._probe.release()
                     return positions
         raise Unavailable(f"cannot claim a position in {self._route.target.shown}: other writers are claiming it too")
+
+    def _remember(self, writer: Writer, choice: Choice, claim: Claim) -> None:
+        if writer.reach != "platform":  # the home keeps these epochs
+            memory.remember(f"claim:{digest(self._route.target_group)}", f"{claim.origin} {claim.epoch}")
+        if choice.fork_at is not None:  # the session belongs to the original home
+            memory.remember(memory.SESSION, "")
 
     def peek(self, source: str) -> Mapping[int, Position]:
         """The stored positions that apply to this writer. Creates nothing and fences no running stage."""
@@ -222,10 +235,12 @@ class ClaimedTarget:
         if self._slots is not None:
             self._probe.check_epoch()
         self._target.write(records, places)
+        self._first_start.stored(self._target.written)
 
     def tick(self) -> None:
         """See `Target`. Kafka expires a claim like any other offset, so it is renewed."""
         self._target.tick()
+        self._first_start.stored(self._target.written)
         if self._slots is not None and self._route.target.in_kafka and abs(time.time() - self._renewed_at) > RENEW_S:
             with closing(self._slots) as slots:
                 slots.swap_claim(self._key, self._claim_text, self._claim_text)

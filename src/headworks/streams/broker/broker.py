@@ -5,6 +5,7 @@
 Records: `produce.py`, `fetch.py`, `records.py`. Topics: `topics.py`, `configs.py`. Groups: `group_coordinator.py`.
 Transactions: `transaction_coordinator.py`, `one_phase_commit.py`. Who may do what: `login.py`, `authorizer.py`,
 `user_permissions.py`. What each request means: `protocol/`. Background work: `maintenance.py`.
+Declared readers: `reader_positions.py`, `reader_retention.py`, `disk_pressure.py`.
 """
 
 from __future__ import annotations
@@ -12,9 +13,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from headworks.streams.access import Guest
 from headworks.streams.broker.administration import AdministrationHandler
 from headworks.streams.broker.authorizer import Authorizer
 from headworks.streams.broker.configs import ConfigHandler
+from headworks.streams.broker.disk_pressure import DiskPressure
 from headworks.streams.broker.fetch import FetchHandler
 from headworks.streams.broker.group_coordinator import GroupCoordinator
 from headworks.streams.broker.inspection import InspectionHandler
@@ -24,6 +27,8 @@ from headworks.streams.broker.maintenance import Maintenance
 from headworks.streams.broker.pending_request import HANDLERS, Connection, PendingRequest, handlers_of, handles
 from headworks.streams.broker.produce import ProduceHandler
 from headworks.streams.broker.quotas import Quotas
+from headworks.streams.broker.reader_positions import ReaderPositions
+from headworks.streams.broker.reader_retention import ReaderRetention
 from headworks.streams.broker.records import RecordHandler
 from headworks.streams.broker.server.event_loop import EventLoop
 from headworks.streams.broker.topics import NODE, TopicHandler
@@ -45,7 +50,13 @@ class Broker:
         groups.unstable, groups.when_synced = transactions.unstable, transactions.one_phase.flush_group
         self._produce = ProduceHandler(log, loop, transactions.check)
         journals = JournalTopics(log)
-        self._log, self._authorizer = log, Authorizer(log.home)
+        readers = ReaderPositions(log, groups)
+        log.readers = retention = ReaderRetention(log, groups, readers)
+        pressure = DiskPressure(log, loop, readers, retention)
+        log.on_roll = lambda: loop.soon(pressure.try_to_relieve)
+        groups.is_declared, groups.on_join = readers.is_kept, retention.group_joined
+        groups.is_stage = readers.is_stage
+        self._log, self._authorizer = log, Authorizer(log.home, readers.is_reserved)
         self._authorizer.refresh()
         self.access = self._authorizer.access
         self.quotas = Quotas(self.access, loop)
@@ -75,11 +86,13 @@ class Broker:
             [
                 journals.refresh,
                 self._authorizer.refresh,
+                readers.refresh,
                 groups.expire,
                 transactions.expire,
                 transactions.end_forgotten,
             ],
         )
+        self.maintenance.after_retention += [retention.assess, lambda _: pressure.relieve()]
 
     def handle(self, pending: PendingRequest) -> Any:
         """The response, or None when it comes later."""
@@ -90,7 +103,8 @@ class Broker:
             self._log.guard = self._authorizer.guard(pending.connection)
         else:
             self._log.guard = topic_guard(user, pending.api)
-            self.quotas.count(user, pending)
+            if not isinstance(user, Guest):
+                self.quotas.count(user, pending)
         try:
             return method(pending) if user is None else response_for(user, pending, method)
         finally:

@@ -39,7 +39,7 @@ BROKER_CONFIGS = {
     "message.max.bytes": (str(TopicSettings().max_message_bytes), "int", "default cleanup policy for topics"),
     "min.insync.replicas": ("1", "int", "always 1, because there is a single broker"),
     PARTITIONS: ("1", "int", "number of partitions for automatically created topics"),
-    "offsets.retention.minutes": ("10080", "int", "how long the offsets of an empty consumer group are retained"),
+    "offsets.retention.minutes": ("576000", "int", "minimum time for which an unused group keeps its offsets"),
 }
 
 

@@ -54,9 +54,12 @@ from headworks.streams.protocol.groups import (
 )
 from headworks.streams.protocol.topics import OPERATIONS_OF_GROUPS
 from headworks.streams.protocol.transactions import TxnOffsetCommit
+from headworks.timeline import timeline_of
 
 METADATA_BYTES_MAX = 4096
-RETENTION_MS = 7 * 24 * 3600 * 1000
+RETENTION_MS = 7 * 24 * 3600 * 1000  # of an unused group without offsets, or beyond `GROUPS_MAX`
+OFFSETS_RETENTION_MS = 400 * 24 * 3600 * 1000  # covers a yearly job
+GROUPS_MAX = 10_000
 STARTUP_GRACE_MS = 3600 * 1000  # consumers could not commit while the broker was down
 Unstable = Callable[[str, str, int], bool]
 Positions = dict[tuple[str, int], CommittedOffset]
@@ -71,6 +74,9 @@ class GroupCoordinator:
         self._log, self._loop = log, loop
         self.unstable: Unstable = lambda _group, _topic, _partition: False
         self.when_synced: Callable[[str, Callable[[], None]], None] = lambda _group, then: then()
+        self.is_declared: Callable[[str], bool] = lambda _group: False  # see `streams/declared_readers.py`
+        self.is_stage: Callable[[str], bool] = lambda _group: False
+        self.on_join: Callable[[str], None] = lambda _group: None
         self._groups: dict[str, ConsumerGroup] = {}
         self._positions: dict[str, Positions] = {}
         self._coming: dict[
@@ -159,6 +165,7 @@ class GroupCoordinator:
         if group.members or group.expected:
             self._groups[group.name] = group
             self._watch(pending.connection, group.name)
+            self.on_join(group.name)
         self._carry(group)
         return None
 
@@ -369,6 +376,24 @@ class GroupCoordinator:
             topics.append(OffsetFetch.Response.Group.Topic(name=name, partitions=partitions))
         return OffsetFetch.Response.Group(group=request.group, topics=topics)
 
+    def positions_of(self, group: str) -> Mapping[tuple[str, int], CommittedOffset]:
+        """The committed offsets of a group, by topic and partition."""
+        if not self._loaded and OFFSETS_TOPIC in self._log.topics:
+            self.load()
+        return self._positions.get(group, {})
+
+    def positions_in(self, topic: str, number: int) -> list[CommittedOffset]:
+        """The committed offsets of all groups in a partition. A corrupt one counts as 0."""
+        if not self._loaded and OFFSETS_TOPIC in self._log.topics:
+            self.load()
+        place = topic, number
+        corrupt = [CommittedOffset(*key, 0) for key in self._damaged if key[1:] == place]
+        return [*(known[place] for known in self._positions.values() if place in known), *corrupt]
+
+    def has_members(self, name: str) -> bool:
+        """Whether a consumer is in the group now."""
+        return name in self._groups and bool(self._groups[name].members)
+
     def exported_topics(self) -> set[str]:
         """The topics that stages read for targets outside this broker."""
         if OFFSETS_TOPIC in self._log.topics:
@@ -440,9 +465,15 @@ class GroupCoordinator:
     @handles(DeleteGroups)
     def delete(self, pending: PendingRequest) -> DeleteGroups.Response:
         request: DeleteGroups.Request = pending.request
+        errors = [(name, self._refusal(name) or self._delete(name)) for name in request.groups]
         return DeleteGroups.Response(
-            groups=[DeleteGroups.Response.Group(group=name, error=self._delete(name)) for name in request.groups]
+            groups=[DeleteGroups.Response.Group(group=name, error=error) for name, error in errors]
         )
+
+    def _refusal(self, name: str) -> int:
+        """A declared reader would take a missing position for its first start."""
+        is_needed = self.is_declared(name) and self.positions_of(name) and not self.has_members(name)
+        return error_codes.GROUP_AUTHORIZATION_FAILED if is_needed else error_codes.NONE
 
     def _delete(self, name: str) -> int:
         if name not in self._names():
@@ -465,6 +496,8 @@ class GroupCoordinator:
         request: OffsetDelete.Request = pending.request
         if request.group not in self._names():
             return OffsetDelete.Response(error=error_codes.GROUP_NOT_FOUND)
+        if self.is_stage(request.group):
+            return OffsetDelete.Response(error=error_codes.GROUP_AUTHORIZATION_FAILED)
         read = self._group(request.group).topics()
         response = OffsetDelete.Response(topics=[])
         places = []
@@ -479,16 +512,29 @@ class GroupCoordinator:
         return response
 
     def expire(self) -> None:
-        """Forget groups that were not used for long; not those of stages, which would write everything again."""
+        """Forget groups that were not used for long; never those of declared readers and stages."""
         if not self._loaded or self._loop.now_ms() < self._expiry_starts_ms:
             return
-        now_ms, wall_ms = self._loop.now_ms(), self._loop.wall_ms()
-        for name in self._names():
-            group = self._groups.get(name)
-            used = group is not None and (group.members or now_ms - group.empty_since_ms < RETENTION_MS)
-            recent = any(
-                wall_ms - one.committed_ms < RETENTION_MS or is_position(name, one.metadata)
-                for one in self._positions.get(name, {}).values()
-            )
-            if not used and not recent and all(key[0] != name for key in self._damaged):
+        now, names = timeline_of(self._log.home).now(), self._names()
+        unused: list[tuple[float, str]] = []
+        for name in set(names) - {key[0] for key in self._damaged}:
+            group, positions = self._groups.get(name), self._positions.get(name, {}).values()
+            idle_ms = [now.age_s(one.committed_ms / 1000) * 1000 for one in positions]
+            if group is not None:
+                idle_ms.append(0 if group.members else self._loop.now_ms() - group.empty_since_ms)
+            if min(idle_ms) >= RETENTION_MS and not any(is_position(name, one.metadata) for one in positions):
+                unused.append((min(idle_ms), name))
+        excess = len(names) - GROUPS_MAX
+        for unused_ms, name in sorted(unused, reverse=True):
+            positions = self._positions.get(name, {}).values()
+            is_due = excess > 0 or (unused_ms >= OFFSETS_RETENTION_MS and not any(map(self._would_repeat, positions)))
+            if not positions or (is_due and not self.is_declared(name)):
                 self._delete(name)
+                excess -= 1
+
+    def _would_repeat(self, position: CommittedOffset) -> bool:
+        """Whether a topic still has records that the group has read."""
+        try:
+            return self._log.partition(position.topic, position.partition).log_start < position.offset
+        except Error:
+            return position.topic in self._log.topics

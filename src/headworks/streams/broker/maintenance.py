@@ -18,6 +18,7 @@ from headworks.streams.broker.problem_reports import ProblemReports
 from headworks.streams.broker.server.event_loop import EventLoop
 from headworks.streams.log.compaction_jobs import MaintenanceJob
 from headworks.streams.log.log import Log
+from headworks.timeline import Moment, timeline_of
 
 EVERY_MS, BETWEEN_MS = 5000, 250  # between rounds, and within one when there are many partitions
 SWITCH_S = 0.0001  # after each system call the loop waits so long for a compaction; Python's 5 ms add up to 70
@@ -28,6 +29,7 @@ class Maintenance:
 
     def __init__(self, log: Log, loop: EventLoop, others: Sequence[Callable[[], None]]) -> None:
         self._log, self._loop, self.others = log, loop, [*others]
+        self.after_retention: list[Callable[[Moment], None]] = []  # once all partitions were visited
         self._finished_runs: deque[MaintenanceJob] = deque()
         self._thread: threading.Thread | None = None
         self.shortages: list[Callable[[], str]] = [lambda: log.shortage]  # each returns the missing resource, if any
@@ -49,7 +51,10 @@ class Maintenance:
         self._schedule(EVERY_MS if self._log.round_complete else BETWEEN_MS)
 
     def _maintain_log(self) -> None:
-        jobs = self._log.maintain(self._loop.wall_ms())
+        now = timeline_of(self._log.home).now()
+        jobs = self._log.maintain(round(now.wall * 1000), now)
+        for check in self.after_retention if self._log.round_complete else ():
+            self._attempt(partial(check, now))
         self._attempt(self._report)
         if jobs:
             thread = threading.Thread(target=self._run, args=(jobs,), name="compaction", daemon=True)

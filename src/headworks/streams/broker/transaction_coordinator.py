@@ -43,6 +43,7 @@ from headworks.streams.protocol.transactions import (
     InitProducerId,
     TxnOffsetCommit,
 )
+from headworks.timeline import timeline_of
 
 RETRY_MS = 1000
 LOOK_EVERY_MS = 1000
@@ -289,10 +290,10 @@ class TransactionCoordinator:
 
     def _check_timeouts(self) -> None:
         self._looking = False
-        now_ms = self._loop.wall_ms()
+        now = timeline_of(self._log.home).now()
         for transaction in list(self.known.values()):
-            due_ms = transaction.due_ms()
-            if due_ms is not None and due_ms <= now_ms:
+            due_ms, timeout_ms = transaction.due_ms(), transaction.timeout_ms
+            if due_ms is not None and now.age_s((due_ms - timeout_ms) / 1000) * 1000 >= timeout_ms:
                 transaction.fence(may_return=True)
                 self._end(transaction, lambda: None, commit=False)
         self._look_later()
@@ -350,11 +351,11 @@ class TransactionCoordinator:
 
     def expire(self) -> None:
         """Forget ids that were not used for long."""
-        now_ms = self._loop.wall_ms()
+        now = timeline_of(self._log.home).now()
         for transaction in list(self.known.values()):
             idle = transaction.stage is not TransactionState.ONGOING and transaction.stage not in PREPARED
             idle = idle and not transaction.is_committing and self.one_phase.is_flushed(transaction)
-            if idle and now_ms - transaction.changed_ms > KEPT_MS:
+            if idle and now.age_s(transaction.changed_ms / 1000) > KEPT_MS / 1000:
                 self._stored.write(transaction, lambda: None, forget=True)
                 del self.known[transaction.name]
 

@@ -1,8 +1,8 @@
-"""What clients that have logged in may do: by user, topic, consumer group and kind of request.
+"""What guests and clients that have logged in may do: by user, topic, consumer group and kind of request.
 
 Users read and write the topics that `broker:` in platform.yaml gives them. They use consumer groups and transactional
 ids of their own. They create, change and delete nothing else. Refusals have the error codes of Apache Kafka with access
-lists. The platform's own topics, such as `logs`, must be named without a pattern.
+lists. The platform's own topics, such as `logs`, must be named without a pattern. Guests may also create shared topics.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Callable
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
-from headworks.streams.access import BrokerUser
+from headworks.streams.access import BrokerUser, Guest
 from headworks.streams.broker.fetch import COORDINATORS
 from headworks.streams.broker.pending_request import PendingRequest
 from headworks.streams.log.log import Guard
@@ -31,7 +31,12 @@ from headworks.streams.protocol.groups import (
     OffsetFetch,
     SyncGroup,
 )
-from headworks.streams.protocol.inspection import DescribeTransactions, DescribeUserScramCredentials, ListTransactions
+from headworks.streams.protocol.inspection import (
+    DescribeProducers,
+    DescribeTransactions,
+    DescribeUserScramCredentials,
+    ListTransactions,
+)
 from headworks.streams.protocol.produce import PartitionOutcome, Produce
 from headworks.streams.protocol.records import ListOffsets, OffsetForLeaderEpoch
 from headworks.streams.protocol.topics import CreateTopics, DescribeLogDirs, Metadata
@@ -52,6 +57,7 @@ ENDING = {EndTxn, InitProducerId}  # the transaction itself says which topics ar
 OF_TRANSACTIONS = {AddOffsetsToTxn, AddPartitionsToTxn, EndTxn, InitProducerId, Produce, TxnOffsetCommit}
 OF_GROUPS = {AddOffsetsToTxn, Heartbeat, JoinGroup, LeaveGroup, OffsetCommit, OffsetDelete, SyncGroup, TxnOffsetCommit}
 OF_STAGES = {CreateTopics, OnePhaseCommit, OffsetCommit, TxnOffsetCommit}  # a stage stores its position in its target
+OF_GUESTS = {CreateTopics, DescribeLogDirs, DescribeProducers, DescribeTransactions}
 OF_THE_CLUSTER = {DescribeLogDirs, DescribeUserScramCredentials, OnePhaseCommit}
 
 
@@ -98,6 +104,8 @@ def topic_guard(user: BrokerUser, api: type[Api]) -> Guard | None:
     patterns: tuple[str, ...] = ()
     if user.is_edge and api in OF_STAGES:
         patterns += user.write + (user.read if api is OnePhaseCommit else ())
+    if isinstance(user, Guest) and api in OF_GUESTS:
+        patterns += user.write
     if api in READING or api in LOOKING:
         patterns += user.read
     if api in WRITING or api in LOOKING:
@@ -118,7 +126,7 @@ def response_for(user: BrokerUser, pending: PendingRequest, method: Method) -> A
         return _refused(pending, error)
     if api is Metadata:
         may_write = user.is_edge and all(topic.name in user.write for topic in request.topics or ())
-        request.may_create = request.may_create and may_write
+        request.may_create = request.may_create and (may_write or isinstance(user, Guest))
     elif api in SEVERAL:
         return _answer_some(user, pending, method)
     response = method(pending)
@@ -140,7 +148,7 @@ def _error(user: BrokerUser, pending: PendingRequest) -> int:
         if request.offsets and not user.may_use_group(request.group):
             return error_codes.GROUP_AUTHORIZATION_FAILED
         return error_codes.TOPIC_AUTHORIZATION_FAILED if request.batches and request.topic not in user.write else 0
-    if api in OF_THE_CLUSTER:
+    if api in OF_THE_CLUSTER and not (isinstance(user, Guest) and api in OF_GUESTS):
         return error_codes.CLUSTER_AUTHORIZATION_FAILED
     if api in OF_TRANSACTIONS and request.transaction is not None and not user.may_use_group(request.transaction):
         return error_codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED

@@ -14,11 +14,13 @@ from functools import partial
 
 from headworks.errors import Conflict, Refused, Unavailable
 from headworks.streams.client.dead_letters import DEAD_HEADER
+from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import KafkaClient, RecordProducer, Transactions
 from headworks.streams.client.topics import create
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
 
+RETENTION_BYTES = 256 * 1024 * 1024  # only in the embedded broker, which reports what it deletes
 SPARE_BYTES = 64 * 1024  # for what a batch has beside its record
 HEADER_BYTES = 10  # for the lengths of a name and a value
 LIMIT_BYTES_MIN = 1024 * 1024  # producers make batches of small records up to this size
@@ -30,7 +32,7 @@ Letters = Mapping[str, Sequence[Record]]  # by their topic
 
 
 class DeadLetterTopics:
-    """Those of one cluster. Missing ones are created, and keep their records until these are dealt with."""
+    """Those of one cluster. Missing ones are created, and keep their records regardless of age."""
 
     def __init__(self, client: KafkaClient) -> None:
         self._client = client
@@ -83,7 +85,8 @@ def create_dead_letter_topic(client: KafkaClient, topic: str) -> None:
     """Nothing when it is there."""
     if topic not in client.topics():
         with suppress(Conflict):
-            create(client, topic, 1, {"retention.ms": "-1"})
+            limit = {"retention.bytes": str(RETENTION_BYTES)} if isinstance(client, EmbeddedClient) else {}
+            create(client, topic, 1, {"retention.ms": "-1", **limit})
 
 
 def _with_time_as_header(letter: Record) -> Record:

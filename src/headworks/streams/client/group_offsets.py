@@ -13,9 +13,8 @@ from headworks.errors import Conflict, Corrupt, Refused
 from headworks.model.stages import READS_NO_MORE, is_of_other_topic, target_of_group
 from headworks.model.trigger_input import TRIGGER_GROUP
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
+from headworks.streams.declared_readers import is_internal
 
-REDRIVE_GROUP = "hw.redrive"  # remembers which dead letters were sent back
-BARRIER_REQUEST, BARRIER_REPLY = ".barrier-request", ".barrier-reply"  # suffixes: `stage/barrier_messages.py`
 MEMBERS_NAMED_MAX = 10
 CLIENT_ID_CHARACTERS_MAX = 100
 T = TypeVar("T")
@@ -56,11 +55,6 @@ def undamaged_offsets(
 def readers(cluster: KafkaClient) -> list[str]:
     """All groups that read. Dead letters stay where they are until a person sends them back, so these are no lag."""
     return [group for group in cluster.list_groups() if not is_internal(group)]
-
-
-def is_internal(group: str) -> bool:
-    """Whether Headworks uses a group for bookkeeping only."""
-    return group == REDRIVE_GROUP or group.endswith((BARRIER_REQUEST, BARRIER_REPLY))
 
 
 def lags(cluster: KafkaClient, groups: Iterable[str], topic: str | None = None) -> list[Lag]:

@@ -40,6 +40,8 @@ def configs_of(spec: TopicSpec, *, embedded: bool) -> dict[str, str]:
         "durability": spec.durability,
         "record.schema": spec.schema.text if spec.schema is not None and refused else "",
     }
+    if embedded and spec.has_default_retention:
+        del configs["retention.ms"]
     return {**(configs if embedded else cluster_configs(configs)), **spec.settings}
 
 
@@ -79,7 +81,8 @@ def declare(
                 except Conflict:  # another program was faster, and it is changed the next time; or we may not see it
                     cluster.persist(partial(look_for, cluster, [spec.name]))
                 continue
-            _within_limits(partial(_change, cluster, spec.name), {**dict.fromkeys(old), **configs}, spec.settings)
+            defaults = dict.fromkeys((*old, "retention.ms"))
+            _within_limits(partial(_change, cluster, spec.name), {**defaults, **configs}, spec.settings)
             if len(known[spec.name].partitions) != spec.partitions:
                 cluster.add_partitions(spec.name, spec.partitions)
         except Unavailable as error:

@@ -26,6 +26,7 @@ from headworks.errors import Refused
 from headworks.streams.log.producer_state import CONTROL, TRANSACTIONAL, AbortedTransaction
 from headworks.streams.log.record_batch import HEADER_SIZE, BatchHeader, Record, pack_at, unpack
 from headworks.streams.log.transaction_marker import read_end_marker
+from headworks.timeline import Moment
 
 DELETE_HORIZON = 0x40
 _CODEC = 0x07
@@ -47,6 +48,13 @@ class CompactionRules(Struct):
     last_offsets: frozenset[int] = frozenset()
     latest: dict[bytes, int] = field(default_factory=dict)
     unreadable: int = 0  # batches whose keys are unknown: then no tombstone may go
+    now: Moment | None = None  # `now_ms` with the history of the clock
+
+    def has_passed(self, horizon_ms: int) -> bool:
+        """Whether `delete.retention.ms` has really elapsed since a horizon was set, whatever the clock did."""
+        if self.now is None or len(self.now.periods) == 1:
+            return self.now_ms >= horizon_ms
+        return self.now.age_s((horizon_ms - self.delete_retention_ms) / 1000) * 1000 >= self.delete_retention_ms
 
     def is_aborted(self, header: BatchHeader) -> bool:
         """Whether this batch belongs to a transaction that does not count."""
@@ -116,7 +124,7 @@ class BatchCleaner:
     def _expired(self, header: BatchHeader) -> bool:
         """Whether the tombstones or the marker of this batch were there for long enough."""
         dated = bool(header.attributes & DELETE_HORIZON)
-        return dated and header.base_timestamp_ms <= self.rules.now_ms and not self.rules.unreadable
+        return dated and self.rules.has_passed(header.base_timestamp_ms) and not self.rules.unreadable
 
     def _emptied(self, header: BatchHeader) -> bytes:
         """Nothing, or the header alone when it has a producer's last sequence."""

@@ -18,7 +18,9 @@ from headworks.streams.log.compaction import CompactionRules, is_dirty_enough
 from headworks.streams.log.log_cleaner import CleanableSegment, LogCleaner
 from headworks.streams.log.partition import Partition
 from headworks.streams.log.producer_state import AbortedTransaction
+from headworks.streams.log.retention import segment_age_ms
 from headworks.streams.log.topic_settings import LONG_MAX
+from headworks.timeline import Moment
 
 RIPE_BYTES, RIPE_MS = 256 * 1024, 3600 * 1000  # below both, the newest segment does not end for a compaction
 
@@ -79,18 +81,18 @@ class CompactionJob:
         return cleaning.removed_bytes
 
 
-def due_compaction(partition: Partition, now_ms: int) -> CompactionJob | None:
-    """The compaction that is due, if any."""
-    settings, segments = partition.settings, partition.segments
+def due_compaction(partition: Partition, now_ms: int, now: Moment | None = None) -> CompactionJob | None:
+    """The compaction that is due, if any. `now`: with the history of the clock."""
+    settings, now = partition.settings, now or Moment.at(now_ms / 1000)
     if not settings.compact or partition.cleaning or partition.broken or partition.damage:
         return None
     if partition.is_old(now_ms) or now_ms - partition.began_ms > settings.compaction_lag_max_ms:
         partition.roll()
-    parts = _parts(partition, now_ms)
+    parts = _parts(partition, now)
     sizes = {part.base: part.size for part in parts}
     cleaned_to = partition.state.cleaned_to
     late = settings.compaction_lag_max_ms < LONG_MAX and any(
-        part.base >= cleaned_to and now_ms - segments.newest_ms(part.base) > settings.compaction_lag_max_ms
+        part.base >= cleaned_to and segment_age_ms(partition, part.base, now) > settings.compaction_lag_max_ms
         for part in parts
     )
     if not late and not is_dirty_enough(sizes, cleaned_to, settings.dirty_ratio_min):
@@ -101,7 +103,7 @@ def due_compaction(partition: Partition, now_ms: int) -> CompactionJob | None:
     aborted: dict[int, list[AbortedTransaction]] = defaultdict(list)
     for gone in producers.aborted:
         aborted[gone.producer_id].append(gone)
-    rules = CompactionRules(now_ms, settings.delete_retention_ms, dict(aborted), producers.last_offsets())
+    rules = CompactionRules(now_ms, settings.delete_retention_ms, dict(aborted), producers.last_offsets(), now=now)
     return CompactionJob(partition, LogCleaner(partition.folder, parts, cleaned_to, settings.segment_bytes, rules))
 
 
@@ -119,13 +121,13 @@ def _is_ripe(partition: Partition, parts: int, now_ms: int) -> bool:
     return is_dirty_enough(sizes, partition.state.cleaned_to, settings.dirty_ratio_min)
 
 
-def _parts(partition: Partition, now_ms: int) -> list[CleanableSegment]:
+def _parts(partition: Partition, now: Moment) -> list[CleanableSegment]:
     """Finished segments whose records are all safe, stable and old enough."""
     segments, lag_ms = partition.segments, partition.settings.compaction_lag_min_ms
     parts: list[CleanableSegment] = []
     for base, end in zip(segments.bases, segments.bases[1:], strict=False):
         if base >= min(partition.disk.point_base, partition.safe_base) or (
-            lag_ms and now_ms - segments.newest_ms(base) < lag_ms
+            lag_ms and segment_age_ms(partition, base, now) < lag_ms
         ):
             break
         parts.append(CleanableSegment(base, segments.size_of(base), end))

@@ -33,6 +33,7 @@ from uuid import NAMESPACE_URL, UUID, uuid4, uuid5
 from msgspec.structs import replace
 
 from headworks import files
+from headworks.disk_space import disk_space
 from headworks.errors import Conflict, Corrupt, Denied, Error, NotFound, Refused, Unavailable
 from headworks.home import Layout
 from headworks.streams.log import topic_metadata
@@ -44,16 +45,18 @@ from headworks.streams.log.partition_sync import LogEnd
 from headworks.streams.log.producer_state import OpenTransaction
 from headworks.streams.log.reader import Reader
 from headworks.streams.log.recovery.repair import REQUEST_NAME, RepairJob
-from headworks.streams.log.retention import apply_retention, apply_size_limit
+from headworks.streams.log.retention import NO_READERS, apply_retention, apply_size_limit
 from headworks.streams.log.segment import base_offsets, sync_folder
 from headworks.streams.log.sync_threads import SyncThreads
 from headworks.streams.log.topic_metadata import Topic
-from headworks.streams.log.topic_settings import settings_of
+from headworks.streams.log.topic_settings import SEGMENT_BYTES_MIN, TopicSettings, settings_of
+from headworks.timeline import Moment
 
 Call = Callable[[], None]
 Guard = Callable[[str, bool], bool]  # whether a topic may be used, by name, and whether the platform writes it itself
 LOCK_NAME, IDS_NAME = "lock", "producer-ids"
 CARED_AT_ONCE = 50  # partitions
+SEGMENTS_PER_LOW_SPACE = 4  # with the default retention, so that a small disk can be trimmed in time
 PRODUCER_IDS = 1000  # reserved at once
 
 
@@ -79,6 +82,9 @@ class Log:
         self.shortage = ""  # the resource that was missing at the last check
         self.partitions_default = 1  # of a topic that is made without saying how many
         self.guard: Guard | None = None  # the permissions of the current client
+        self.readers = NO_READERS
+        self.on_roll: Call = lambda: None  # a segment is full and synced
+        self._low_bytes = disk_space(self._data).low_bytes
         self._producer_ids = range(0)  # reserved and not given yet
         self._broken = ""
         for name, note in topic_metadata.unfinished_deletions(self._metadata).items():
@@ -134,13 +140,13 @@ class Log:
             elif written and not partition.broken:
                 self._raise(partition, written)
 
-    @staticmethod
-    def _raise(partition: Partition, written: LogEnd) -> None:
+    def _raise(self, partition: Partition, written: LogEnd) -> None:
         partition.advance(written)
         if partition.rolled:  # a fast producer would leave thousands of segments until the next maintenance
             partition.rolled = False
             with suppress(OSError, Unavailable):  # the next maintenance repeats it
-                apply_size_limit(partition)
+                apply_size_limit(partition, self.readers)
+            self.on_roll()
 
     def flush(self) -> None:
         """Wait until everything written is on the disk, also what the callbacks write then."""
@@ -194,7 +200,7 @@ class Log:
     def check_shared(self, name: str) -> None:
         """Raise Denied when the current client may not use this topic."""
         if not self.may_use(name):
-            hint = "list the topic under `shared_topics:` in platform.yaml to give other users access"
+            hint = "other users may read and write the topics in `shared_topics:`, but not delete or reconfigure them"
             raise Denied(f"cannot use topic {name!r}: it belongs to another user", hint=hint, code="not_shared")
 
     def topic(self, name: str) -> Topic:
@@ -300,8 +306,14 @@ class Log:
         self._save(topic)
         for (other, _), partition in self._partitions.items():
             if other == name:
-                partition.settings = topic.settings
+                partition.settings = self._settings(topic)
         return topic
+
+    def _settings(self, topic: Topic) -> TopicSettings:
+        if not topic.has_default_retention or "segment.bytes" in topic.configs or not self._low_bytes:
+            return topic.settings
+        segment_bytes = max(SEGMENT_BYTES_MIN, self._low_bytes // SEGMENTS_PER_LOW_SPACE)
+        return replace(topic.settings, segment_bytes=min(topic.settings.segment_bytes, segment_bytes))
 
     def _writable(self, name: str) -> Topic:
         topic = self.topic(name)
@@ -370,7 +382,7 @@ class Log:
         try:
             if gone and not topic.internal:
                 raise gone  # with an empty one, offsets would be given a second time
-            partition = Partition(folder, topic.settings, self._request_sync, internal=topic.internal)
+            partition = Partition(folder, self._settings(topic), self._request_sync, internal=topic.internal)
             partition.damage |= {-1: gone} if gone else {}
         except OSError as error:
             if is_exhausted(error):
@@ -384,6 +396,10 @@ class Log:
         self.files.opened(partition)
         return partition
 
+    def open_partitions(self) -> list[Partition]:
+        """Those that are in use. After a round of `maintain`, these are all that have records."""
+        return [partition for partition in self._partitions.values() if not partition.closed]
+
     def open_transactions(self) -> list[tuple[tuple[str, int], OpenTransaction]]:
         """Those without a marker, with their partitions, as far as these are in use: `maintain` takes them all into
         use.
@@ -395,10 +411,11 @@ class Log:
         """Whether `maintain` has visited all partitions and would start again."""
         return not self._due
 
-    def maintain(self, now_ms: int) -> list[MaintenanceJob]:
+    def maintain(self, now_ms: int, now: Moment | None = None) -> list[MaintenanceJob]:
         """Retention at once, due compactions as jobs: `run` in any thread, then `finish` in the owner's, also when
-        `run` has raised. Call it every second: it takes the partitions in turn.
+        `run` has raised. Call it every second: it takes the partitions in turn. `now`: with the clock's history.
         """
+        now = now or Moment.at(now_ms / 1000)
         if not self._due:
             topics = [topic for topic in self._topics.values() if not topic.read_only]
             self._due = [(topic.name, number) for topic in topics for number in range(topic.partitions)]
@@ -408,7 +425,7 @@ class Log:
         for place in turn:
             self._damaged.pop(place, None)  # it may have been mended
             try:
-                job = self._care_for(*place, now_ms)
+                job = self._care_for(*place, now_ms, now)
                 damage = self._partitions[place].damage if place in self._partitions else {}
                 self.problems[place] = "; ".join(error.message for error in damage.values())
                 if not damage:
@@ -421,7 +438,7 @@ class Log:
                     self.problems[place] = error.message if isinstance(error, Error) else str(error)
         return jobs
 
-    def _care_for(self, name: str, number: int, now_ms: int) -> MaintenanceJob | None:
+    def _care_for(self, name: str, number: int, now_ms: int, now: Moment) -> MaintenanceJob | None:
         folder = self._folder(name, number)
         unused = folder.exists() and not any(folder.iterdir())
         if name not in self._topics or unused:
@@ -430,12 +447,12 @@ class Log:
         assert isinstance(partition, Partition)
         partition.check_files()
         if partition.closed:
-            return self._care_for(name, number, now_ms)
+            return self._care_for(name, number, now_ms, now)
         partition.request_late_sync()
         if not partition.cleaning and (folder / REQUEST_NAME).exists():
             return RepairJob(partition, now_ms)
-        apply_retention(partition, now_ms)
-        return due_compaction(partition, now_ms)
+        apply_retention(partition, now_ms, now, self.readers)
+        return due_compaction(partition, now_ms, now)
 
     def verify(self) -> list[Corrupt]:
         """Read every byte of every topic; one error for each damaged segment, with file and position."""

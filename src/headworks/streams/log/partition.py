@@ -56,6 +56,7 @@ class Partition:
         self.folder, self.settings, self.internal = folder, settings, internal
         self.number = int(folder.name.rpartition("-")[2])
         self.broken = ""
+        self.refusal = ""  # why producers must wait: see `broker/disk_pressure.py`
         self.closed = False
         self.cleaning = False  # a compaction runs: see `compaction_jobs.py`
         self.sync_requested = False  # the syncing thread has it on its list
@@ -161,6 +162,8 @@ class Partition:
         """What `append_all` takes; `Refused` when these batches may not be written."""
         if self.internal:
             raise Refused(f"cannot write to {self.folder.name}: it is an internal topic", code="read_only")
+        if self.refusal:
+            raise Unavailable(f"cannot write to {self.folder.name}: {self.refusal}", code="disk")
         data = memoryview(batches)
         return ValidatedBatches(
             memoryview(bytearray(data)) if data.readonly else data, validate(data, self.settings, now_ms)

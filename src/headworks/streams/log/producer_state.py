@@ -22,6 +22,7 @@ from typing import Any, NamedTuple
 
 from headworks.errors import Refused
 from headworks.streams.log.record_batch import BatchHeader
+from headworks.timeline import Moment
 
 BATCHES_KEPT = 5
 EXPIRES_MS = 24 * 3600 * 1000
@@ -216,13 +217,14 @@ class ProducerStates:
     # --- maintenance
     # -------------------------------------------------------------------------------------------------------
 
-    def forget(self, *, log_start: int, now_ms: int) -> None:
+    def forget(self, *, log_start: int, now_ms: int, now: Moment | None = None) -> None:
         """Forget what lies before the log's start, and producers that were silent for long."""
+        now = now or Moment.at(now_ms / 1000)
         self.aborted = [aborted for aborted in self.aborted if aborted.last_offset >= log_start]
         for producer_id in [
             producer_id
             for producer_id, producer in self.known.items()
-            if not producer.open and now_ms - producer.seen_ms > EXPIRES_MS
+            if not producer.open and now.age_s(producer.seen_ms / 1000) > EXPIRES_MS / 1000
         ]:
             del self.known[producer_id]
 

@@ -1,20 +1,42 @@
 """Retention: removes whole old segments of a partition, beyond its limits of time and size.
 
 The active segment is never removed, so it ends when it is due: otherwise old records would stay for as long as no
-client writes. Called by `log.py`. The other way in which records go: `compaction_jobs.py`.
+client writes. Ages ignore clock steps (`timeline.py`). Called by `log.py`. The other way in which records go:
+`compaction_jobs.py`.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from itertools import islice
+
 from headworks.streams.log.partition import Partition
+from headworks.streams.log.producer_state import CONTROL, TRANSACTIONAL
+from headworks.streams.log.segments import ANY
+from headworks.timeline import Moment
 
 GRACE_MS = 5 * 60 * 1000  # records that were already old when written stay this long, or `retention.ms` if shorter
+COUNTED_BATCHES_MAX = 10_000  # beyond these, every offset counts as a record
 
 
-def apply_retention(partition: Partition, now_ms: int) -> int:
-    """Remove old segments beyond the limits of time and size; how many."""
-    segments, settings = partition.segments, partition.settings
-    partition.state.producers.forget(log_start=partition.log_start, now_ms=now_ms)
+class Readers:
+    """What retention asks about the readers of a partition. This base class has none."""
+
+    def needed_from(self, partition: Partition) -> int | None:
+        """The first offset that must outlive the time limit; None if there is no such offset."""
+        return None
+
+    def before_deletion(self, partition: Partition, start: int) -> None:
+        """The records before `start` are about to be deleted."""
+
+
+NO_READERS = Readers()
+
+
+def apply_retention(partition: Partition, now_ms: int, now: Moment | None = None, readers: Readers = NO_READERS) -> int:
+    """Remove old segments beyond the limits of time and size; how many. `now`: with the history of the clock."""
+    segments, settings, now = partition.segments, partition.settings, now or Moment.at(now_ms / 1000)
+    partition.state.producers.forget(log_start=partition.log_start, now_ms=now_ms, now=now)
     if partition.cleaning:
         return 0
     if (
@@ -25,22 +47,39 @@ def apply_retention(partition: Partition, now_ms: int) -> int:
         return 0
     keep_ms = settings.retention_ms
     grace_ms = min(keep_ms, GRACE_MS)
+
+    def is_expired(base: int) -> bool:
+        return 0 <= keep_ms < segment_age_ms(partition, base, now)
+
+    def is_needed(end: int) -> bool:
+        needed_from = readers.needed_from(partition)
+        return needed_from is not None and needed_from < end
+
     if partition.is_old(now_ms) or (
-        0 <= keep_ms < now_ms - segments.active.timestamp_ms_max and now_ms - partition.began_ms >= grace_ms
+        segments.active.size
+        and is_expired(segments.active.base_offset)
+        and now_ms - partition.began_ms >= grace_ms
+        and not is_needed(partition.end)
     ):
         partition.roll()
-    removed = apply_size_limit(partition)
-    while (
-        segments.oldest < partition.safe_base
-        and 0 <= keep_ms < now_ms - segments.newest_ms(segments.oldest)
-        and not 0 <= now_ms - segments.written_ms(segments.oldest) < grace_ms
-    ):
-        _drop_first(partition)
+    removed = apply_size_limit(partition, readers)
+    while (oldest := segments.oldest) < partition.safe_base and is_expired(oldest):
+        written_ms = segments.written_ms(oldest)
+        unchanged_ms = now.age_s(written_ms / 1000) * 1000
+        if (unchanged_ms < grace_ms and (written_ms <= now_ms or unchanged_ms > 0)) or is_needed(segments.bases[1]):
+            break
+        _drop_first(partition, readers)
         removed += 1
     return removed
 
 
-def apply_size_limit(partition: Partition) -> int:
+def segment_age_ms(partition: Partition, base: int, now: Moment) -> float:
+    """The age of a segment's newest record. A record from the future counts from the last write to the segment."""
+    segments = partition.segments
+    return now.age_s(min(segments.newest_ms(base), segments.written_ms(base)) / 1000) * 1000
+
+
+def apply_size_limit(partition: Partition, readers: Readers = NO_READERS) -> int:
     """Remove the oldest segments of a partition that is larger than it may be; how many."""
     segments, most = partition.segments, partition.settings.retention_bytes
     if most < 0 or not partition.settings.delete or partition.cleaning:
@@ -48,11 +87,36 @@ def apply_size_limit(partition: Partition) -> int:
     removed, total = 0, partition.size_bytes
     while segments.oldest < partition.safe_base and total - segments.size_of(segments.oldest) >= most:
         total -= segments.size_of(segments.bases[0])
-        _drop_first(partition)
+        _drop_first(partition, readers)
         removed += 1
     return removed
 
 
-def _drop_first(partition: Partition) -> None:
-    partition.log_start = max(partition.log_start, partition.segments.bases[1])
+def _drop_first(partition: Partition, readers: Readers) -> None:
+    start = max(partition.log_start, partition.segments.bases[1])
+    readers.before_deletion(partition, start)
+    partition.log_start = start
     partition.drop_unused_segments()
+
+
+def count_records(partition: Partition, first: int, end: int, batches_max: int = COUNTED_BATCHES_MAX) -> int:
+    """The records in a range of offsets, without transaction markers and aborted records."""
+    segments, count = partition.segments, 0
+    aborted = [one for one in partition.state.producers.aborted if one.last_offset >= first and one.first_offset < end]
+    for _, header in islice(segments.headers(segments.locate(first, ANY)), batches_max) if first < end else ():
+        if header.base_offset >= end:
+            return count
+        is_aborted = header.attributes & TRANSACTIONAL and any(
+            one.producer_id == header.producer_id and one.first_offset <= header.base_offset <= one.last_offset
+            for one in aborted
+        )
+        if not header.attributes & CONTROL and not is_aborted:
+            count += min(header.records, header.last_offset + 1 - first)
+        first = header.last_offset + 1
+    return count + max(0, end - first)
+
+
+def segments_from(partition: Partition, offset: int) -> list[int]:
+    """The base offsets of the segment that holds an offset and of all later ones."""
+    bases = partition.segments.bases
+    return bases[max(0, bisect_right(bases, offset) - 1) :]

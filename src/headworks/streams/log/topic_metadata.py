@@ -43,6 +43,12 @@ class Topic(Struct, frozen=True):
     read_only: bool = False
     created_ms: int = 0
 
+    @property
+    def has_default_retention(self) -> bool:
+        """Whether no limit was chosen, so that the needs of readers and the free disk space decide too."""
+        is_plain = self.settings.delete and not (self.settings.compact or self.internal)
+        return is_plain and "retention.ms" not in self.configs and self.settings.retention_bytes < 0
+
 
 def check(name: str, partitions: int, configs: Mapping[str, str]) -> TopicSettings:
     """The settings of a topic that may be created like this."""

@@ -11,6 +11,7 @@ from headworks.system.cleanup.disk_cleaner import DiskCleaner
 from headworks.system.context import SystemContext
 from headworks.system.health.monitor import HealthMonitor
 from headworks.system.journals.damage_scan import DamageScan
+from headworks.system.processes.reader_watch import ReaderWatch
 from headworks.system.replicas.catalog import ReplicaCatalog
 from headworks.system.secrets.distribution import SecretDistribution
 
@@ -24,6 +25,7 @@ class ApiContext(SystemContext, frozen=True):
     disk: DiskCleaner
     distribution: SecretDistribution
     replicas: ReplicaCatalog
+    readers: ReaderWatch
 
     async def snapshot(self, *, usage: bool = False, of: Sequence[str] = ()) -> Snapshot:
         """The last committed state, with what answers need. `of`: the usage of only these units is needed."""

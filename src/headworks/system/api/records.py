@@ -109,9 +109,10 @@ class GroupTopics:
     def lags(self, client: KafkaClient, topics: Collection[str]) -> list[Lag]:
         """Of all groups that read one of these topics, and perhaps of others. In any thread."""
         from headworks.streams.client import group_offsets
+        from headworks.streams.declared_readers import is_internal
 
         if (exact := client.groups_of_topics(sorted(topics))) is not None:
-            return group_offsets.lags(client, [name for name in exact if not group_offsets.is_internal(name)])
+            return group_offsets.lags(client, [name for name in exact if not is_internal(name)])
         names, now = group_offsets.readers(client), time.monotonic()
         asks_all = len(names) <= ALL_ASKED_MAX or now - self._asked_all_at > REMEMBERED_S
         known = {} if asks_all else self._topics

@@ -33,6 +33,7 @@ from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.controller import Controller
 from headworks.system.processes.broker_access import AccessWriter
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
+from headworks.system.processes.reader_registry import ReaderRegistry
 
 EMBEDDED = "embedded"
 GRACE_S = 20.0  # to answer the last requests and sync their records
@@ -65,6 +66,7 @@ class Broker:
         self.is_paused = False  # by `hw topic migrate`
         self._guests = b""
         self._access = AccessWriter(home)
+        self.readers = ReaderRegistry(Path(home))
         self.process = OwnProcess(boot_connection, "@broker", self._wanted)
         self.topic_place = topic_location.read(home)
         self.others: OtherNodes | None = None  # once this home is a node
@@ -205,15 +207,21 @@ class Broker:
         spec = self._platform.broker
         return "*" not in self._platform.shared_topics or (spec is not None and spec.local_login)
 
+    def declare_readers(self) -> None:
+        """Store the readers of the applied configuration. Blocks."""
+        if (spec := self.controller.state.spec) is not None:
+            self.readers.declare(spec.units.values(), has_own_topics=self.topic_place.role == "own")
+
     def _has_topics(self) -> bool:
         return any(not folder.name.startswith("__") for folder in Path(self._home, Layout.TOPICS).glob("*-*"))
 
     def _prepare(self) -> None:
-        """Write its address, who may log in, and which topics clients of other users may use. The broker looks there
-        now and then.
+        """Write its address, its readers, who may log in, and which topics clients of other users may use. The broker
+        looks there now and then.
         """
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.bootstrap()
+        self.declare_readers()
         self._access.write(self._platform.broker)
         users = [*self.unit_users(), *([OTHER_NODE] if self.topic_place.here else [])]
         guests = msgspec.json.encode({"topics": self._platform.shared_topics, "users": users})

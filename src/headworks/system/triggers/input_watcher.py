@@ -200,7 +200,8 @@ class InputWatcher:
             reached: dict[StreamsEngine, dict[str, dict[Partition, int]]] = {}
             for key, watch in self._topics.items():
                 groups = reached.setdefault(self._read_at[key], {})
-                groups.setdefault(f"{TRIGGER_GROUP}{key[0]}", {}).update(watch.reached)
+                group = groups.setdefault(f"{TRIGGER_GROUP}{key[0]}", {})
+                group |= {place: min(offset, group.get(place, offset)) for place, offset in watch.reached.items()}
             for streams, groups in reached.items():
                 await asyncio.to_thread(offsets[streams.is_shared].write, streams, groups)
 
@@ -228,8 +229,8 @@ class InputWatcher:
 class GroupOffsets:
     """Writes how far `data` triggers have read, as offsets of consumer groups: `trigger.main/alarm`.
 
-    So `hw topic lag` and every other Kafka tool shows how many records wait for a task. Headworks does not read these
-    offsets: the store has those that count. While the broker is away, none are written.
+    So `hw topic lag` and every other Kafka tool shows how many records wait for a task. The broker keeps records by
+    these offsets, but triggers continue at those in the store. While the broker is away, none are written.
     """
 
     def __init__(self) -> None:

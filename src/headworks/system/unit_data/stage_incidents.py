@@ -1,6 +1,7 @@
-"""Stores the incidents that stages report (`stage/incidents.py`), such as records lost to retention.
+"""Stores the incidents that stages report (`stage/incidents.py`), and the records that other readers have missed
+(`reader_losses.py`).
 
-Each is a platform fault until an operator runs `hw stage acknowledge`, also after restarts of the stage or platform.
+Each is a condition until an operator acknowledges it, also after restarts of the unit or platform.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import logging
 import time
 import zlib
 from pathlib import Path
+from typing import Literal
 
 import msgspec
 
@@ -28,10 +30,12 @@ class StageIncident(msgspec.Struct, frozen=True):
     key: str
     text: str
     at: float
+    about: Literal["stage", "unit", "topic"] = "stage"  # a topic stands for its readers that are not local units
+    records: int = 0  # that were missed, if a later incident may add to them
 
 
 class StageIncidents:
-    """The unacknowledged incidents of this node, by the full name of the stage."""
+    """The unacknowledged incidents of this node, by the full name of the unit, or by `main/TOPIC`."""
 
     def __init__(self, home: Path, faults: ConditionRegistry) -> None:
         self._path, self._faults = home / Layout.STAGE_INCIDENTS, faults
@@ -47,6 +51,10 @@ class StageIncidents:
             pass
         except (OSError, ValueError) as error:
             logging.getLogger(__name__).error("cannot read %s: %s", self._path, error)
+
+    def records_of(self, subject: str, key: str) -> int:
+        """The count of an unacknowledged incident; 0 if there is none."""
+        return sum(incident.records for incident in self._by_stage.get(subject, ()) if incident.key == key)
 
     async def add(self, stage: str, incident: StageIncident) -> None:
         """Store an incident durably."""
@@ -76,11 +84,13 @@ class StageIncidents:
 
 def _fault(stage: str, incident: StageIncident) -> Condition:
     name, when = short(stage), time.strftime("%Y-%m-%d %H:%M", time.localtime(incident.at))
+    is_stage = incident.about == "stage"
+    acknowledge = f"`hw {'stage' if is_stage else 'topic'} acknowledge {name}`"
     return Condition(
         f"stage:{stage}:{zlib.crc32(incident.key.encode()):08x}",
-        f"stage {name} at {when}: {incident.text}",
-        fix=f"check the data, then run `hw stage acknowledge {name}` on the stage's node",
-        command=f"hw logs {name}",
+        f"{incident.about} {name} at {when}: {incident.text}",
+        fix=f"check the data, then run {acknowledge} on the {incident.about}'s node",
+        command=f"hw logs {name}" if is_stage else "hw topic lag",
         affects=(stage,),
         final=True,
         kind=Kind.INCIDENT,

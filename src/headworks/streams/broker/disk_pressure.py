@@ -1,0 +1,111 @@
+"""Keeps topics with the default retention from filling the disk.
+
+When space is low, records that all declared readers have consumed are deleted, oldest first. Unread records are never
+deleted. If they fill the disk, their partitions refuse writes while there is still room for readers to commit offsets.
+
+Thresholds: `disk_space.py`. Topics with an explicit retention or without a declared reader are left alone.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from headworks.disk_space import DiskSpace, disk_space
+from headworks.errors import Error
+from headworks.home import Layout
+from headworks.streams.broker.reader_positions import ReaderPositions, topic_of
+from headworks.streams.broker.reader_retention import ReaderRetention
+from headworks.streams.broker.server.event_loop import EventLoop
+from headworks.streams.log.log import Log
+from headworks.streams.log.partition import Partition
+from headworks.streams.log.retention import segments_from
+from headworks.streams.log.topic_settings import SEGMENT_BYTES_MIN
+
+# Multiples of `DiskSpace.low_bytes`:
+TRIM_UNTIL = 2.0  # free space at which trimming stops
+RECOVERED = 3.0  # free space at which it is no longer reported
+REFUSE_BELOW = 0.5  # free space below which a partition with a backlog refuses writes
+BACKLOG = 0.25  # the unread bytes of such a partition
+REPORTED_MS = 24 * 3600 * 1000  # after the last trim
+
+
+class DiskPressure:
+    """Runs in each round of maintenance, and whenever a segment is full."""
+
+    def __init__(self, log: Log, loop: EventLoop, positions: ReaderPositions, retention: ReaderRetention) -> None:
+        self._log, self._loop, self._positions, self._retention = log, loop, positions, retention
+        self._trimmed_ms = dict.fromkeys(retention.report.trimmed, loop.now_ms())
+        self._refusing: list[Partition] = []
+
+    def try_to_relieve(self) -> None:
+        """Like `relieve`, but leave errors to the next round of maintenance."""
+        with suppress(Error, OSError):
+            self.relieve()
+
+    def relieve(self) -> None:
+        """Trim, decide which partitions refuse writes, and report both."""
+        space, needed = self._space(), dict[Partition, dict[str, int]]()
+        if space.is_low:
+            self._positions.refresh()
+            for partition in self._log.open_partitions():
+                is_default = self._log.topic(topic_of(partition)).has_default_retention
+                if is_default and (offsets := self._positions.needed_in(partition)):
+                    needed[partition] = dict(offsets)
+            self._trim({partition: min(offsets.values()) for partition, offsets in needed.items()})
+            space = self._space()
+        refusing = self._refuse_writes(needed, space)
+        since_ms, has_recovered = self._loop.now_ms() - REPORTED_MS, space.free_bytes > RECOVERED * space.low_bytes
+        self._trimmed_ms = {name: at for name, at in self._trimmed_ms.items() if at > since_ms and not has_recovered}
+        self._retention.report = replace(self._retention.report, trimmed=sorted(self._trimmed_ms), refusing=refusing)
+        self._retention.store()
+
+    def _space(self) -> DiskSpace:
+        return disk_space(self._log.home / Layout.TOPICS)
+
+    def _trim(self, consumed: dict[Partition, int]) -> None:
+        """`consumed`: the offset before which no declared reader needs a record."""
+        candidates: list[tuple[int, int, Partition]] = []
+        for partition, offset in consumed.items():
+            with suppress(Error, OSError):  # damage is reported elsewhere
+                ends = _consumed_segments(partition, min(offset, partition.last_stable_offset))
+                candidates += [(partition.segments.written_ms(base), end, partition) for base, end in ends.items()]
+        for _, end, partition in sorted(candidates, key=lambda candidate: candidate[:2]):
+            with suppress(Error, OSError):  # the next round tries again
+                if (space := self._space()).free_bytes >= TRIM_UNTIL * space.low_bytes:
+                    return
+                self._retention.before_deletion(partition, end)
+                partition.delete_records(end)
+                self._trimmed_ms[topic_of(partition)] = self._loop.now_ms()
+
+    def _refuse_writes(self, needed: dict[Partition, dict[str, int]], space: DiskSpace) -> dict[str, list[str]]:
+        """Other partitions keep accepting writes, so that a stage can move the backlog on."""
+        for partition in self._refusing:
+            partition.refusal = ""
+        self._refusing, readers = [], dict[str, set[str]]()
+        for partition, offsets in needed.items() if space.free_bytes < REFUSE_BELOW * space.low_bytes else ():
+            if late := [name for name, at in offsets.items() if _backlog(partition, at) >= BACKLOG * space.low_bytes]:
+                partition.refusal = "the disk is nearly full, and its readers have not consumed the older records"
+                self._refusing.append(partition)
+                readers.setdefault(topic_of(partition), set()).update(late)
+        return {topic: sorted(names) for topic, names in sorted(readers.items())}
+
+
+def _consumed_segments(partition: Partition, offset: int) -> dict[int, int]:
+    """The end of each segment before an offset, by its base. Ends an active segment that holds consumed records."""
+    segments = partition.segments
+    if partition.cleaning or offset <= partition.log_start:
+        return {}
+    if segments.active.base_offset < offset < partition.end and segments.active.size >= SEGMENT_BYTES_MIN:
+        with suppress(Error):  # the older segments can still go
+            partition.roll()
+    ends = dict(zip(segments.bases, [*segments.bases[1:], partition.end], strict=True))
+    if segments.active.size < SEGMENT_BYTES_MIN:  # not worth new files
+        del ends[segments.active.base_offset]
+    return {base: end for base, end in ends.items() if partition.log_start < end <= offset}
+
+
+def _backlog(partition: Partition, offset: int) -> int:
+    """The bytes of the segments after the one that a reader is in."""
+    return sum(map(partition.segments.size_of, segments_from(partition, offset)[1:]))

@@ -1,0 +1,114 @@
+"""Retention as readers see it: which records must stay, which are at risk, and which were deleted unread.
+
+Only the broker can detect a loss for every kind of client, because a client silently resets a position that is out of
+range. A loss is stored before the records are deleted. Stages are the exception: their position may be in the target,
+so they report their own losses.
+
+Read next: `streams/retention_report.py`, `disk_pressure.py`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+
+import msgspec
+from msgspec.structs import replace
+
+from headworks import files
+from headworks.errors import Error
+from headworks.home import Layout
+from headworks.model.stages import stage_of_group
+from headworks.streams.broker.group_coordinator import GroupCoordinator
+from headworks.streams.broker.reader_positions import ReaderPositions, topic_of
+from headworks.streams.declared_readers import REDRIVE_GROUP
+from headworks.streams.log.log import Log
+from headworks.streams.log.partition import Partition
+from headworks.streams.log.retention import Readers, count_records, segment_age_ms, segments_from
+from headworks.streams.retention_report import RISK_SHARE, Loss, RetentionReport, Risk, read_report
+from headworks.timeline import Moment
+
+LOSSES_MAX = 1000  # pairs of group and topic; those that were reported longest ago are forgotten first
+RISK_BATCHES_MAX = 10  # enough to tell unread records from trailing transaction markers
+DEAD_LETTER_SUFFIX = ".dlq"
+
+
+class ReaderRetention(Readers):
+    """Answers the questions of retention, and maintains the report."""
+
+    def __init__(self, log: Log, groups: GroupCoordinator, positions: ReaderPositions) -> None:
+        self._log, self._groups, self._positions = log, groups, positions
+        self._stored = RetentionReport()
+        with suppress(OSError):
+            self._stored = read_report(log.home)
+        self.report = self._stored
+
+    def needed_from(self, partition: Partition) -> int | None:
+        """See `Readers`."""
+        if not self._log.topic(topic_of(partition)).has_default_retention:
+            return None
+        self._positions.refresh()
+        return min(self._positions.needed_in(partition).values(), default=None)
+
+    def before_deletion(self, partition: Partition, start: int) -> None:
+        """See `Readers`. Corrupt offsets must not disable a size limit."""
+        topic = topic_of(partition)
+        with suppress(Error):
+            offsets = self._positions.all_in(partition)
+            if topic.endswith(DEAD_LETTER_SUFFIX) and partition.settings.retention_ms < 0:
+                redriven = self._groups.positions_of(REDRIVE_GROUP).get((topic, partition.number))
+                offsets[REDRIVE_GROUP] = redriven.offset if redriven else 0
+            for group, offset in offsets.items():
+                first = max(offset, partition.log_start)
+                if not stage_of_group(group) and (count := count_records(partition, first, start)):
+                    self._add_loss(group, topic, count)
+        self.store()
+
+    def _add_loss(self, group: str, topic: str, count: int) -> None:
+        losses = {(loss.group, loss.topic): loss for loss in self.report.losses}
+        before = losses.pop((group, topic), None) or Loss(os.urandom(6).hex(), group, topic, 0, is_due=False)
+        is_due = group == REDRIVE_GROUP or self._groups.has_members(group) or self._positions.is_declared(group, topic)
+        loss = replace(before, records=before.records + count, is_due=is_due)
+        self.report = replace(self.report, losses=[*losses.values(), loss][-LOSSES_MAX:])
+
+    def group_joined(self, group: str) -> None:
+        """A group that has missed records is in use after all."""
+        if any(loss.group == group and not loss.is_due for loss in self.report.losses):
+            losses = [replace(loss, is_due=True) if loss.group == group else loss for loss in self.report.losses]
+            self.report = replace(self.report, losses=losses)
+            self.store()
+
+    def assess(self, now: Moment) -> None:
+        """Find the declared readers that an explicit retention is about to overtake."""
+        risks = {risk for partition in self._log.open_partitions() for risk in self._risks_in(partition, now)}
+        self.report = replace(self.report, risks=sorted(risks))
+
+    def _risks_in(self, partition: Partition, now: Moment) -> Iterator[Risk]:
+        topic, settings = self._log.topic(topic_of(partition)), partition.settings
+        is_limited = settings.delete and not topic.has_default_retention
+        if topic.internal or not (is_limited or partition.log_start):
+            return
+        for group, offset in self._positions.declared_in(partition).items():
+            if stage_of_group(group) and offset < partition.log_start:
+                yield Risk(group, topic.name, "passed")
+                continue
+            first, end = max(offset, partition.log_start), partition.last_stable_offset
+            if not is_limited or first >= end:
+                continue
+            with suppress(Error, OSError):  # damage is reported elsewhere
+                oldest, *newer = segments_from(partition, first)
+                if 0 <= settings.retention_ms * RISK_SHARE < segment_age_ms(partition, oldest, now):
+                    if count_records(partition, first, newer[0] if newer else end, RISK_BATCHES_MAX):
+                        yield Risk(group, topic.name, "time")
+                elif 0 <= settings.retention_bytes * RISK_SHARE < sum(map(partition.segments.size_of, newer)):
+                    yield Risk(group, topic.name, "size")
+
+    def store(self) -> None:
+        """Write the report if it has changed. On a full disk it stays in memory until the next call."""
+        if self.report != self._stored:
+            with suppress(OSError):
+                path = self._log.home / Layout.BROKER_RETENTION
+                path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+                files.replace(path, msgspec.json.encode(self.report), durable=bool(self.report.losses))
+                self._stored = self.report

@@ -1,0 +1,197 @@
+"""Reports what retention does to readers: missed records as incidents, and risks and trimming as conditions.
+
+The embedded broker writes a report (`streams/retention_report.py`); other brokers are asked (`remote_readers.py`).
+This also tells the registry what running stages and the cluster know about readers (`reader_registry.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from headworks.errors import Error
+from headworks.host.process_log import log
+from headworks.model.conditions import Condition, Kind
+from headworks.model.keys import PLATFORM_KEY
+from headworks.model.stages import SHARED
+from headworks.model.state import State
+from headworks.names import short
+from headworks.nodes.topic_location import uses_shared
+from headworks.streams.retention_report import RetentionReport, Risk, read_report
+from headworks.system.context import SystemContext
+from headworks.system.loop.tasks import repeat
+from headworks.system.processes.reader_registry import declared_readers, targets_digest
+from headworks.system.triggers.streams_engine import StreamsEngine
+from headworks.system.unit_data.reader_losses import ReaderLosses
+
+if TYPE_CHECKING:
+    from headworks.system.processes.remote_readers import ExternalReaders
+
+LOCAL_S, REMOTE_S = 5.0, 60.0  # between two checks
+PATIENCE_S = 2.0
+NAMES_MAX = 5  # in one condition
+_RISKS = {
+    "time": "has unread records of {topic} that are older than half of its retention",
+    "size": "has unread records that fill more than half of the size limit of {topic}",
+    "passed": "is behind the oldest record of {topic}, so retention has deleted records that it may not have delivered",
+}
+
+
+class ReaderWatch:
+    """Sleeps while the platform has no topics."""
+
+    def __init__(self, context: SystemContext) -> None:
+        self._context, self._home, self._registry = context, Path(context.home), context.broker.readers
+        self._losses = ReaderLosses(self._home, context.unit_data.incidents, context.clock)
+        self._wake, self._remote_lock = asyncio.Event(), asyncio.Lock()
+        self._external: dict[bool, ExternalReaders] = {}
+        self._remote_risks: dict[bool, list[Risk]] = {}  # by whether the broker has only the shared topics
+        self._remote_at, self._failure = 0.0, ""
+
+    async def follow(self) -> None:
+        """Runs until it is cancelled."""
+        self._context.controller.on_commit.append(self._on_commit)
+        self._context.broker.process.on_up.append(self._wake.set)
+        self._context.broker.on_moved.append(self._check_soon)
+        await repeat(self._turn, self._wake)
+
+    def _on_commit(self, _state: State, keys: set[str]) -> None:
+        if PLATFORM_KEY in keys:
+            self._check_soon()
+
+    def _check_soon(self) -> None:
+        self._remote_at = 0.0
+        self._wake.set()
+
+    async def register(self, unit: str, group: str) -> None:
+        """A unit is about to read. In an external cluster, its next commit would erase the evidence of a loss."""
+        await asyncio.to_thread(self._registry.register, unit, group)
+        if self._context.broker.is_remote:
+            await self._check_remote()
+
+    async def _turn(self) -> float | None:
+        broker, state = self._context.broker, self._context.controller.state
+        if state.spec is None or state.shutting_down:
+            return None
+        if broker.state == "off" and not any(self._remote_brokers()):
+            self._context.controller.conditions.set("readers", [])
+            return None
+        await asyncio.to_thread(broker.declare_readers)
+        await asyncio.to_thread(self._registry.observe, dict(self._stage_groups()), self._cluster())
+        report = RetentionReport() if broker.is_remote else await asyncio.to_thread(read_report, self._home)
+        if time.monotonic() >= self._remote_at:
+            await self._check_remote()
+        risks = [*report.risks, *(risk for risks in self._remote_risks.values() for risk in risks)]
+        self._context.controller.conditions.set("readers", self._conditions(replace(report, risks=risks)))
+        with suppress(Error):  # on a full disk, the next turn tries again
+            await self._losses.add_totals(report.losses, self._registry.readers)
+        return LOCAL_S
+
+    def _stage_groups(self) -> Iterator[tuple[tuple[str, str], tuple[str, ...]]]:
+        state = self._context.controller.state
+        for name, targets in self._context.unit_data.stage_targets().items():
+            unit = state.spec_of(state.instances[name])
+            if unit is not None and unit.stage is not None and len(targets) == len(unit.stage.targets):
+                key = unit.stage.position_name(unit.app, unit.name), targets_digest(unit.stage)
+                yield key, tuple(target.group for target in targets)
+
+    def _cluster(self) -> tuple[tuple[str, ...], frozenset[str]] | None:
+        place, members, apps = self._context.broker.topic_place, self._context.nodes.members, self._context.nodes.apps
+        if place.role != "stores":
+            return (), frozenset()
+        if members is None or apps is None or not members.seen or not apps.edges.is_known:
+            return None
+        groups = frozenset(group for grant in apps.edges.all().values() for group in grant.groups)
+        return tuple(sorted(members.seen.keys() - {place.here})), groups
+
+    def _remote_brokers(self) -> Iterator[StreamsEngine]:
+        """Edge nodes ask no broker: their link may be metered, and the servers know their grants."""
+        context = self._context
+        spec, node, place = context.controller.state.spec, context.nodes.joined, context.broker.topic_place
+        if spec is None or (node is not None and node.identity.edge):
+            return
+        streams = StreamsEngine(context.home, spec.engines.get("streams", "embedded"), nodes=place)
+        if context.broker.state == "external":
+            yield streams
+        if place.role == "own" and any(
+            uses_shared(unit) or (unit.stage is not None and unit.stage.source.startswith(f"{SHARED}:"))
+            for unit in spec.units.values()
+        ):
+            yield streams._replace(is_shared=True)
+
+    async def _check_remote(self) -> None:
+        async with self._remote_lock:
+            brokers = list(self._remote_brokers())
+            self._remote_risks = {one.is_shared: self._remote_risks.get(one.is_shared, []) for one in brokers}
+            self._remote_at = time.monotonic() + REMOTE_S if brokers else 0.0
+            for streams in brokers:
+                try:
+                    await self._check_broker(streams)
+                    self._failure = ""
+                except Error as error:  # an unreachable broker is reported elsewhere
+                    if error.message != self._failure:
+                        log(f"cannot check the consumer groups of units: {error.message}")
+                    self._failure = error.message
+
+    async def _check_broker(self, streams: StreamsEngine) -> None:
+        from headworks.streams.client.connect import connect
+        from headworks.system.processes.remote_readers import ExternalReaders, publish
+
+        spec, is_shared = self._context.controller.state.spec, streams.is_shared
+        assert spec is not None
+        shared = is_shared or streams.nodes.role != "own"
+        readers = declared_readers(spec.units.values(), self._registry.readers, shared=shared, own=not is_shared)
+        external = self._external.setdefault(is_shared, ExternalReaders())
+
+        def check() -> RetentionReport:
+            with connect(streams.place(), PATIENCE_S) as client:
+                if streams.is_cluster:
+                    return external.inspect(client, readers, {} if is_shared else spec.topics)
+                publish(client, readers, streams.nodes.here)
+                return RetentionReport()
+
+        report = await asyncio.to_thread(check)
+        self._remote_risks[is_shared] = report.risks
+        await self._losses.add_gaps(report.gaps, readers)
+
+    def _conditions(self, report: RetentionReport) -> Iterator[Condition]:
+        readers = self._registry.readers
+        for topic, groups in report.refusing.items():
+            units = [short(readers.unit_of(group)) or group for group in groups]
+            yield Condition(
+                f"topic-full:{topic}",
+                f"topic {topic} refuses writes: the disk is nearly full of records not yet read by {_names(units)}",
+                fix="repair the reader or free disk space; to give up old records instead, set `retention: {size: …}`",
+                command="hw topic lag",
+            )
+        if report.trimmed:
+            yield Condition(
+                "topics-trimmed",
+                f"the disk is nearly full, so consumed records of {_names(report.trimmed)} are deleted early",
+                fix="free disk space, or set a `retention` that fits the disk",
+                command="hw topic ls",
+                kind=Kind.DISK,
+            )
+        for risk in {(risk.group, risk.topic): risk for risk in report.risks}.values():
+            unit = readers.unit_of(risk.group)
+            yield Condition(
+                f"retention:{risk.topic}:{risk.group}",
+                f"{short(unit) or f'consumer group {risk.group}'} {_RISKS[risk.limit].format(topic=risk.topic)}",
+                fix="start or repair the reader, or increase the topic's `retention`",
+                command=f"hw topic lag {shlex.quote(risk.group)}",
+                affects=(unit or risk.topic,),
+                kind=Kind.RETENTION,
+            )
+
+
+def _names(names: Iterable[str]) -> str:
+    unique = list(dict.fromkeys(names))
+    more = len(unique) - NAMES_MAX
+    return ", ".join(unique[:NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
