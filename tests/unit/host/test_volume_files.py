@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import subprocess
 import time
 from pathlib import Path
 
@@ -47,8 +48,19 @@ def test_expiry_keeps_new_open_and_linked_files(volume: LocalVolume, tmp_path: P
     assert nested.exists()
     with (volume.path / "file").open():
         expire_files(volume.path, 3600, lambda: Moment.at(time.time() + 7200))
-    assert sorted(os.listdir(volume.path)) == ["day", "file", "link"]
+    assert sorted(os.listdir(volume.path)) == ["file", "link"]
     assert outside.exists() and not nested.exists()
+
+
+def test_expiry_deletes_old_directories_unless_they_are_in_use(volume: LocalVolume) -> None:
+    for name in ("year/month/day", "empty", "working"):
+        (volume.path / name).mkdir(parents=True)
+    (volume.path / "year/month/day/frame").touch()
+    expire_files(volume.path, 3600, lambda: Moment.at(time.time()))
+    assert len(list(volume.path.rglob("*"))) == 7
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=volume.path / "working"):
+        expire_files(volume.path, 3600, lambda: Moment.at(time.time() + 7200))
+    assert os.listdir(volume.path) == ["working"]
 
 
 def test_an_interrupted_move_blocks_starts_and_resumes(volume: LocalVolume, tmp_path: Path) -> None:

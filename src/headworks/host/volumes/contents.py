@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import cache
 from pathlib import Path
 
@@ -17,21 +17,33 @@ from headworks.timeline import Moment
 
 def content_bytes(root: Path) -> int:
     """The disk space of all readable files."""
-    return sum(status.st_blocks for _, _, status in _files(root, [])) * BLOCK_BYTES
+    return (
+        sum(status.st_blocks for _, _, status in _entries(root, []) if not stat.S_ISDIR(status.st_mode)) * BLOCK_BYTES
+    )
 
 
 def expire_files(root: Path, keep_s: float, clock: Callable[[], Moment]) -> None:
     """Delete closed files that have not changed for `keep_s`. Raises the first OSError after trying all files.
 
+    An empty directory is deleted if it is as old, or together with its last file, unless a process has it open.
     The ctime counts too: a file that was just copied or restored with an old mtime is not old.
     """
     errors: list[OSError] = []
+    swept: set[int] = set()  # the inodes of the directories from which something was deleted
     open_inodes, started = cache(_open_inodes), clock()
 
     def has_expired(status: os.stat_result, now: Moment) -> bool:
         return min(now.age_s(status.st_mtime), now.age_s(status.st_ctime)) > keep_s
 
-    for directory, name, status in _files(root, errors):
+    for directory, name, status in _entries(root, errors):
+        if stat.S_ISDIR(status.st_mode):
+            is_old = status.st_ino in swept or (has_expired(status, started) and has_expired(status, clock()))
+            swept.discard(status.st_ino)
+            if is_old and (status.st_dev, status.st_ino) not in open_inodes():
+                with suppress(OSError):  # it is not empty
+                    os.rmdir(name, dir_fd=directory)
+                    swept.add(os.fstat(directory).st_ino)
+            continue
         # The clock may be stepped back during the sweep.
         if not (stat.S_ISREG(status.st_mode) and has_expired(status, started) and has_expired(status, clock())):
             continue
@@ -39,6 +51,7 @@ def expire_files(root: Path, keep_s: float, clock: Callable[[], Moment]) -> None
             is_open = (status.st_dev, status.st_ino) in open_inodes()
             if not is_open and os.lstat(name, dir_fd=directory).st_ctime_ns == status.st_ctime_ns:
                 os.unlink(name, dir_fd=directory)
+                swept.add(os.fstat(directory).st_ino)
         except OSError as error:
             errors.append(error)
     for failure in errors:
@@ -59,10 +72,11 @@ def processes_using(root: Path) -> list[int]:
 def _open_inodes() -> set[tuple[int, int]]:
     """Unlike paths, inodes also identify the files that are open in containers."""
     inodes = set()
-    for _, link in _handles():
+    for pid, link in _handles():
         with suppress(OSError):
             status = os.stat(link)
-            inodes.add((status.st_dev, status.st_ino))
+            if pid != os.getpid() or not stat.S_ISDIR(status.st_mode):  # the sweep itself has directories open
+                inodes.add((status.st_dev, status.st_ino))
     return inodes
 
 
@@ -73,19 +87,36 @@ def _handles() -> Iterator[tuple[int, str]]:
             yield from ((pid, f"/proc/{pid}/fd/{fd}") for fd in os.listdir(f"/proc/{pid}/fd"))
 
 
-def _files(root: Path, errors: list[OSError]) -> Iterator[tuple[int, str, os.stat_result]]:
-    """Yield directory descriptor, name and status. The walk follows no symlinks and enters no other file system."""
-    device = root.stat().st_dev
+def _entries(root: Path, errors: list[OSError]) -> Iterator[tuple[int, str, os.stat_result]]:
+    """Yield directory descriptor, name and status. The walk follows no symlinks and enters no other file system.
+
+    A directory comes after its content, with the status that it had before.
+    """
     try:
-        for _, subdirectories, names, directory in os.fwalk(os.path.realpath(root), onerror=errors.append):
-            if os.fstat(directory).st_dev != device:
-                subdirectories.clear()
-                continue
-            subdirectories[:] = [name for name in subdirectories if name != LOST_AND_FOUND]
-            for name in names:
-                try:
-                    yield directory, name, os.lstat(name, dir_fd=directory)
-                except OSError as error:
-                    errors.append(error)
+        yield from _walk(None, os.path.realpath(root), root.stat().st_dev, errors)
     except RecursionError:
         errors.append(OSError("directories are nested too deeply"))
+
+
+def _walk(
+    parent: int | None, path: str, device: int, errors: list[OSError]
+) -> Iterator[tuple[int, str, os.stat_result]]:
+    with ExitStack() as closing:
+        try:
+            directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+            closing.callback(os.close, directory)
+            names = os.listdir(directory)
+        except OSError as error:
+            errors.append(error)
+            return
+        for name in names:
+            try:
+                status = os.lstat(name, dir_fd=directory)
+            except OSError as error:
+                errors.append(error)
+                continue
+            if stat.S_ISDIR(status.st_mode):
+                if name == LOST_AND_FOUND or status.st_dev != device:
+                    continue
+                yield from _walk(directory, name, device, errors)
+            yield directory, name, status
