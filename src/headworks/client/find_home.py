@@ -85,10 +85,12 @@ def home_named(word: str, env: Mapping[str, str] | None = None) -> Path:
 
 def is_path(word: str, env: Mapping[str, str] | None = None) -> bool:
     """Whether such a word is a path: one with a slash is. So is what exists, unless only a platform of that name is a
-    home.
+    home, or it is a configuration directory that has never been a home.
     """
-    if "/" in word or word.startswith("~"):
+    if "/" in word or word.startswith("~") or word in (".", ".."):
         return True
+    if locate.file_in(word):
+        return os.path.isdir(Path(word, Layout.BOOT_FOLDER))
     return Path(word).exists() and (_is_home(Path(word)) or not _is_home(home_of(word, env)))
 
 

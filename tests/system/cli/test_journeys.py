@@ -291,6 +291,16 @@ def test_a_platform_comes_and_goes() -> None:
 def test_up_without_anything_to_run_says_so() -> None:
     with site() as here:
         assert "with no units" in here.hw("up", "-d").good().err
+        waited = here.hw("up", "--wait")
+        assert waited.code and "nothing is configured" in waited.err
+
+
+def test_a_lost_home_is_not_replaced_by_the_configuration_directory() -> None:
+    with site() as here:
+        here.write(SLEEPER)
+        waited = here.hw("up", "--wait", env={"HEADWORKS_HOME": "site"}, folder=here.root)
+        assert waited.code and f"{here.root}/.headworks/site: nothing is configured" in waited.err
+        assert [path.name for path in here.root.rglob("*")] == ["site", "platform.yaml"]
 
 
 def test_an_invalid_file_starts_nothing() -> None:

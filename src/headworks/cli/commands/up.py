@@ -102,6 +102,8 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
         named = [str(file)]
     loaded, early = _load(cli, named) if named else (None, None)
     client = cli.client().at_once()  # `start` waits, and tells why it dies
+    if wait and loaded is None and not (client.home / Layout.RUNTIME).exists():
+        raise _not_configured(client.home)  # an empty home would be in the way of `hw restore`
     has_run = early is None and find_home.is_running(client.home)
     if is_tied and has_run:
         hint = f"stop it with `{find_home.command(client.home)} down`, or run a task with `hw run NAME`"
@@ -116,6 +118,11 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
             run_until_end(cli, client, ExitWith(how["exit_with"], how["exit_with_any"], began, how["timeout_s"]))
     _start(cli, client, loaded, early, _Start(has_run, how["again"]))
     _go_on(cli, client, how["timeout_s"], wait=wait, detach=detach)
+
+
+def _not_configured(home: Path) -> NotFound:
+    hint = "apply a configuration with `hw up DIRECTORY`, or restore a backup with `hw restore FILE`"
+    return NotFound(f"cannot wait for the platform in {home}: nothing is configured", hint=hint)
 
 
 class _Start(NamedTuple):
@@ -155,6 +162,8 @@ def _go_on(cli: CliContext, client: Client, timeout_s: float | None, *, wait: bo
     if older := older_system(client.home, platform.get("system_pid")) or other_version(client.home):
         cli.message(older, "yellow")
     if wait:
+        if not client.config()["spec"] and not (client.home / Layout.NODE_IDENTITY).exists():
+            raise _not_configured(client.home)
         try:
             wait_until_ready(cli, client, timeout_s)
         except click.exceptions.Exit:
