@@ -113,6 +113,7 @@ nav:
       - Operations:
           - reference/platforms.md
           - reference/backups.md
+          - reference/disk-space.md
           - reference/health.md
           - reference/faults.md
           - reference/events.md

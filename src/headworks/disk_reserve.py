@@ -1,6 +1,6 @@
 """The disk reserve: preallocated spare files for the writes that recovery from a full disk needs.
 
-Space that is released goes to whoever writes first, usually the program that filled the disk. So a spare is never
+Space that is released goes to the next writer, usually the program that filled the disk. So a spare is never
 deleted: it is renamed to the file that needs it, and overwritten in place. Small spares become topic settings and
 similar files, large ones the write-ahead log of the store (`store/sqlite/file_space.py`).
 

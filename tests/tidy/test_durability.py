@@ -30,7 +30,7 @@ USER_REQUESTS = ("cli/commands/", "system/api/")
 UNSYNCED = {
     "kernel interfaces": ("host/cgroups/*",),
     "temporary files and probes": (
-        "nodes/bootstrap.py:main",
+        "nodes/bootstrap.py:main", "disk_space.py:is_full",
         "cli/checks/homes.py:home_writable", "cli/commands/plugin.py:_own_constraint",
         "cli/platform_start.py:_see_that_there_is_room", "cli/platform_upgrade/rehearsal.py:*",
         "config/importers/__init__.py:_check", "host/releases/signatures.py:*",
@@ -49,6 +49,7 @@ UNSYNCED = {
     ),
     "logs and histories, which may lose their newest lines": (
         "cli/session_prompt.py:prompt", "host/output/files.py:prepare", "host/releases/build_commands.py:*",
+        "system/cleanup/housekeeping.py:rotate_logs",
     ),
     "the caller syncs the finished file or tree": (
         "cli/commands/plugin.py:_install", "cli/platform_upgrade/environment.py:_install",
@@ -66,6 +67,7 @@ UNSYNCED = {
         "recipes/zookeeper/member.py:_exec_server", "recipes/zookeeper/member.py:run",
     ),
     "calls a `replace` method that is not Path.replace": ("system/nodes/published_ports.py:_use_*",),
+    "preallocated space without content": ("disk_reserve.py:take", "store/sqlite/file_space.py:maintain"),
     "development tools": ("cli/reference.py:*", "config/schema/describe.py:*", "host/failpoints.py:*"),
 }  # fmt: skip
 

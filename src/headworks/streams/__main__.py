@@ -13,7 +13,7 @@ import signal
 import sys
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import Any
 
 from headworks.errors import Error
 from headworks.sd_notify import Notify
@@ -27,9 +27,6 @@ from headworks.streams.handover import NodeClients
 from headworks.streams.log.log import Log
 from headworks.streams.log.topic_metadata import partitions_max
 
-if TYPE_CHECKING:
-    from _typeshed import ReadableBuffer
-
 CLOSE_S = 3.0  # for the last bytes to clients of other machines
 REUSED_BUFFER_BYTES = 4 << 20
 
@@ -37,7 +34,7 @@ REUSED_BUFFER_BYTES = 4 << 20
 class _LogFile(io.FileIO):
     """Drops what it cannot write: a full disk must not stop the broker, which is needed to delete records."""
 
-    def write(self, data: ReadableBuffer, /) -> int:
+    def write(self, data: Any, /) -> int:
         try:
             return super().write(data)
         except OSError:

@@ -19,6 +19,7 @@ from headworks.system.api.application import application, for_nodes
 from headworks.system.api.context import ApiContext
 from headworks.system.api.server import Server
 from headworks.system.cleanup.disk_cleaner import DiskCleaner
+from headworks.system.cleanup.housekeeping import keep_house
 from headworks.system.cleanup.reserve_keeper import ReserveKeeper
 from headworks.system.cleanup.volume_expiry import VolumeExpiry
 from headworks.system.context import SystemContext
@@ -78,6 +79,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
     health = context.health
     for work in (
         context.disk.follow(),
+        keep_house(Path(context.home), context.controller),
         ReserveKeeper(Path(context.home), context.controller).run(),
         context.replicas.follow(),
         context.readers.follow(),

@@ -45,6 +45,7 @@ SMALL: dict[str, tuple[str, ...]] = {  # what to run: lines that must be in the 
         "| … lost | 0 |",
         "| leaked processes after shutdown | 0 |",
     ),
+    "task_memory --runs 1000": ("bytes per run",),
     "store --rounds 1": ("| durable txns/s of 64 clients |",),
     "scheduling --schedules 1000 --seconds 1": ("| 1,000 schedules of 50 tasks |",),
     "values --seconds 0.5": ("(0 lost;",),

@@ -100,7 +100,7 @@ class FileSpace:
     def _add_free_pages(self) -> None:
         """Write pages and free them again. One transaction would leave a sparse file."""
         self._db.execute("CREATE TABLE IF NOT EXISTS headroom (zeros BLOB)")
-        self._db.execute("INSERT INTO headroom VALUES (zeroblob(?))", (self._headroom_bytes,))
+        self._db.execute("REPLACE INTO headroom (rowid, zeros) VALUES (1, zeroblob(?))", (self._headroom_bytes,))
         self._checkpoint()
         self._db.execute("DROP TABLE headroom")
         self._checkpoint()

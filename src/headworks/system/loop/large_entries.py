@@ -11,12 +11,16 @@ declared topics. A value above the store's limit is written in chunks, in the tr
 Unchanged chunks are not written again, so a change of one number in a large request costs one chunk. The state
 store is the only writer of these entries, so it can keep track of the existing chunks.
 
+An instance with a long queue of starts is chunked too, since each run would otherwise store the whole queue again. Its
+chunks end where the content says, and consumed ones become empty, so the others keep their place.
+
 Who calls this: `state_store.py`; `api/store.py` for requests that read an entry, `system/startup/store_repair.py` for
 damaged ones.
 """
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterable, Mapping
 from hashlib import blake2b
 
@@ -28,6 +32,10 @@ from headworks.store import Delete, Op, Put
 
 CHUNK_BYTES = 64 * 1024
 _BEGINNING = b'{"chunks":'  # no other value of the platform's own begins like this
+QUEUE_BYTES_MIN = 16 * 1024
+STARTS_PER_CHUNK = 8  # on average
+QUEUE_CHUNKS_MAX = 4000  # with as many empty ones, their numbers still have four digits
+_QUEUE, _START = b'"starts":[{"cause":', b'{"cause":'
 
 
 class Contents(msgspec.Struct, frozen=True):
@@ -73,15 +81,20 @@ class Chunks:
         for key, value in entries:
             if key.startswith(f"{CHUNKS}/"):
                 chunks[key] = value
-                self._digests.setdefault(entry_of_chunk(key), []).append(_digest(value))
+                digests = self._digests.setdefault(entry_of_chunk(key), [])
+                digests += [b""] * (int(key.rpartition("/")[2]) - len(digests))  # an empty chunk may be lost unnoticed
+                digests.append(_digest(value))
             else:
                 plain.append((key, value))
         return [(key, joined(key, value, chunks)) for key, value in plain]
 
     def write(self, key: str, value: bytes | None) -> list[Op]:
         """The operations that set or delete an entry; they belong in one transaction."""
-        cut = [] if value is None or len(value) <= self._value_bytes_max else _cut(value)
-        old, new = self._digests.pop(key, []), [_digest(chunk) for chunk in cut]
+        old = self._digests.pop(key, [])
+        cut = _cut_queue(value, old) if value is not None and len(value) > QUEUE_BYTES_MIN and _QUEUE in value else []
+        if not cut and value is not None and len(value) > self._value_bytes_max:
+            cut = _cut(value)
+        new = [_digest(chunk) for chunk in cut]
         ops: list[Op] = [
             Put(_chunk_key(key, place), chunk)
             for place, chunk in enumerate(cut)
@@ -98,6 +111,23 @@ class Chunks:
 
 def _cut(value: bytes) -> list[bytes]:
     return [value[at : at + CHUNK_BYTES] for at in range(0, len(value), CHUNK_BYTES)]
+
+
+def _cut_queue(value: bytes, old: list[bytes]) -> list[bytes]:
+    """Content-defined chunks, aligned with the digests of the stored ones. Empty if there would be too many."""
+    head, *starts = value.split(_START)
+    groups = [[head]]
+    for start in starts:
+        if zlib.crc32(start) % STARTS_PER_CHUNK == 0:
+            groups.append([b""])
+        groups[-1].append(start)
+    chunks = [chunk for group in groups for chunk in _cut(_START.join(group))]
+    if len(chunks) > QUEUE_CHUNKS_MAX:
+        return []
+    places = {digest: place for place, digest in enumerate(old)}
+    moves = (places[digest] - place for place, digest in enumerate(map(_digest, chunks)) if place and digest in places)
+    gap = next(moves, 0)
+    return [chunks[0], *[b""] * (gap if gap <= len(chunks) else 0), *chunks[1:]]
 
 
 def _chunk_key(key: str, place: int) -> str:
