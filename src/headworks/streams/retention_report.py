@@ -1,6 +1,6 @@
 """What retention and a lack of disk space do to readers: the file `runtime/broker/retention`.
 
-The broker writes it (`broker/reader_losses.py`, `broker/disk_pressure.py`), and the system process turns it into
+The broker writes it (`broker/reader_retention.py`, `broker/disk_pressure.py`), and the system process turns it into
 conditions (`system/processes/reader_watch.py`). For an external cluster, that process gathers the same values itself.
 """
 

@@ -16,6 +16,7 @@ from confluent_kafka import Consumer, Producer
 
 from headworks.client import Client
 from headworks.exit_codes import Exit
+from headworks.streams.client.connect import connect
 from support.cli import Site
 from support.machines import machines, power_off
 from support.node_topics import WRITER, given, is_reading, lines, values
@@ -89,6 +90,15 @@ def test_a_schema_that_one_node_declares_holds_on_the_other(nodes: list[Site]) -
     assert "level" in first.hw("topic", "produce", "levels", "{}").err
     assert values(edge, "levels") == ['{"level":1}']
     assert [one["name"] for one in Client(edge.home).call("GET", "/v1/records", filter="lev")["topics"]] == ["levels"]
+
+
+def test_the_storing_node_knows_the_readers_of_the_other(nodes: list[Site]) -> None:
+    first, _ = nodes
+    with connect(bootstrap(first)) as client:
+        readers = {("numbers", 0): (0, '["main.copy.to.copied", "trigger.main/counter"]')}
+        wait_for(lambda: client.committed("hw.readers.edge") == readers, "the published readers")
+    wait_for(lambda: json.loads((first.home / "runtime/broker/readers").read_text())["nodes"] == ["edge"], "the node")
+    assert "hw.readers" not in first.hw("topic", "lag").out
 
 
 def test_what_stays_on_the_storing_node_says_so(nodes: list[Site]) -> None:

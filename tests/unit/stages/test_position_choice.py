@@ -16,7 +16,8 @@ from headworks.stage.interface import Position
 from headworks.stage.positions.choice import Choice, choose, first_key
 from headworks.stage.positions.claims import Claim, Slot
 from headworks.stage.positions.writer import Reach, Writer
-from headworks.system import stage_history
+from headworks.streams import epochs
+from headworks.system import stage_history, stage_memory
 from headworks.system.requests.renamed_stages import check_renamed
 
 STORED = Claim("out", "sales", "id", "address", "location", platform="plant", machine="a", origin="a1", epoch="a2")
@@ -105,6 +106,17 @@ def test_an_unclaimed_position_is_of_the_source_before_the_upgrade(tmp_path: Pat
         stage_history.create(tmp_path, [stage(configured)])
     home = stage_history.stage_home(tmp_path, stage_history.load(tmp_path), "plant", stage(source))
     assert outcome(None, home.epochs, "file", home) == expected
+
+
+def test_the_epoch_of_a_claim_outlasts_any_number_of_starts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(epochs, "EPOCHS_MAX", 3)
+    (tmp_path / "runtime/system").mkdir(parents=True)
+    start = stage_history.current.__wrapped__
+    unclaimed, claimed = (start(tmp_path).epochs[-1] for _ in range(2))
+    stage_memory.store(tmp_path, "main.copy", {"claim:1": f"{claimed.id} {claimed.id}"}, {"main.copy"})
+    for _ in range(5):
+        history = start(tmp_path).epochs
+    assert history[0] == claimed and unclaimed not in history and len(history) == 4
 
 
 def test_an_unclaimed_position_may_be_of_another_device() -> None:

@@ -341,6 +341,24 @@ def acknowledge(cli: CliContext, name: str) -> None:
 @topic.command()
 @click.argument("group")
 @click.argument("name")
+@click.option("--yes", is_flag=True, help="Confirm the deletion. Without this option, nothing is deleted.")
+@of_platform
+@click.pass_obj
+def forget(cli: CliContext, group: str, name: str, yes: bool) -> None:
+    """Delete a consumer group's offsets in a topic.
+
+    Use this when a unit no longer reads the topic, so that its position stops holding back retention.
+    """
+    from headworks.cli.topics.manage import forget_group
+
+    name = _own_name(cli, name)
+    with connected(cli) as (cluster, _):
+        cli.message(forget_group(cluster, group, name, do=yes))
+
+
+@topic.command()
+@click.argument("group")
+@click.argument("name")
 @click.option(
     "--to", "target", required=True, metavar="WHERE", help="`earliest`, `latest`, an offset, or a time: `2h`."
 )

@@ -1,4 +1,4 @@
-"""How `hw topic` changes topics: `reset`, `rm`, `empty`, `mend`. Called by `commands/topic.py`."""
+"""How `hw topic` changes topics: `reset`, `forget`, `rm`, `empty`, `mend`. Called by `commands/topic.py`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from headworks.cli.topics.tables import count_records, parse_position, partition
 from headworks.client import ANY_BYTES, Answer, Client
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
 from headworks.home import Layout
-from headworks.streams.client import group_offsets, topics
+from headworks.streams.client import group_offsets, groups, topics
+from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import KafkaClient, TopicPartition
 from headworks.streams.log.recovery.damage_search import damage_of
 from headworks.streams.log.recovery.repair import REQUEST_NAME
@@ -39,6 +40,20 @@ def reset_group(cluster: KafkaClient, target: str, client: Client | None, *, gro
             cluster.commit_offsets(group, then)
     rows = [{"partition": one[1], "from": there.get(one), "to": to} for one, to in sorted(then.items())]
     return {"schema": "hw.reset/1", "group": group, "topic": name, "done": client is not None, "partitions": rows}
+
+
+def forget_group(cluster: KafkaClient, group: str, name: str, *, do: bool) -> str:
+    """Delete the offsets of a group in one topic, and return the message."""
+    if not isinstance(cluster, EmbeddedClient):
+        hint = "use `kafka-consumer-groups.sh --delete-offsets`"
+        raise Refused("cannot delete offsets in an external Kafka cluster", hint=hint)
+    found, corrupt = cluster.offsets_and_lost(group)
+    if not (numbers := sorted(number for topic, number in {*found, *corrupt} if topic == name)):
+        raise NotFound(f"cannot find offsets of {group} in {name}", hint="list the groups with `hw topic lag`")
+    if not do:
+        return f"nothing was changed; add --yes to delete the offsets of {group} in {name}"
+    groups.delete_offsets(cluster, group, name, numbers)
+    return f"deleted the offsets of {group} in {name}"
 
 
 def reset_view(answer: Answer, display: Display) -> list[str]:

@@ -14,11 +14,24 @@ from headworks.streams.client.errors import check
 from headworks.streams.client.interface import OffsetAndMetadata, TopicPartition
 from headworks.streams.protocol import error_codes
 from headworks.streams.protocol.api import TopicPartitions
-from headworks.streams.protocol.groups import DescribeGroups, ListGroups, OffsetCommit, OffsetFetch
+from headworks.streams.protocol.groups import DescribeGroups, ListGroups, OffsetCommit, OffsetDelete, OffsetFetch
 
 MemberIdentity = tuple[int, str, str | None]  # a member: generation, id, instance
 NO_MEMBER: MemberIdentity = (-1, "", None)
 GROUPS_AT_ONCE = 1000  # in one request
+
+
+def delete_offsets(cluster: Cluster, group: str, topic: str, numbers: Sequence[int]) -> None:
+    """Remove the offsets of a group in a topic that its members do not read."""
+    partitions = [OffsetDelete.Request.Topic.Partition(number=number) for number in numbers]
+    request = OffsetDelete.Request(group=group, topics=[OffsetDelete.Request.Topic(name=topic, partitions=partitions)])
+    answer = cluster.ask(OffsetDelete, request)
+    reasons = {
+        error_codes.GROUP_AUTHORIZATION_FAILED: "a declared stage uses the group",
+        error_codes.GROUP_SUBSCRIBED: "a consumer of the group is reading the topic",
+    }
+    for error in (answer.error, *(part.error for result in answer.topics for part in result.partitions)):
+        check(error, f"delete the offsets of {group} in {topic}", reasons.get(error))
 
 
 def list_groups(cluster: Cluster, topics: Sequence[str] = ()) -> list[str]:

@@ -50,10 +50,10 @@ class ReaderWatch:
     def __init__(self, context: SystemContext) -> None:
         self._context, self._home, self._registry = context, Path(context.home), context.broker.readers
         self._losses = ReaderLosses(self._home, context.unit_data.incidents, context.clock)
-        self._wake, self._remote_lock = asyncio.Event(), asyncio.Lock()
+        self._wake = asyncio.Event()
         self._external: dict[bool, ExternalReaders] = {}
         self._remote_risks: dict[bool, list[Risk]] = {}  # by whether the broker has only the shared topics
-        self._remote_at, self._failure = 0.0, ""
+        self._remote_at, self._remote_s, self._failure = 0.0, LOCAL_S, ""
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
@@ -67,14 +67,19 @@ class ReaderWatch:
             self._check_soon()
 
     def _check_soon(self) -> None:
-        self._remote_at = 0.0
+        """New readers get their positions within seconds, so the first checks are frequent."""
+        self._remote_at, self._remote_s = 0.0, LOCAL_S
         self._wake.set()
 
     async def register(self, unit: str, group: str) -> None:
         """A unit is about to read. In an external cluster, its next commit would erase the evidence of a loss."""
+        is_new = not self._registry.readers.unit_of(group)
         await asyncio.to_thread(self._registry.register, unit, group)
-        if self._context.broker.is_remote:
-            await self._check_remote()
+        for streams in self._remote_brokers():
+            if streams.is_cluster:
+                await self._check_broker(streams, group)
+        if is_new:
+            self._check_soon()
 
     async def _turn(self) -> float | None:
         broker, state = self._context.broker, self._context.controller.state
@@ -83,9 +88,14 @@ class ReaderWatch:
         if broker.state == "off" and not any(self._remote_brokers()):
             self._context.controller.conditions.set("readers", [])
             return None
-        await asyncio.to_thread(broker.declare_readers)
-        await asyncio.to_thread(self._registry.observe, dict(self._stage_groups()), self._cluster())
-        report = RetentionReport() if broker.is_remote else await asyncio.to_thread(read_report, self._home)
+        groups, cluster = dict(self._stage_groups()), self._cluster()
+
+        def exchange() -> RetentionReport:
+            broker.declare_readers()
+            self._registry.observe(groups, cluster)
+            return RetentionReport() if broker.is_remote else read_report(self._home)
+
+        report = await asyncio.to_thread(exchange)
         if time.monotonic() >= self._remote_at:
             await self._check_remote()
         risks = [*report.risks, *(risk for risks in self._remote_risks.values() for risk in risks)]
@@ -127,20 +137,20 @@ class ReaderWatch:
             yield streams._replace(is_shared=True)
 
     async def _check_remote(self) -> None:
-        async with self._remote_lock:
-            brokers = list(self._remote_brokers())
-            self._remote_risks = {one.is_shared: self._remote_risks.get(one.is_shared, []) for one in brokers}
-            self._remote_at = time.monotonic() + REMOTE_S if brokers else 0.0
-            for streams in brokers:
-                try:
-                    await self._check_broker(streams)
-                    self._failure = ""
-                except Error as error:  # an unreachable broker is reported elsewhere
-                    if error.message != self._failure:
-                        log(f"cannot check the consumer groups of units: {error.message}")
-                    self._failure = error.message
+        brokers = list(self._remote_brokers())
+        self._remote_risks = {one.is_shared: self._remote_risks.get(one.is_shared, []) for one in brokers}
+        self._remote_at = time.monotonic() + self._remote_s if brokers else 0.0
+        self._remote_s = min(2 * self._remote_s, REMOTE_S) if brokers else LOCAL_S
+        for streams in brokers:
+            try:
+                self._remote_risks[streams.is_shared] = await self._check_broker(streams)
+                self._failure = ""
+            except Error as error:  # an unreachable broker is reported elsewhere
+                if error.message != self._failure:
+                    log(f"cannot check the consumer groups of units: {error.message}")
+                self._failure = error.message
 
-    async def _check_broker(self, streams: StreamsEngine) -> None:
+    async def _check_broker(self, streams: StreamsEngine, only_group: str = "") -> list[Risk]:
         from headworks.streams.client.connect import connect
         from headworks.system.processes.remote_readers import ExternalReaders, publish
 
@@ -153,13 +163,13 @@ class ReaderWatch:
         def check() -> RetentionReport:
             with connect(streams.place(), PATIENCE_S) as client:
                 if streams.is_cluster:
-                    return external.inspect(client, readers, {} if is_shared else spec.topics)
+                    return external.inspect(client, readers, {} if is_shared else spec.topics, only_group)
                 publish(client, readers, streams.nodes.here)
                 return RetentionReport()
 
         report = await asyncio.to_thread(check)
-        self._remote_risks[is_shared] = report.risks
         await self._losses.add_gaps(report.gaps, readers)
+        return report.risks
 
     def _conditions(self, report: RetentionReport) -> Iterator[Condition]:
         readers = self._registry.readers
@@ -168,7 +178,7 @@ class ReaderWatch:
             yield Condition(
                 f"topic-full:{topic}",
                 f"topic {topic} refuses writes: the disk is nearly full of records not yet read by {_names(units)}",
-                fix="repair the reader or free disk space; to give up old records instead, set `retention: {size: …}`",
+                fix="repair the reader, free disk space, set `retention: {size: …}`, or run `hw topic forget`",
                 command="hw topic lag",
             )
         if report.trimmed:

@@ -21,7 +21,7 @@ METADATA_BYTES_MAX = 4096  # of an offset
 Offsets = dict[str, dict[TopicPartition, int]]  # by group
 
 
-def _positions(client: KafkaClient, readers: DeclaredReaders) -> tuple[Offsets, dict[str, str]]:
+def _positions(client: KafkaClient, readers: DeclaredReaders, only_group: str = "") -> tuple[Offsets, dict[str, str]]:
     """The offsets of the declared readers, and the ids of all topics."""
     ids = {name: short_id(topic.id) for name, topic in client.topics().items()}
     offsets = {
@@ -32,7 +32,7 @@ def _positions(client: KafkaClient, readers: DeclaredReaders) -> tuple[Offsets, 
             and readers.reads(group, place[0])
             and is_read_position(group, committed.metadata, ids[place[0]])
         }
-        for group in client.list_groups()
+        for group in ([only_group] if only_group else client.list_groups())
         if readers.unit_of(group)
     }
     return offsets, ids
@@ -58,10 +58,10 @@ class ExternalReaders:
         self._read_until: dict[tuple[str, TopicPartition, int], int] = {}  # past the transaction markers at an offset
 
     def inspect(
-        self, client: KafkaClient, readers: DeclaredReaders, topics: Mapping[str, TopicSpec]
+        self, client: KafkaClient, readers: DeclaredReaders, topics: Mapping[str, TopicSpec], only_group: str = ""
     ) -> RetentionReport:
         """The records that groups have missed, and the groups that have used half of a declared time limit."""
-        offsets, ids = _positions(client, readers)
+        offsets, ids = _positions(client, readers, only_group)
         places = sorted({place for own in offsets.values() for place in own})
         starts, ends = (client.offsets_and_damage(places, edge)[0] if places else {} for edge in (START, END))
         gaps, risks, read_until = list[Gap](), set[Risk](), dict[tuple[str, TopicPartition, int], int]()
@@ -79,7 +79,8 @@ class ExternalReaders:
                     if keep_s and oldest_ms is not None and time.time() - oldest_ms / 1000 > keep_s * RISK_SHARE:
                         risks.add(Risk(group, topic, "time"))
                 read_until[key] = offset
-        self._read_until = read_until
+        if not only_group:
+            self._read_until = read_until
         return RetentionReport(gaps=gaps, risks=sorted(risks))
 
 

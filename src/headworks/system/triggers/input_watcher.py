@@ -11,6 +11,7 @@ input.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
@@ -201,9 +202,20 @@ class InputWatcher:
             for key, watch in self._topics.items():
                 groups = reached.setdefault(self._read_at[key], {})
                 group = groups.setdefault(f"{TRIGGER_GROUP}{key[0]}", {})
-                group |= {place: min(offset, group.get(place, offset)) for place, offset in watch.reached.items()}
+                for place, offset in [*watch.reached.items(), *self._records_in_use(key)]:
+                    if place in watch.reached:
+                        group[place] = min(offset, group.get(place, offset))
             for streams, groups in reached.items():
                 await asyncio.to_thread(offsets[streams.is_shared].write, streams, groups)
+
+    def _records_in_use(self, key: Key) -> Iterator[tuple[Partition, int]]:
+        """The records of runs that wait, are active or may be retried. Each start reads them from the topic again."""
+        state, source = self._controller.state, key[1].source
+        for name in spec.instance_names() if (spec := state.unit(key[0])) is not None else ():
+            if (instance := state.instances.get(name)) is not None:
+                for run in (*instance.starts, instance.run, instance.last if instance.again_at is not None else None):
+                    if run is not None and run.trigger_input is not None and run.trigger_input.source == source:
+                        yield from (((source, int(item.place)), item.number) for item in run.trigger_input.items)
 
     def _watched(self, key: Key) -> WatchedInput | None:
         """What is written down about a trigger."""

@@ -1,0 +1,168 @@
+"""Which groups hold back retention, what they are reported to have missed, and when they expire."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from headworks.home import Layout
+from headworks.streams.broker import group_coordinator
+from headworks.streams.broker.group_coordinator import GroupCoordinator
+from headworks.streams.broker.reader_positions import ReaderPositions
+from headworks.streams.broker.reader_retention import ReaderRetention
+from headworks.streams.broker.server.event_loop import EventLoop
+from headworks.streams.declared_readers import REDRIVE_GROUP, DeclaredReaders, DeclaredStage
+from headworks.streams.log.consumer_offsets import CommittedOffset
+from headworks.streams.log.log import Log
+from headworks.streams.log.partition import Partition
+from headworks.streams.log.record_batch import Record
+from headworks.streams.retention_report import Risk, read_report
+from headworks.timeline import Moment, Sample, advance
+
+DAY_MS = 24 * 3600 * 1000
+READERS = DeclaredReaders(
+    units={"main.copy": "main/copy", "main.job": "main/job"},
+    groups={"custom": "main/job"},
+    stages={"main.copy": DeclaredStage("source", 1, ("main.copy.to.new",))},
+    triggers={"main/job": ("watched",)},
+    nodes=("second",),
+    edge_groups=frozenset({"plant.down.to.local.edge-1"}),
+)
+
+
+class Rig:
+    """The parts of a broker that decide about retention, on a real log."""
+
+    def __init__(self, log: Log, loop: EventLoop) -> None:
+        path = log.home / Layout.BROKER_READERS
+        path.parent.mkdir(parents=True)
+        path.write_bytes(msgspec.json.encode(READERS))
+        self.log, self.groups, self.now_ms = log, GroupCoordinator(log, loop), int(time.time() * 1000)
+        positions = ReaderPositions(log, self.groups)
+        self.groups.is_declared = positions.is_kept
+        log.readers = self.retention = ReaderRetention(log, self.groups, positions)
+
+    def topic(self, name: str, configs: dict[str, str] | None = None, timestamp_ms: int = 0) -> Partition:
+        """Four segments with one record each."""
+        self.log.create(name, configs=configs)
+        partition = self.log.partition(name)
+        assert isinstance(partition, Partition)
+        for _ in range(4):
+            partition.write([Record(None, b"x" * 1000, (), timestamp_ms or self.now_ms)], now_ms=self.now_ms)
+            partition.roll()
+        self.log.flush()
+        return partition
+
+    def commit(self, group: str, topic: str, offset: int, metadata: str = "", age_days: int = 0) -> None:
+        position = CommittedOffset(group, topic, 0, offset, metadata, self.now_ms - age_days * DAY_MS)
+        self.groups.apply([position], lambda: None)
+        self.log.flush()
+
+    def after(self, days: int) -> None:
+        for _ in range(2):  # an active segment is removed after it was synced
+            self.log.maintain(self.now_ms + days * DAY_MS)
+            self.log.flush()
+
+    def losses(self) -> dict[str, int]:
+        return {loss.group: loss.records for loss in read_report(self.log.home).losses if loss.is_due}
+
+
+@pytest.fixture
+def rig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Rig]:
+    monkeypatch.setattr(group_coordinator, "STARTUP_GRACE_MS", 0)
+    loop = EventLoop()
+    with Log.open(tmp_path) as log:
+        yield Rig(log, loop)
+    loop.close()
+
+
+@pytest.mark.parametrize(
+    ("group", "metadata", "start"),
+    [
+        ("main.job", "", 2),
+        ("job", "", 2),
+        ("main.job.second", "", 2),
+        ("custom", "", 2),
+        ("main.jobs", "", 4),
+        ("trigger.main/job", "", 4),  # its trigger watches another topic now
+        ("main.copy.to.new", "stage ID", 2),
+        ("main.copy.to.new", "left ID", 4),
+        ("main.copy.to.new", "stage 0123", 4),  # a position in another source, stored at the target
+        ("main.copy.to.old", "stage ID", 4),
+        ("plant.down.to.local.edge-1", "stage ID", 2),
+        ("main.remote", "", 2),
+        ("main.departed", "", 4),
+    ],
+)
+def test_only_declared_readers_hold_the_default_retention(rig: Rig, group: str, metadata: str, start: int) -> None:
+    partition = rig.topic("raw")
+    rig.commit("hw.readers.second", "raw", 0, json.dumps(["main.remote"]))
+    rig.commit("hw.readers.removed", "raw", 0, json.dumps(["main.departed"]))
+    rig.commit(group, "raw", 2, metadata.replace("ID", rig.log.topic("raw").id.hex[:16]))
+    rig.after(30)
+    assert (partition.log_start, rig.losses()) == (start, {})
+
+
+@pytest.mark.parametrize("topic", ["source", "watched"])
+def test_a_stage_or_trigger_without_a_position_needs_every_record(rig: Rig, topic: str) -> None:
+    partition = rig.topic(topic)
+    rig.after(30)
+    assert partition.log_start == 0
+
+
+def test_an_explicit_retention_warns_and_then_counts_the_missed_records(rig: Rig) -> None:
+    partition = rig.topic("raw", {"retention.ms": str(7 * DAY_MS)})
+    partition.end_transaction(1, 0, commit=True, now_ms=rig.now_ms)
+    for group, offset in (("main.job", 1), ("custom", 4), ("stranger", 2)):
+        rig.commit(group, "raw", offset)
+    for days, risks in ((3, []), (4, [Risk("main.job", "raw", "time")])):
+        rig.retention.assess(Moment.at((rig.now_ms + days * DAY_MS) / 1000))
+        assert rig.retention.report.risks == risks
+    rig.after(8)
+    assert (partition.log_start, rig.losses()) == (5, {"main.job": 3})  # a transaction marker is not a record
+    rig.retention.group_joined("stranger")
+    assert rig.losses() == {"main.job": 3, "stranger": 2}
+
+
+def test_a_size_limit_warns_and_reports_dead_letters(rig: Rig) -> None:
+    rig.topic("raw.dlq", {"retention.ms": "-1", "retention.bytes": "2000"})
+    rig.commit("main.job", "raw.dlq", 0)
+    rig.commit(REDRIVE_GROUP, "raw.dlq", 1)
+    rig.retention.assess(Moment.at(rig.now_ms / 1000))
+    assert rig.retention.report.risks == [Risk("main.job", "raw.dlq", "size")]
+    partition = rig.topic("other.dlq", {"retention.ms": "-1", "retention.bytes": "2000"})
+    rig.after(0)
+    losses = {loss.topic: loss.records for loss in rig.retention.report.losses if loss.group == REDRIVE_GROUP}
+    assert partition.log_start == losses["other.dlq"] == 2
+
+
+def test_a_record_from_the_future_does_not_block_retention(rig: Rig) -> None:
+    configs = {"retention.ms": str(DAY_MS), "message.timestamp.after.max.ms": str(1000 * DAY_MS)}
+    partition = rig.topic("raw", configs, rig.now_ms + 700 * DAY_MS)
+    rig.after(2)
+    assert partition.log_start == 4
+
+
+def test_a_clock_step_deletes_nothing(rig: Rig) -> None:
+    partition = rig.topic("raw", {"retention.ms": str(DAY_MS)})
+    before = advance(None, Sample("boot", 100.0, time.time()))
+    stepped = advance(before, Sample("boot", 1000.0, before.wall + 700 * 86400))
+    rig.log.maintain(int(stepped.wall * 1000), stepped)
+    assert partition.log_start == 0
+    later = advance(stepped, Sample("boot", 1000.0 + 2 * 86400, stepped.wall + 2 * 86400))
+    rig.log.maintain(int(later.wall * 1000), later)
+    assert partition.log_start == 4
+
+
+def test_a_group_expires_only_if_it_is_undeclared_and_would_repeat_nothing(rig: Rig) -> None:
+    rig.topic("raw").delete_records(2)
+    groups = {"main.job": (2, 5000), "monthly": (2, 40), "repeating": (3, 5000), "abandoned": (2, 401)}
+    for group, (offset, age_days) in groups.items():
+        rig.commit(group, "raw", offset, age_days=age_days)
+    rig.groups.expire()
+    assert {group for group in groups if not rig.groups.positions_of(group)} == {"abandoned"}
