@@ -1,5 +1,7 @@
 """The memory of the system process over many task runs. It should be flat once its caches are full.
 
+Half of the tasks are idle between runs, and the others run back to back.
+
 python benchmarks/task_memory.py --runs 100000
 """
 
@@ -19,7 +21,7 @@ from support.cli import site
 
 TASKS = 100
 SAMPLES = 20
-TASK = '  task-%d: {command: [sh, -c, "echo; echo >> runs"], trigger: {every: 1s}}\n'
+TASK = '  job%d: {command: [sh, -c, "echo; echo >> runs; exec sleep %d"], trigger: {every: 1s, overlap: buffer_one}}\n'
 
 
 def main() -> None:
@@ -28,7 +30,7 @@ def main() -> None:
     wanted = parser.parse_args().runs
     with site() as here:
         (counter := here.folder / "runs").touch()
-        here.up("tasks:\n" + "".join(TASK % number for number in range(TASKS)))
+        here.up("tasks:\n" + "".join(TASK % (number, number % 2) for number in range(TASKS)))
         system, runs, sizes = psutil.Process(here.pid("system")), list[int](), list[int]()
         for sample in range(1, SAMPLES + 1):
             while counter.stat().st_size < wanted * sample / SAMPLES:

@@ -1,4 +1,4 @@
-"""Queues, store history, process logs and packages have bounds."""
+"""Queues, per-run memory, store history, process logs and packages have bounds."""
 
 from __future__ import annotations
 
@@ -12,10 +12,12 @@ import pytest
 
 from headworks.config.recipes.pins import Pin, PinnedPrograms, write_pin
 from headworks.home import Layout
-from headworks.model.state import Instance, Start
+from headworks.model.state import Instance, Run, Start, State
 from headworks.store import Put, open_store
+from headworks.system.boot.stop_settings import StopSettings
 from headworks.system.cleanup.housekeeping import LOG_BYTES_MAX, prune_packages, rotate_logs
 from headworks.system.loop.large_entries import Chunks
+from support.platform import service
 from support.store import asynchronous
 from support.waiting import wait_for_async
 
@@ -44,6 +46,17 @@ def test_a_run_does_not_store_the_whole_queue_again(length: int, steps: int, arr
             assert chunks.read(sorted(stored.items())) == [(KEY, value)]
         assert len(stored) < length
     assert written_bytes / steps < 8000
+
+
+def test_stop_settings_forget_a_run_whose_successor_starts_at_once() -> None:
+    settings, state, last = StopSettings(None), State(), None  # without a boot process, it needs no controller
+    for number in range(1, 4):
+        run = Run(f"main/report#{number}", number, "every 1h", "", 1, 0.0)
+        state.instances["main/report"] = Instance("main/report", "main/report", run=run, last=last)
+        settings.on_commit(state, {KEY})
+        settings.boot_asked(run.id, service("report", ["true"]), 0)
+        last = run
+    assert list(settings._sent) == ["main/report#3"]
 
 
 @asynchronous

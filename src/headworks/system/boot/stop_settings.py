@@ -88,8 +88,8 @@ class StopSettings:
         if self._boot is not None and not self.behind and any(self._different(state, names)):
             start_task(self.send_changes(), self._tasks)
         for name in names or ():
-            if (instance := state.instances.get(name)) is not None and instance.run is None and instance.last:
-                self._sent.pop(instance.last.id, None)
+            if (instance := state.instances.get(name)) is not None and instance.last:
+                self._sent.pop(instance.last.id, None)  # the next run may have begun in the same commit
 
     async def send_changes(self) -> None:
         """Send boot the changed settings. Without a connection this does nothing: the next connection compares all."""
