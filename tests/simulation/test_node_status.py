@@ -18,6 +18,7 @@ import pytest
 
 from headworks.core.cluster import convergence
 from headworks.errors import Error
+from headworks.model.faults import faults_among
 from headworks.model.placement import NodeChoice
 from headworks.model.releases import Release
 from headworks.model.specs import PlatformSpec, Ready, UnitSpec, Upgrade
@@ -25,6 +26,7 @@ from headworks.model.triggers import OnStart
 from headworks.names import instance_of
 from headworks.system.api.platform import unmet
 from headworks.system.api.snapshot import Snapshot
+from headworks.system.health.sources.units import UnitConditions
 from headworks.system.nodes.release_fetch import BACKOFF_S_MAX
 from headworks.system.requests.validate_release import named
 from support.simulated_deployments import Builds, DeployingSystem
@@ -96,8 +98,9 @@ class Scenario:
 
     def status(self, system: DeployingSystem) -> list[str]:
         """The problems that `hw status` reports on a node, without the faults that other nodes would add."""
-        units = [text for node in self.systems for text in unmet(Snapshot(node.state, node.now()))]
-        return [*units, *(fault.id for fault in system.conditions.active())]
+        snapshots = [Snapshot(node.state, node.now()) for node in self.systems]
+        units = [item for seen in snapshots for item in UnitConditions(seen.state).examine(seen, seen.state.instances)]
+        return [*unmet(units), *(fault.id for fault in faults_among(system.conditions.all()))]
 
     def hidden_deviations(self) -> list[str]:
         """The invariant: this is empty once faults have settled."""

@@ -114,17 +114,27 @@ class Post(NamedTuple):
 
 
 class HttpServer(ThreadingHTTPServer):
-    """Takes any POST."""
+    """Takes any POST or GET."""
 
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Request)
+    def __init__(self, port: int = 0) -> None:
+        super().__init__(("127.0.0.1", port), _Request)
         self.url = f"http://127.0.0.1:{self.server_address[1]}"
         self.posts: list[Post] = []
         self.refusals: list[int] = []  # status codes
+        self.pings: list[str] = []  # the paths of GET requests
+
+    def alerts(self, path: str = "/") -> list[tuple[str, str]]:
+        """The kind and subject of each entry that was posted to this path."""
+        return [(item["kind"], item["unit"]) for post in self.posts if post.path == path for item in post.body["items"]]
 
 
 class _Request(BaseHTTPRequestHandler):
     server: HttpServer
+
+    def do_GET(self) -> None:
+        self.server.pings.append(self.path)
+        self.send_response(204)
+        self.end_headers()
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"]))
@@ -150,8 +160,8 @@ def mail_server() -> Iterator[MailServer]:
 
 
 @contextmanager
-def http_server() -> Iterator[HttpServer]:
-    with HttpServer() as server, _serving(server):
+def http_server(port: int = 0) -> Iterator[HttpServer]:
+    with HttpServer(port) as server, _serving(server):
         yield server
 
 

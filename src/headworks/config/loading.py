@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from headworks.config.building.alerts import build_alerts
 from headworks.config.building.broker import build_broker
 from headworks.config.building.build import build_pools, build_unit
 from headworks.config.building.calendars import build_calendars
@@ -207,7 +208,6 @@ class Loading:
                 self.shared_topics = tuple(settings.shared_topics)
                 folders = tuple(os.path.join(app.folder, os.path.expanduser(one)) for one in settings.health.folders)
                 self.health = settings.health.to_spec(HealthSettings, folders=folders)
-                self.alerts = settings.alerts.to_spec(AlertSettings)
                 self.disk_limit = settings.disk_limit
                 if settings.apps_directory:
                     folder = os.path.join(app.folder, os.path.expanduser(settings.apps_directory))
@@ -297,6 +297,7 @@ class Loading:
                 declared.refuse(("disk_limit",), "the disk limit is too low for the platform itself", hint)
             self.pools = build_pools(declared, settings.pools)
             self.pool_names = set(_mapping(rest.get("pools")).entries)
+            self.alerts = build_alerts(declared, settings.alerts)
             self.console = build_console(declared, settings.console)
             self.streams = build_streams(declared, settings.engines.streams, self.checks)
             self.store = build_store(declared, settings.engines.store, self.checks)

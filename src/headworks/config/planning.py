@@ -167,6 +167,8 @@ def _as_first_stored(unit: UnitSpec) -> dict[str, Any]:
         del fields["upgrade"]["first"]
     if unit.stage is not None and not unit.stage.fields:
         del fields["stage"]["fields"]
+    if unit.stage is not None and not unit.stage.max_delay_s:
+        del fields["stage"]["max_delay_s"]
     stop = fields["stop"]
     if stop["to"] == "all":
         del stop["to"]
@@ -179,7 +181,9 @@ def _as_first_stored(unit: UnitSpec) -> dict[str, Any]:
 
 
 def _alerts_as_first_stored(alerts: AlertSettings) -> object:
-    return alerts if alerts.failed_after_s else {"after_s": alerts.after_s, "remind_s": alerts.remind_s}
+    fields, defaults = msgspec.structs.asdict(alerts), AlertSettings()
+    first = ("after_s", "remind_s")
+    return {name: value for name, value in fields.items() if name in first or value != getattr(defaults, name)}
 
 
 def _topic_as_first_stored(topic: TopicSpec) -> dict[str, Any]:

@@ -7,7 +7,7 @@ import re
 import stat
 from contextlib import suppress
 from pathlib import Path
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 import msgspec
 
@@ -83,6 +83,15 @@ def with_secrets(home: str, text: str) -> str:
         return expand(text, answer)
     except VariableError as error:
         raise Refused(f"cannot expand an address: {error.message}", hint=error.hint) from None
+
+
+def expand_url(home: str, text: str) -> str:
+    """As `with_secrets`, except that a reference at the beginning holds the URL itself, and so is not quoted."""
+    first = next(iter(parse(text)), "")
+    if not isinstance(first, Reference):
+        return with_secrets(home, text)
+    head, _, rest = text.partition("}")
+    return unquote(with_secrets(home, head + "}")).strip() + with_secrets(home, rest)
 
 
 def secret_path(home: str | os.PathLike[str], text: str) -> Path:

@@ -18,7 +18,7 @@ from starlette.responses import Response
 
 from headworks.client import Client
 from headworks.errors import Error
-from headworks.names import EVERY, short
+from headworks.names import EVERY, short, short_names
 
 REFRESH_S = 10
 FRESH_S = 5.0  # however many displays there are, the platform is asked only so often
@@ -69,7 +69,9 @@ class StatusPage:
         except Error:
             return self._page("The platform is not responding", [("Units keep running.", "")], "Headworks")
         own = [(one["node"], "is unreachable") for one in found.get("unreachable", ()) if not one.get("edge")]
-        own += map(_platform_row, found["platform"])
+        own += [
+            _platform_row(problem) for problem in found["platform"] if not problem.get("id", "").startswith("node:")
+        ]
         units, wrong = sum(platform["counts"].values()), found["unmet"] if found["count"] else 0
         name = f"{platform['platform'] or 'Headworks'} on {platform['host']}"
         if not wrong and not own:
@@ -94,8 +96,12 @@ class StatusPage:
 
 
 def _platform_row(problem: dict[str, Any]) -> tuple[str, str]:
-    """The text of a fault may quote logs, so this page shows only its ID."""
-    return (problem["fault"], "platform fault") if problem.get("fault") else (problem["text"], "")
+    """The text of a condition may quote logs, so this page shows only the ID, except for those of the machine."""
+    if problem.get("fault"):
+        return problem["fault"], "platform fault"
+    if problem.get("kind", "") in ("", "machine", "store", "cluster-store", "topics", "damage", "health", "node"):
+        return problem["text"], ""
+    return short_names(problem["id"]), "needs attention"
 
 
 def _row(problem: dict[str, Any]) -> tuple[str, str]:

@@ -12,6 +12,7 @@ Who looks: `system/health/alerts.py`. Who calls `seen` and `taken`: `fold.py`.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from math import inf
 from typing import Any
 
 import msgspec
@@ -62,7 +63,7 @@ def judge(
             is_due = now.steady - since >= _wait_s(problem.about, memory, settings)
             if is_due and len(alerts) + len(raised) < ALERTS_MAX:
                 raised.append(Alert(problem, now.wall - (now.steady - since), now.wall, now.wall))
-        elif (again_at := _again_at(alert, settings)) is not None and now.wall >= again_at:
+        elif not alert.is_acknowledged(problem) and _remind_in_s(alert, settings, now) <= 0:
             repeated.append(problem)
     for about, reason in found.well.items():
         if now.steady - memory.well.setdefault(about, now.steady) >= settings.after_s:
@@ -80,16 +81,20 @@ def next_look_s(alerts: Mapping[str, Alert], memory: Memory, settings: AlertSett
     due = [at + settings.after_s - now.steady for at in memory.well.values()]
     untold = ((about, at) for about, at in memory.wrong.items() if about not in alerts)
     due += [at + _wait_s(about, memory, settings) - now.steady for about, at in untold]
-    due += [at - now.wall for alert in alerts.values() if (at := _again_at(alert, settings)) is not None]
-    return min((wait_s for wait_s in due if wait_s > 0), default=None)
+    due += [_remind_in_s(alert, settings, now) for alert in alerts.values() if not alert.taken_by]
+    return min((wait_s for wait_s in due if 0 < wait_s < inf), default=None)
 
 
 def _wait_s(about: str, memory: Memory, settings: AlertSettings) -> float:
     return settings.failed_after_s if about in memory.final else settings.after_s
 
 
-def _again_at(alert: Alert, settings: AlertSettings) -> float | None:
-    return None if alert.taken_by or not settings.remind_s else alert.told_at + settings.remind_s
+def _remind_in_s(alert: Alert, settings: AlertSettings, now: Now) -> float:
+    """After the clock was set back, a reminder is due at once, which also corrects `told_at`."""
+    if not settings.remind_s:
+        return inf
+    elapsed_s = now.wall - max(alert.told_at, alert.taken_at)
+    return settings.remind_s - elapsed_s if elapsed_s > -settings.remind_s else 0.0
 
 
 def seen(draft: Draft, event: AlertsSeen, now: Now) -> None:
@@ -97,18 +102,18 @@ def seen(draft: Draft, event: AlertsSeen, now: Now) -> None:
     for alert in event.raised:
         if (about := alert.problem.about) not in draft.alerts:
             _put(draft, about, alert)
-            record_event(draft, "AlertRaised", about, now, _sentence(alert.problem), **_data(alert))
+            record_event(draft, "AlertRaised", about, now, raised_text(alert.problem), **event_data(alert))
     for problem in event.repeated:
-        if (known := draft.alerts.get(problem.about)) is not None and not known.taken_by:
-            known = msgspec.structs.replace(known, problem=problem, told_at=now.wall)
+        if (known := draft.alerts.get(problem.about)) is not None and not known.is_acknowledged(problem):
+            known = known.repeated(problem, event.at or now.wall)
             _put(draft, problem.about, known)
-            text = f"unresolved for {span(now.wall - known.since_at)}: {_sentence(problem)}"
-            record_event(draft, "AlertRepeated", problem.about, now, text, **_data(known))
+            record_event(
+                draft, "AlertRepeated", problem.about, now, reminder_text(known, now.wall), **event_data(known)
+            )
     for about, reason in event.solved.items():
         if (known := draft.alerts.get(about)) is not None:
             _put(draft, about, None)
-            text = f"{reason} (alert lasted {span(now.wall - known.since_at)})"
-            record_event(draft, "AlertSolved", about, now, text, **_data(known))
+            record_event(draft, "AlertSolved", about, now, solved_text(known, reason, now.wall), **event_data(known))
 
 
 def taken(draft: Draft, event: AlertAcknowledged, now: Now) -> None:
@@ -124,7 +129,7 @@ def taken(draft: Draft, event: AlertAcknowledged, now: Now) -> None:
         text = f"acknowledged by {event.by}"
     _put(draft, event.about, told)
     text = f"{text}: {event.note}" if event.note else text
-    record_event(draft, "AlertTaken", event.about, now, text, **_data(told))
+    record_event(draft, "AlertTaken", event.about, now, text, **event_data(told))
 
 
 def _put(draft: Draft, about: str, alert: Alert | None) -> None:
@@ -135,14 +140,25 @@ def _put(draft: Draft, about: str, alert: Alert | None) -> None:
     draft.writes.add(ALERTS_KEY)
 
 
-def _sentence(problem: Problem) -> str:
-    many = problem.waiting
-    return problem.text + (f"; blocking {many} other instance{'s' if many > 1 else ''}" if many else "")
+def raised_text(problem: Problem) -> str:
+    """The text of the event `AlertRaised`."""
+    count = problem.waiting
+    return problem.text + (f"; blocking {count} other instance{'s' if count > 1 else ''}" if count else "")
 
 
-def _data(alert: Alert) -> dict[str, Any]:
+def reminder_text(alert: Alert, now: float) -> str:
+    """The text of the event `AlertRepeated`."""
+    return f"unresolved for {span(max(0.0, now - alert.since_at))}: {raised_text(alert.problem)}"
+
+
+def solved_text(alert: Alert, reason: str, now: float) -> str:
+    """The text of the event `AlertSolved`."""
+    return f"{reason} (alert lasted {span(max(0.0, now - alert.since_at))})"
+
+
+def event_data(alert: Alert) -> dict[str, Any]:
+    """The data of all events of an alert."""
     problem = alert.problem
+    optional = {"run": problem.run, "by": alert.taken_by, "fix": problem.fix, "command": problem.command}
     data = {"failed": problem.failed, "since": round(alert.since_at, 3), "waiting": problem.waiting}
-    run = {"run": problem.run} if problem.run else {}
-    by = {"by": alert.taken_by} if alert.taken_by else {}
-    return {**data, **run, **by}
+    return data | {name: value for name, value in optional.items() if value}

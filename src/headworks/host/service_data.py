@@ -13,6 +13,7 @@ from headworks.durations import span
 from headworks.errors import Refused
 from headworks.home import Layout
 from headworks.host.data_directories import DataDirectory
+from headworks.model.conditions import Condition, Kind
 from headworks.model.specs import UnitSpec
 from headworks.names import short
 
@@ -52,11 +53,12 @@ def last_backup(data_dir: DataDirectory) -> float | None:
         return None
 
 
-def data_warnings(home: Path, units: Iterable[UnitSpec], now: float) -> Iterator[str]:
+def data_conditions(home: Path, units: Iterable[UnitSpec], now: float) -> Iterator[Condition]:
     """Report unfinished upgrades, and data that has existed for two days without a backup."""
     for unit in units:
         if unit.provides and upgrade_file(home, unit.name).exists():
-            yield f"the upgrade of {unit.name} is unfinished; if interrupted, run `hw service upgrade {unit.name}`"
+            text = f"the upgrade of {unit.name} is unfinished; if interrupted, run `hw service upgrade {unit.name}`"
+            yield _condition(f"upgrade:{unit.full_name}", text, unit)
         if unit.data is None or not unit.data.backup or unit.here == ():
             continue
         data_dir = DataDirectory(home, unit)
@@ -66,7 +68,12 @@ def data_warnings(home: Path, units: Iterable[UnitSpec], now: float) -> Iterator
         except OSError:  # no data yet
             continue
         if age_s > BACKUP_AGE_S_MAX:
-            yield f"the data of {short(unit.full_name)} has had no backup for {span(age_s)}; run `hw backup DIRECTORY`"
+            text = f"the data of {short(unit.full_name)} has had no backup for {span(age_s)}; run `hw backup DIRECTORY`"
+            yield _condition(f"backup:{unit.full_name}", text, unit)
+
+
+def _condition(id: str, text: str, unit: UnitSpec) -> Condition:
+    return Condition(id, text, command="hw service ls", affects=(unit.full_name,), kind=Kind.BACKUP)
 
 
 def check_programs(home: str, spec: UnitSpec, run: str) -> None:

@@ -17,6 +17,10 @@ class Problem(msgspec.Struct, frozen=True):
     waiting: int = 0  # instances that wait for it
     run: str = ""  # its output tells why
     final: bool = False  # Headworks does not try again, so it does not pass by itself
+    fix: str = ""
+    command: str = ""
+    shared: bool = False  # every server raises the same alert
+    recurred_at: float = 0.0  # when it last got worse
 
 
 class Alert(msgspec.Struct, frozen=True):
@@ -30,6 +34,14 @@ class Alert(msgspec.Struct, frozen=True):
     taken_at: float = 0.0
     note: str = ""  # what they say about it
 
+    def is_acknowledged(self, problem: Problem) -> bool:
+        """Whether an acknowledgement covers the problem as it is now."""
+        return bool(self.taken_by) and problem.recurred_at <= self.taken_at
+
+    def repeated(self, problem: Problem, at: float) -> Alert:
+        """The alert after a reminder."""
+        return Alert(problem, self.since_at, self.raised_at, at)
+
 
 class AlertsSeen(msgspec.Struct, frozen=True):
     """Problems were looked at: these become alerts, people are reminded of those, and others are over, for the reason
@@ -39,6 +51,7 @@ class AlertsSeen(msgspec.Struct, frozen=True):
     raised: tuple[Alert, ...] = ()
     repeated: tuple[Problem, ...] = ()
     solved: dict[str, str] = {}
+    at: float = 0.0  # the time of the reminders; default: that of the commit
 
 
 class AlertAcknowledged(msgspec.Struct, frozen=True):

@@ -1,13 +1,14 @@
-"""Faults: platform problems that the state of no unit reveals, such as an nginx that cannot start.
+"""Conditions: the one list of a node's problems. The platform is healthy if, and only if, the list is empty.
 
-A fault appears in `hw status` (exit status 3), `hw why`, `hw health` and the console, and raises an alert if it lasts.
-Components of the system process report their faults to the registry of the controller:
+`hw status`, `health`, `doctor` and `why`, the console, metrics and alerts all read this list. A component reports its
+conditions to the registry of the controller:
 
     controller.conditions.set("nginx", [Condition("nginx", "nginx cannot start: port 7441 is in use")])
     controller.conditions.set("nginx", [])  # recovered
 
-Faults are not stored: after a restart of the system process, each component must detect its faults again. Open alerts
-are stored, and stay open if the fault is reported again within `alerts.after`.
+Conditions that must be polled for come from `system/health/survey.py`. Conditions are not stored: after a restart of
+the system process, each component must detect them again. Open alerts are stored, and stay open if the condition is
+reported again within `alerts.after`.
 """
 
 from __future__ import annotations
@@ -20,86 +21,158 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks.model.merged_response import on_the_node
-from headworks.names import app_of
+from headworks.names import app_of, on_node
 
-FAULTS = "faults"  # the health group, and the prefix of alert subjects: `faults:nginx`
-FAULTS_MAX = 100  # per component
+FAULTS = "faults"  # a health group, and the prefix of some IDs: `faults:nginx`
+CONDITIONS_MAX = 100  # per component
 TEXT_CHARS_MAX = 1000
 
 
 class Kind(StrEnum):
-    """The class of a condition."""
+    """The class of a condition. docs/reference/conditions.md describes each."""
 
+    UNIT = "unit"
+    NODE = "node"
+    STORE = "store"  # the node's own store is not writable
+    CLUSTER_STORE = "cluster-store"
+    TOPICS = "topics"
+    TOPICS_WARNING = "topics-warning"
     FAULT = "fault"  # a component of the platform does not work
     INCIDENT = "incident"  # data was lost or repeated; lasts until an operator acknowledges it
+    DAMAGE = "damage"
+    MACHINE = "machine"
+    HEALTH = "health"  # any other threshold of `hw health`
     DEPLOYMENT = "deployment"
     LIMIT = "limit"
-    STALE = "stale"
     STAGE = "stage"
-    CLOCK = "clock"
+    STAGE_WARNING = "stage-warning"
+    DEAD_LETTERS = "dead-letters"
     RETENTION = "retention"
     DISK = "disk"
+    CLOCK = "clock"
+    CERTIFICATE = "certificate"
+    BACKUP = "backup"
+    NOTIFICATION = "notification"
+
+
+FAULT_KINDS = frozenset({Kind.FAULT, Kind.INCIDENT})
+_PREFIXED_KINDS = FAULT_KINDS | {Kind.DEPLOYMENT, Kind.LIMIT}  # their alerts have always been named `faults:ID`
 
 
 class Condition(msgspec.Struct, frozen=True):
     """One cause. `text` and `fix` are shown to every user of the console, so they must not contain secrets."""
 
-    id: str  # unique, and stable while the fault lasts: `nginx`, `rebuild:shop`
+    id: str  # unique, and stable while the condition lasts; also the subject of its alert
     text: str  # one sentence that names its subject, without a final period
     fix: str = ""  # advice for the operator
-    command: str = "hw doctor"  # prints details, or repairs the fault
-    affects: tuple[str, ...] = ()  # apps or units (`shop`, `shop/web`) whose `hw why` shows the fault; empty: all
+    command: str = "hw doctor"  # prints details, or repairs the cause
+    affects: tuple[str, ...] = ()  # apps or units (`shop`, `shop/web`) whose `hw why` shows it; empty: all
     final: bool = False  # needs an operator, so the alert waits for `alerts.failed_after` instead of `alerts.after`
-    cluster_wide: bool = False  # every node reports the same fault
-    kind: Kind = Kind.FAULT
-
-    @property
-    def alert_only(self) -> bool:
-        """Whether `hw status` still exits with status 0."""
-        return self.kind not in (Kind.FAULT, Kind.INCIDENT)
+    cluster_wide: bool = False  # every server reports the same condition
+    kind: str = Kind.FAULT  # not `Kind`, because a newer node may report others
+    failed: bool = False  # otherwise its subject is degraded, but works
+    halts: bool = False  # the platform cannot do its work, so the heartbeat stops
+    pending: bool = False  # raises no alert: expected to pass, or a consequence of another condition
+    details: tuple[str, ...] = ()  # one sentence for each instance or target
+    waiting: int = 0  # instances that it blocks
+    run: str = ""  # the run whose output shows the cause
+    recurred_at: float = 0.0  # when it last got worse; an earlier acknowledgement no longer covers it
+    since_at: float = 0.0  # set by the registry
+    node: str = ""  # empty for this node and for the cluster
 
     def concerns(self, unit: str) -> bool:
-        """Whether the fault is relevant to a unit, given by its full name."""
-        return not self.affects or unit in self.affects or app_of(unit) in self.affects
+        """Whether the condition is relevant to a unit of this node, given by its full name."""
+        return not self.node and (not self.affects or unit in self.affects or app_of(unit) in self.affects)
+
+    def on(self, node: str) -> Condition:
+        """A condition of another node, as this node lists it."""
+        return replace(self, id=on_node(self.id, node), text=on_the_node(self.text, node, ""), node=node)
+
+    def reported_by(self, node: str) -> Condition:
+        """The same for a check-in. Its times are dropped, because the node's clock may be wrong."""
+        command = f"hw status --node {node}"
+        return replace(self, command=command, cluster_wide=False, run="", since_at=0.0, recurred_at=0.0).on(node)
 
 
 class ConditionRegistry:
-    """Faults by reporting component. Use it only from the event loop's thread."""
+    """Conditions by reporting component. Use it only from the event loop's thread."""
 
-    def __init__(self) -> None:
-        self.on_change: list[Callable[[], None]] = []
+    def __init__(self, wall_clock: Callable[[], float] = lambda: 0.0) -> None:
+        self.on_change: list[Callable[[], None]] = []  # not called for a change of wording
+        self.revision = 0
+        self._wall_clock = wall_clock
         self._by_component: dict[str, list[Condition]] = {}
+        self._unknown: dict[str, frozenset[str]] = {}
 
-    def set(self, component: str, faults: Iterable[Condition]) -> None:
-        """Replace all faults of a component. Repeating a call has no effect."""
-        current = [replace(fault, text=_one_line(fault.text)) for fault in islice(faults, FAULTS_MAX)]
-        if current != self._by_component.get(component, []):
-            self._by_component[component] = current
-            for listener in self.on_change:
-                listener()
+    def set(
+        self, component: str, conditions: Iterable[Condition], *, stale: bool = False, limit: int = CONDITIONS_MAX
+    ) -> None:
+        """Replace all conditions of a component. Repeating a call has no effect.
 
-    def alerting(self) -> list[Condition]:
-        """All faults, including those that only raise an alert."""
-        return [fault for faults in self._by_component.values() for fault in faults]
+        `stale` conditions may no longer hold. They are not listed, but their alerts stay open.
+        """
+        previous, was_unknown = self._by_component.get(component, []), self._unknown.pop(component, frozenset())
+        since = {condition.id: condition.since_at for condition in previous}
+        current = [self._normalized(condition, since) for condition in islice(conditions, limit)]
+        unknown = frozenset(condition.id for condition in current if stale)
+        if unknown:
+            self._unknown[component], current = unknown, []
+        self._by_component[component] = current
+        self.revision += current != previous
+        if _states(current) != _states(previous) or unknown != was_unknown:
+            self.notify()
 
-    def active(self) -> list[Condition]:
-        """The faults that make the platform unhealthy."""
-        return [fault for fault in self.alerting() if not fault.alert_only]
+    def notify(self) -> None:
+        """Call the listeners. A component does this when the input of a source in the survey has changed."""
+        for listener in self.on_change:
+            listener()
+
+    def all(self) -> list[Condition]:
+        """All conditions, failures first. Of two with the same ID, the more specific one is listed."""
+        listed = (condition for conditions in self._by_component.values() for condition in conditions)
+        unique: dict[str, Condition] = {}
+        for condition in sorted(listed, key=lambda item: (item.pending, not item.failed, item.kind == Kind.HEALTH)):
+            unique.setdefault(condition.id, condition)
+        return list(unique.values())
+
+    def is_stale(self, id: str) -> bool:
+        """Whether a component currently cannot determine if this condition holds."""
+        return any(id in ids for ids in self._unknown.values())
+
+    def _normalized(self, condition: Condition, since: Mapping[str, float]) -> Condition:
+        id = condition.id
+        if condition.kind in _PREFIXED_KINDS and not id.startswith(f"{FAULTS}:"):
+            id = f"{FAULTS}:{id}"
+        return replace(
+            condition,
+            id=id,
+            text=_one_line(condition.text),
+            failed=condition.failed or condition.kind in FAULT_KINDS,
+            since_at=condition.since_at or since.get(id) or round(self._wall_clock(), 3),
+        )
+
+
+def _states(conditions: Iterable[Condition]) -> list[object]:
+    return [(item.id, item.failed, item.final, item.pending, item.recurred_at) for item in conditions]
 
 
 def _one_line(text: str) -> str:
-    """Condition texts quote logs, which may be long and need not be valid UTF-8."""
+    """Texts quote logs, which may be long and need not be valid UTF-8."""
     line = " ".join(text.split()).encode(errors="backslashreplace").decode()
     return line if len(line) <= TEXT_CHARS_MAX else f"{line[: TEXT_CHARS_MAX - 1]}…"
 
 
-def merge_faults(by_node: Mapping[str, Iterable[Condition]], here: str) -> list[Condition]:
-    """Combine the faults of several nodes. Cluster-wide faults are listed once; remote ones name their node."""
-    merged: dict[tuple[str, str], Condition] = {}
-    for node, faults in by_node.items():
-        for fault in faults:
-            if fault.cluster_wide:
-                merged.setdefault(("", fault.id), fault)
-            else:
-                merged[node, fault.id] = replace(fault, text=on_the_node(fault.text, node, here))
+def of_kind(conditions: Iterable[Condition], *kinds: Kind) -> list[Condition]:
+    """Select this node's own conditions of these kinds."""
+    return [condition for condition in conditions if condition.kind in kinds and not condition.node]
+
+
+def merge_conditions(by_node: Mapping[str, Iterable[Condition]], here: str) -> list[Condition]:
+    """Combine the lists of several nodes. A node's own response replaces what it has reported to the others."""
+    merged: dict[str, Condition] = {}
+    for node, conditions in by_node.items():
+        for condition in conditions:
+            if condition.node not in by_node:
+                listed = condition if node == here or condition.cluster_wide else condition.on(node)
+                merged.setdefault(listed.id, listed)
     return list(merged.values())

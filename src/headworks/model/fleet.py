@@ -7,16 +7,21 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from headworks.model.conditions import Condition
+
 CHECK_INS = "/checkin"
+CONDITIONS_MAX = 20  # in one check-in; the last one counts any others
 RESPONSE_S = 20.0  # a rollout skips an edge node that is silent for this long
 
 
-class CheckIn(Struct, frozen=True):
+class CheckIn(Struct, frozen=True, omit_defaults=True):
     """`/checkin/NODE`. Unlike a heartbeat it has no lease, so it outlasts the node's connection."""
 
     at: Annotated[float, Meta(ge=0)]  # the node's wall clock
     version: Annotated[str, Meta(max_length=100)]
     backlog: Annotated[int, Meta(ge=0, le=1 << 62)] | None  # undelivered records; None if a stage is not reporting
+    conditions: Annotated[tuple[Condition, ...], Meta(max_length=CONDITIONS_MAX)] = ()
+    notifies: Annotated[tuple[str, ...], Meta(max_length=100)] = ()  # the IDs of its destinations for alerts
 
 
 def is_canary(labels: Mapping[str, str]) -> bool:

@@ -143,17 +143,6 @@ class HealthReport(MergedResponse, frozen=True):
 MACHINE = ("compute", "storage", "network")
 
 
-def machine_parts(report: HealthReport) -> list[HealthPart]:
-    """What is wrong with the machine."""
-    found = [part for group in report.parts if group.name in MACHINE for part in group.parts if part.counted]
-    return [part for part in found if part.lasting_state is not HealthState.OK]
-
-
-def machine_problems(report: HealthReport) -> list[str]:
-    """The same in sentences."""
-    return [part.reason for part in machine_parts(report)]
-
-
 def with_since(parts: Iterable[HealthPart], previous: Mapping[str, HealthPart], at: float) -> list[HealthPart]:
     """The parts with the time since when each has its state. `previous`: what was known before, by id."""
     found = []

@@ -411,6 +411,9 @@ class AlertSettings(msgspec.Struct, frozen=True):
     after_s: float = 30.0
     remind_s: float = 7200.0  # 0: never
     failed_after_s: float = 0.0  # in place of `after_s`, for a unit that is not tried again
+    to: tuple[str, ...] = ()  # URLs, which may hold `${secret:…}`
+    heartbeat: str = ""
+    heartbeat_every_s: float = 60.0
 
 
 class PlatformSpec(msgspec.Struct, frozen=True):

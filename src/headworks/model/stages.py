@@ -47,6 +47,7 @@ class StageSpec(msgspec.Struct, frozen=True):
     plugin: str = ""  # the name of its entry point
     options: dict[str, str] = {}  # for the plugin
     fields: tuple[tuple[str, str], ...] = ()  # names and definitions, for a Modbus source
+    max_delay_s: float = 0.0  # how long records may wait before that is a condition; 0: the defaults
 
     @property
     def target_topics(self) -> list[str]:
@@ -84,6 +85,7 @@ class TargetState(msgspec.Struct, frozen=True):
     late: int = 0
     lost: int = 0
     warning: str = ""  # why the result may be incomplete or wrong
+    batch_s: float = 0.0  # how long records wait in any case, for a window or a batch
 
 
 class Address(NamedTuple):

@@ -112,7 +112,8 @@ def _updated(known: TargetState, delivery: Delivery) -> TargetState:
     progress = delivery.progress
     counts = (progress.delivered, progress.dead, progress.late, progress.lost)
     problem, warning = progress.problem[:DETAIL_MAX], delivery.doubt[:DETAIL_MAX]
-    return TargetState(known.target, known.group, known.source, problem, *progress.waiting, *counts, warning)
+    names = (known.target, known.group, known.source)
+    return TargetState(*names, problem, *progress.waiting, *counts, warning, delivery.delay_s)
 
 
 def state(name: str, progress: Progress, now: float, delay_s: float) -> str:

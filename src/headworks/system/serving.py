@@ -26,9 +26,12 @@ from headworks.system.context import SystemContext
 from headworks.system.health.alerts import AlertWatch
 from headworks.system.health.limit_monitor import LimitMonitor
 from headworks.system.health.monitor import HealthMonitor, Watched
-from headworks.system.health.platform import StoreHealth, TopicsHealth
+from headworks.system.health.platform import StoreHealth
+from headworks.system.health.survey import ConditionSurvey
 from headworks.system.journals.damage_scan import DamageScan
 from headworks.system.loop.tasks import start_task
+from headworks.system.notifications.heartbeat import Heartbeat
+from headworks.system.notifications.notifier import Notifier
 from headworks.system.processes.reader_watch import ReaderWatch
 from headworks.system.replicas.catalog import ReplicaCatalog
 from headworks.system.replicas.guards import await_restart_turn
@@ -42,8 +45,7 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
     disk = DiskCleaner(context)
     store = StoreHealth(context.store, context.state_store, damage, disk)
     store.unit_data, store.shared_trouble = context.unit_data, context.nodes.store_trouble
-    topics = TopicsHealth(home, context.broker, context.topics)
-    watched = Watched(controller, context.state_store, context.boot_connection, context.clock, store, topics)
+    watched = Watched(controller, context.state_store, context.boot_connection, context.clock, store, context.broker)
     health = HealthMonitor(home, watched)
     closing.callback(health.history.close)
     secrets = KnownSecrets(home, lambda: () if (spec := controller.state.spec) is None else spec.units.values())
@@ -54,6 +56,8 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
         **asdict(context),
         damage=damage,
         health=health,
+        survey=ConditionSurvey(context, health, damage),
+        notifier=Notifier(context, secrets),
         secrets=secrets,
         disk=disk,
         distribution=distribution,
@@ -64,7 +68,10 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
 
 def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
     """Let them look, from now on."""
-    alerts = AlertWatch(context.controller, context.health, context.nodes)
+    alerts = AlertWatch(context.controller, context.survey, context.notifier)
+    heartbeat = Heartbeat(Path(context.home), context.controller, context.survey.current)
+    context.controller.on_commit.append(heartbeat.on_commit)
+    context.unit_data.on_stage_report = context.survey.on_stage_report
 
     def members_changed() -> None:
         alerts.wake()
@@ -85,7 +92,9 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
         context.readers.follow(),
         context.damage.run(),
         health.history.run(),
-        health.run(),
+        context.survey.follow(),
+        context.notifier.run(),
+        heartbeat.run(),
         alerts.run(),
         VolumeExpiry(context.installation.home, context.controller).run(),
         LimitMonitor(context.home, context.controller, context.clock).follow(),

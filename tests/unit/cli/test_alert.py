@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from headworks.cli.main import main
-from headworks.operations.alerts.delivery import Undelivered
-from headworks.operations.alerts.mail import parse_server
-from headworks.operations.alerts.message import (
+from headworks.notifications.delivery import Undelivered
+from headworks.notifications.destinations import format_for
+from headworks.notifications.message import (
     CHAT_ITEMS_MAX,
     ITEMS_MAX,
     SUBJECT_CHARACTERS_MAX,
@@ -21,7 +21,8 @@ from headworks.operations.alerts.message import (
     text_of,
     without_records,
 )
-from headworks.operations.alerts.webhook import FORMATS, Webhook, format_for
+from headworks.notifications.webhook import FORMATS, Webhook
+from headworks.operations.alerts.options import parse_server
 from support.receivers import HttpServer, MailServer, http_server, mail_server
 
 HOST = socket.gethostname()

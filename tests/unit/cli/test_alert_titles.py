@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from headworks.operations.alerts.message import title_of
+from headworks.notifications.message import title_of
 
 
 @pytest.mark.parametrize(

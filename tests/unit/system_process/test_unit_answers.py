@@ -12,14 +12,18 @@ from headworks.model import events as e
 from headworks.model.specs import PlatformSpec, Ready, Restart, Stop, UnitSpec
 from headworks.model.state import Exit, Now, Request, State, Status
 from headworks.model.triggers import After, Cron, Every, OnStart, StoreChange
-from headworks.system.api import explanations, metrics
-from headworks.system.api.platform import unmet
+from headworks.system.api import explanations, metrics, platform
 from headworks.system.api.snapshot import Snapshot
 from headworks.system.api.units import list_units
 from headworks.system.boot import messages
+from headworks.system.health.sources.units import UnitConditions
 from headworks.system.runs.causes import _event_of
 
 NOW = Now(1000.0, 5000.0)  # the wall clock was set since this process began
+
+
+def unmet(snapshot):
+    return platform.unmet(UnitConditions(snapshot.state).examine(snapshot, snapshot.state.instances))
 
 
 def _unit(name: str, **more: object) -> UnitSpec:

@@ -4,13 +4,13 @@ A check is a read-only function that takes a `CheckedPlatform` and yields a `Pro
 about its coverage. Its name is the check's ID, and the first line of its docstring is the title. Every check must have
 a test that causes the real fault.
 
-`catalog.py` collects the checks from `homes.py`, `installation.py`, `machine.py`, `processes.py` and `units.py`.
+`catalog.py` collects the checks from the other modules.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -45,6 +45,7 @@ class CheckedPlatform:
 
     home: Path
     thorough: bool = False
+    reported: list[str] = field(default_factory=list)  # the problems that earlier checks have found
 
     @cached_property
     def client(self) -> Client:
@@ -90,6 +91,11 @@ class CheckedPlatform:
     def nodes(self) -> dict[str, Any]:
         """The nodes of the platform, if it has several and the system process answers."""
         return self._ask_system("/v1/nodes") if (self.home / Layout.NODE_IDENTITY).exists() else {}
+
+    @cached_property
+    def conditions(self) -> list[dict[str, Any]]:
+        """This node's conditions, when the system process answers."""
+        return list(self._ask_system("/v1/platform").get("conditions") or [])
 
     def _ask_boot(self, op: str) -> dict[str, Any] | None:
         try:

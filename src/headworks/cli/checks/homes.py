@@ -15,14 +15,13 @@ from typing import Any
 
 from headworks.cli.checks import CheckedPlatform, Problem, Remark
 from headworks.durations import span
-from headworks.errors import Corrupt, Refused
+from headworks.errors import Corrupt
 from headworks.home import Layout
 from headworks.sizes import size
 from headworks.sockets import PATH_BYTES_MAX
 
 FREE_BYTES_MIN = 256 * 1024 * 1024
 FREE_FILES_MIN = 1_000
-CERTIFICATE_S_MIN = 14 * 86400.0
 TOPICS_S = 10.0  # for reading topics, unless that check is named
 CODE_AND_STATE = (Layout.RUNTIME, Layout.BOOT_FOLDER, Layout.SYSTEM_FOLDER, Layout.STORE_FOLDER, Layout.UNITS)
 AHEAD_S = 60.0  # clocks of network file systems differ a little
@@ -62,24 +61,6 @@ def secret_modes(place: CheckedPlatform) -> Iterator[Problem]:
             yield Problem(
                 f"other users can read the secret {path.name}; units that use it do not start", f"chmod 600 {path}"
             )
-
-
-def certificates(place: CheckedPlatform) -> Iterator[Problem]:
-    """Certificates of published services are valid for two more weeks"""
-    from headworks.streams.certificate import valid_until
-
-    try:
-        settings = (place.home / Layout.NGINX_FOLDER / "nginx.conf").read_text()
-    except OSError:  # nothing is published
-        return
-    for file in sorted((place.home / Layout.SECRETS).glob("*.pem")):
-        if f"server_name {file.stem};" in settings:
-            fix = f"write a new certificate and its key to {file}; it is reloaded within five minutes"
-            try:
-                if (left_s := valid_until(str(file), str(file)) - time.time()) < CERTIFICATE_S_MIN:
-                    yield Problem(f"the certificate of {file.stem} expires in {span(left_s)}", fix)
-            except Refused as error:
-                yield Problem(error.message, fix)
 
 
 def home_writable(place: CheckedPlatform) -> Iterator[Problem]:
@@ -295,5 +276,5 @@ def _settings(place: CheckedPlatform) -> dict[str, Any]:
 
 CHECKS = (
     home_owner, home_modes, socket_modes, secret_modes, home_writable, disk_space, disk_files, disk_holes, path_length,
-    settings, interpreter, environment, boot_copy, store, broker_address, journals, records, clock, certificates,
+    settings, interpreter, environment, boot_copy, store, broker_address, journals, records, clock,
 )  # fmt: skip

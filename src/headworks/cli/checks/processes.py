@@ -148,20 +148,6 @@ def topics(place: CheckedPlatform) -> Iterator[Problem]:
         yield Problem(f"topic {name} does not match its declaration: {fault}", fix)
 
 
-def dead_letters(place: CheckedPlatform) -> Iterator[Problem]:
-    """No dead letters are pending"""
-    from headworks.cli.topics.tables import unhandled
-    from headworks.config.cluster_connection import connection_of
-    from headworks.streams.client.connect import connect
-
-    if place.topics.get("broker") not in ("up", "external") or place.topics.get("away"):
-        return
-    with suppress(Error):  # other checks tell that it is away
-        where = connection_of(place.home, place.topics["engine"]) or place.topics["bootstrap"]
-        with connect(where, 0.0) as cluster:
-            yield from (Problem(text, fix) for text, fix in unhandled(cluster))
-
-
 def nodes(place: CheckedPlatform) -> Iterator[Problem]:
     """All nodes are reachable"""
     if warning := place.nodes.get("warning"):
@@ -203,5 +189,5 @@ def left_behind(home: Path) -> dict[int, str]:
 
 CHECKS = (
     boot, boot_left, boot_version, under_service, system, older_code, system_answers, broker, broker_limits,
-    topics, dead_letters, nodes, store_version, strangers,
+    topics, nodes, store_version, strangers,
 )  # fmt: skip

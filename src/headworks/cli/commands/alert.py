@@ -1,8 +1,4 @@
-"""`hw alert`: tells people what happened, by mail or webhook. Made for the command of a task.
-
-The task gets records from its trigger: `after: {backup: failed}`, or events of the platform. They are in the file
-`HEADWORKS_RECORDS`. docs/guides/monitoring.md has complete examples. What is sent: `operations/alerts/message.py`.
-"""
+"""`hw alert`: lists and acknowledges alerts, tests `alerts.to`, and sends the events that trigger a task."""
 
 from __future__ import annotations
 
@@ -13,12 +9,16 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, known_names, of_platform
-from headworks.client import ANY_BYTES
+from headworks.cli.text import Display
+from headworks.client import ANY_BYTES, Answer, Client
+from headworks.control_characters import without_controls
 from headworks.errors import Error
-from headworks.operations.alerts.message import Alert, Record
+from headworks.exit_codes import Exit
+from headworks.notifications.message import Alert, Record
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 TIMEOUT_S = 60.0
+TEST_S = 90.0  # longer than the deadline of a delivery attempt
 
 
 def _sending(function: Function) -> Function:
@@ -43,8 +43,9 @@ def _sending(function: Function) -> Function:
 def alert() -> None:
     """List, acknowledge and send alerts.
 
-    Use `mail` and `webhook` as the command of a task that is triggered by failures or platform events. They send one
-    message that covers all triggering events, and exit with status 1 if delivery fails, so the task's `retries:` apply.
+    To be notified, set `alerts.to` in platform.yaml. For other events, use `mail` or `webhook` as the command of a task
+    that they trigger. These send one message that covers all triggering events, and exit with status 1 if delivery
+    fails, so the task's `retries:` apply.
     """
 
 
@@ -71,7 +72,7 @@ def ls(cli: CliContext) -> None:
 def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
     """Acknowledge an alert.
 
-    NAME is a unit or a machine component, as listed by `hw alert ls`. Reminders stop, and other users see who
+    NAME is a unit or the ID of a condition, as listed by `hw alert ls`. Reminders stop, and other users see who
     acknowledged the alert.
     """
     from urllib.parse import quote
@@ -81,6 +82,29 @@ def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
     body = {"note": note, "release": release}
     answer = cli.client().call("POST", f"/v1/alerts/{quote(name, errors=ANY_BYTES)}", body)
     cli.show(answer, lines_of, lambda one: [one["about"]])
+
+
+@alert.command()
+@answer_options
+@click.pass_obj
+def test(cli: CliContext) -> None:
+    """Send a test alert to every destination of `alerts.to`.
+
+    Exits with status 1 if a delivery fails.
+    """
+    response = Client(cli.home, read_s=TEST_S).call("POST", "/v1/notifications/test")
+    cli.show(response, _test_view)
+    if any(result["error"] for result in response["destinations"]):
+        raise click.exceptions.Exit(Exit.FAILED)
+
+
+def _test_view(response: Answer, display: Display) -> list[str]:
+    lines = []
+    for result in response["destinations"]:
+        mark = display.paint("✗", "red") if result["error"] else display.paint("✓", "green")
+        lines.append(f"{mark} destination {result['number']}: {without_controls(result['error']) or 'sent'}")
+        lines += [f"    {without_controls(result['hint'])}"] if result["hint"] else []
+    return lines
 
 
 @alert.command()
@@ -100,7 +124,9 @@ def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
 @click.pass_obj
 def mail(cli: CliContext, /, to: tuple[str, ...], server: str, sender: str | None, **more: Any) -> None:
     """Send an alert by email."""
-    from headworks.operations.alerts.mail import Mail, parse_server, send_mail
+    from headworks.notifications.mail import Mail
+    from headworks.operations.alerts.mail_progress import send_mail
+    from headworks.operations.alerts.options import parse_server
 
     relay = parse_server(server, **{name: more[name] for name in ("starttls", "tls", "user", "password_file")})
     message, records = _input(cli, is_test=more["is_test"])
@@ -129,8 +155,10 @@ def webhook(cli: CliContext, /, url: str | None, url_file: str | None, **more: A
     Webhook URLs are often secret, and other users can read the command line. Omit URL to read it from a file or from
     the environment variable WEBHOOK_URL.
     """
-    from headworks.operations.alerts.delivery import deliver
-    from headworks.operations.alerts.webhook import Webhook, format_for, read_headers, read_url
+    from headworks.notifications.delivery import deliver
+    from headworks.notifications.destinations import format_for
+    from headworks.notifications.webhook import Webhook
+    from headworks.operations.alerts.options import read_headers, read_url
 
     url, headers = read_url(url, url_file), read_headers(more["headers"], more["header_file"])
     message, _ = _input(cli, is_test=more["is_test"])

@@ -83,6 +83,7 @@ def examine(place: CheckedPlatform, checks: dict[str, Check]) -> Answer:
                     "fix the reported error and run the check again",
                 )._asdict()
             ]
+        place.reported.extend(trouble["text"] for trouble in troubles)
         title = (check.__doc__ or name).strip().splitlines()[0]
         found.append({"name": name, "title": title, "ok": not troubles, "troubles": troubles, "remarks": remarks})
     return {"schema": "hw.doctor/1", "home": str(place.home), "checks": found}

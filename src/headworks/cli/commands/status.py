@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 import time
-from itertools import islice
 from typing import Any
 from urllib.parse import quote
 
@@ -22,36 +21,43 @@ from headworks.control_characters import without_controls
 from headworks.durations import span
 from headworks.errors import Error, Refused
 from headworks.exit_codes import Exit
-from headworks.home import Layout
 from headworks.names import instance_of, short, short_names, split_node, unit_of
 
 EVENTS, LINES = 5, 5
 POOLS_MAX, SKIPPED_MAX, TARGETS_MAX = 3, 3, 3
-BROKER_S = 2.0  # for the numbers of dead letters
 NODES_MAX = 10  # named with their instances
 UNMET_MAX, REASON_LINES, WORDS = 5, 2, 2  # so that all fits on a screen of 24 lines
 UNHEALTHY = ("topics_trouble", "without_node", "faults", "store_unreachable")  # exit status 3
+WARNINGS = ("conditions", "stale", "unreachable", "damages", "machine", "stage_problems", "stage_warnings")
+# These kinds of condition are printed from fields of their own, which older system processes also return.
+KINDS_WITH_FIELDS = frozenset(
+    {"unit", "store", "cluster-store", "topics", "topics-warning", "fault", "incident", "damage", "machine", "backup"}
+    | {"stage", "stage-warning"}
+)
 
 
 @click.command()
 @unit_name(required=False)
 @which_node
 @click.option("--at", metavar="WHEN", help="Show a past time, as in `hw health --at`: `14:05` or `10m` (ago).")
+@click.option("--strict", is_flag=True, help="Exit with status 3 on any condition, including warnings.")
 @answer_options
 @click.pass_obj
-def status(cli: CliContext, name: str | None, at: str | None) -> None:
+def status(cli: CliContext, name: str | None, at: str | None, strict: bool) -> None:
     """Show an overview of the platform or a unit.
 
     With NAME, shows the unit's state, recent runs and logs. Exits with status 0 if all units and topics are in their
     desired state, which includes units stopped on purpose, and with 3 otherwise. An unreachable node or cluster store,
-    a missing instance, a node on an old release and other platform faults also cause exit status 3. To be notified of
-    failures, see `hw alert`.
+    a missing instance, a node on an old release and other platform faults also cause exit status 3. Warnings, such
+    as a blocked stage or an expiring certificate, do so only with --strict.
     """
     client = cli.all_nodes()
+    if at is not None and strict:
+        raise Refused("cannot use --strict with --at", hint="use `hw health --at`, which fails on any condition")
     if at is not None:
         _status_at(cli, name, at)
         return
-    answer = client.platform() if name is None else {**client.unit(name), "faults": _unit_faults(client, name)}
+    answer = client.platform() if name is None else {**client.unit(name), **_unit_conditions(client, name)}
     view = platform_view if name is None else unit_view
     cli.show(answer, lambda shown, display: view(shown, display, _more(client.at_once(), name, answer)))
     unmet = answer.get("unmet") if name is None else [one for one in answer["instances"] if not one["unit"]["ok"]]
@@ -61,17 +67,18 @@ def status(cli: CliContext, name: str | None, at: str | None) -> None:
         or _degraded(answer)
         or unreachable_servers(answer)
         or any(map(answer.get, UNHEALTHY))
+        or (strict and any(map(answer.get, WARNINGS)))
     ):
         raise click.exceptions.Exit(Exit.UNMET)
 
 
-def _unit_faults(client: Client, name: str) -> list[Answer]:
-    """The faults that name a unit or its app, such as an instance that is missing on another node."""
+def _unit_conditions(client: Client, name: str) -> Answer:
+    """The faults and conditions that name a unit or its app, such as an instance that is missing on another node."""
     try:
         answer = client.at_once().call("GET", f"/v1/why/{quote(name)}", brief=1)
     except Error:  # the system process is unavailable, which the unit's status already reports
-        return []
-    return [fault for fault in answer.get("faults", ()) if fault["affects"]]
+        answer = {}
+    return {field: [item for item in answer.get(field, ()) if item["affects"]] for field in ("faults", "conditions")}
 
 
 def _status_at(cli: CliContext, name: str | None, at: str) -> None:
@@ -96,7 +103,6 @@ def _more(client: Client, name: str | None, answer: Answer) -> Answer:
     if name is None:
         more |= {"label": label(client.home), "outdated": [*outdated(client), *without_folder(client.home)]}
         more["older"] = older_system(client.home, answer.get("system_pid"))
-        more["unhandled"] = _unhandled(client, answer)
     try:
         about = client.unit(name)["name"] if name else None
         more["events"] = client.events(limit=EVENTS, about=about)["events"]
@@ -115,35 +121,6 @@ def _more(client: Client, name: str | None, answer: Answer) -> Answer:
     except Error:
         pass  # nothing was written yet
     return more
-
-
-def _unhandled(client: Client, answer: Answer) -> list[str]:
-    """A sentence for each topic with dead letters. The embedded broker is asked only if it has such topics; a cluster
-    only while it answers, and about declared topics, since others may belong to anyone.
-    """
-    home, cluster = client.home, answer.get("cluster")
-    if "stale" in answer or not answer.get("bootstrap"):
-        return []
-    if not (cluster == "reached" if cluster else any((home / Layout.TOPICS).glob("*.dlq-0"))):
-        return []
-    from headworks.cli.topics.tables import unhandled
-    from headworks.config.cluster_connection import connection_of
-    from headworks.file_timeouts import in_time
-    from headworks.streams.client.connect import connect
-
-    def ask() -> list[str]:
-        declared = client.call("GET", "/v1/topics") if cluster else {}
-        if cluster and not declared["topics"]:
-            return []
-        where = connection_of(home, declared["engine"]) if cluster else None
-        with connect(where or answer["bootstrap"], 0.0) as broker:
-            found = unhandled(broker, declared.get("topics"))
-            return [f"{text}; {fix}" for text, fix in islice(found, UNMET_MAX)]
-
-    try:
-        return in_time(ask, BROKER_S)
-    except Error:  # that the broker is away is told with the topics
-        return []
 
 
 def _name(instance: Answer) -> str:
@@ -178,6 +155,8 @@ def _verdict(answer: Answer) -> tuple[str, str]:
         good, colour = f"{many(count, 'instance')}; {many(len(warnings), 'stage warning')}", "yellow"
     elif edges := answer.get("unreachable"):
         good, colour = f"{many(count, 'instance')} healthy; {many(len(edges), 'edge node')} unreachable", "yellow"
+    elif problems := answer.get("conditions") or answer.get("machine") or answer.get("damages"):
+        good, colour = f"{many(count, 'instance')}; {many(len(problems), 'warning')}", "yellow"
     else:
         good, colour = f"{many(count, 'instance')}, all healthy", "green"
     return good, colour
@@ -205,7 +184,7 @@ def platform_view(answer: Answer, display: Display, more: Answer) -> list[str]:
     lines += _pools(answer.get("pools") or [], len(instances or ()) > 1)
     lines += _unmet(answer, display) + _stage_problems(answer.get("stage_problems") or [], display)
     lines += _stage_problems(answer.get("stage_warnings") or [], display)
-    lines += _faults(answer.get("faults") or [], display)
+    lines += _faults(answer.get("faults") or [], display) + _faults(_other_conditions(answer), display)
     if answer.get("topics_trouble"):
         lines += ["", *(f"  {display.paint('✗', 'red')} {told}" for told in answer["topics_trouble"].splitlines())]
     if machine := [*filter(None, [answer.get("shared_store")]), *(answer.get("machine") or ())]:
@@ -213,7 +192,7 @@ def platform_view(answer: Answer, display: Display, more: Answer) -> list[str]:
         lines += ["", *(part for told in marked for part in wrapped(told, display.width, hang=4))]
     for damage in answer.get("damages") or ():
         lines += ["", f"  {display.paint('✗', 'red')} {damage['text']}", f"    {display.paint(damage['fix'], 'dim')}"]
-    told = _upgrade_notes(answer) + more.get("unhandled", [])
+    told = _upgrade_notes(answer)
     told += _skipped(answer.get("skipped") or [])
     hints = (*told, answer.get("topics_warning"), more.get("edited"), more.get("older"), *more.get("outdated", ()))
     hints += tuple(answer.get("data_warnings", ())[:UNMET_MAX])
@@ -289,10 +268,21 @@ def _upgrade_notes(answer: Answer) -> list[str]:
     return notes
 
 
+def _other_conditions(answer: Answer) -> list[Answer]:
+    """The conditions that no other field describes, including the last ones reported by unreachable nodes."""
+    unreachable = {node["node"] for node in answer.get("unreachable") or ()}
+    return [
+        condition
+        for condition in answer.get("conditions") or ()
+        if condition["kind"] not in KINDS_WITH_FIELDS or (condition["node"] and condition["node"] in unreachable)
+    ]
+
+
 def _faults(faults: list[Answer], display: Display) -> list[str]:
     lines = [""] if faults else []
     for fault in faults[:UNMET_MAX]:
-        lines += wrapped(f"  {display.paint('✗', 'red')} {without_controls(fault['text'])}", display.width, hang=4)
+        mark = display.paint("✗", "red") if fault.get("failed", True) else display.paint("!", "yellow")
+        lines += wrapped(f"  {mark} {without_controls(fault['text'])}", display.width, hang=4)
         if fault["fix"]:
             lines += wrapped(f"    {display.paint(without_controls(fault['fix']), 'dim')}", display.width, hang=4)
     omitted = len(faults) - UNMET_MAX
@@ -337,6 +327,8 @@ def _worth_trying(answer: Answer) -> str:
         return "hw health"
     if problems := answer.get("stage_problems") or answer.get("stage_warnings"):
         return f"hw why {short(problems[0].partition(' ')[0])}"
+    if conditions := answer.get("conditions"):
+        return without_controls(conditions[0]["command"])
     return "hw top" if answer["counts"] else "hw up DIRECTORY"
 
 
@@ -362,7 +354,8 @@ def unit_view(answer: Answer, display: Display, more: Answer) -> list[str]:
             "  recent stderr",
             *(f"    {display.paint(without_controls(line), 'red')}" for line in answer["stderr"][-LINES:]),
         ]
-    lines += _faults(answer.get("faults") or [], display) + _tail(more, display)
+    conditions = [condition for condition in answer.get("conditions") or () if condition["kind"] != "unit"]
+    lines += _faults(conditions or answer.get("faults") or [], display) + _tail(more, display)
     why = more.get("why") or {}
     try_next = why.get("try") or f"hw logs -f {short(answer['name'])}"
     return [*lines, "", f"  try     {display.paint(try_next, 'cyan')}"]

@@ -14,6 +14,7 @@ from headworks.control_characters import without_controls
 from headworks.errors import NotFound
 from headworks.names import EVERY, short, short_names, spellings, split_node, unit_of
 
+CONDITIONS_MAX = 10
 EVENTS = 5  # more of them push the reason off the screen: `hw events NAME`
 
 
@@ -68,6 +69,17 @@ def _missing(client: Client, name: str) -> dict[str, list[str]]:
     return matches
 
 
+def _conditions(answer: Answer) -> list[Answer]:
+    """The conditions that the explanation does not already cover. An older system process returns only faults."""
+    return [
+        condition
+        for condition in answer.get("conditions") or answer.get("faults") or ()
+        if condition.get("kind") != "unit"
+        and condition["id"] != "store:shared"
+        and condition["text"] != answer.get("topics_trouble")
+    ][:CONDITIONS_MAX]
+
+
 def view(answer: Answer, display: Display) -> list[str]:
     """`hw.why/1` for people."""
     wanted = answer.get("wanted") or "?"
@@ -92,10 +104,11 @@ def view(answer: Answer, display: Display) -> list[str]:
         lines += wrapped(f"  topics  {without_controls(answer['topics_trouble'])}", display.width, hang=10)
     if answer.get("shared_store"):
         lines += wrapped(f"  store   {without_controls(answer['shared_store'])}", display.width, hang=10)
-    for fault in answer.get("faults") or ():
-        lines += wrapped(f"  fault   {without_controls(fault['text'])}", display.width, hang=10)
-        if fault["fix"]:
-            lines += wrapped(f"  fix     {without_controls(fault['fix'])}", display.width, hang=10)
+    for condition in _conditions(answer):
+        label = "fault" if condition.get("failed", True) else "warning"
+        lines += wrapped(f"  {label:<7} {short_names(without_controls(condition['text']))}", display.width, hang=10)
+        if condition["fix"]:
+            lines += wrapped(f"  fix     {without_controls(condition['fix'])}", display.width, hang=10)
     if answer.get("next"):
         lines.append(f"  next    {answer['next']}")
     if answer.get("try"):

@@ -17,11 +17,12 @@ from typing import NamedTuple
 
 from headworks.cli.text import many
 from headworks.cli.topics.records import follow_records
-from headworks.cli.topics.tables import dead_letters_left
+from headworks.cli.topics.tables import partitions_of
 from headworks.errors import Refused, Unavailable
 from headworks.model.stages import stage_of_group
 from headworks.stage import notes
 from headworks.streams.client import dead_letters
+from headworks.streams.client.dead_letter_backlog import first_pending
 from headworks.streams.client.dead_letter_topics import AFTER_REFUSAL
 from headworks.streams.client.dead_letters import DEAD, DEAD_HEADER
 from headworks.streams.client.group_offsets import short_id
@@ -104,7 +105,7 @@ def redrive_records(cluster: KafkaClient, name: str, options: RedriveOptions) ->
     if topic not in cluster.topics():
         return f"{name} has no dead letters"
     writer = cluster.transactions(f"{REDRIVE_GROUP}.{topic}")  # ends what another one may have left half done
-    places = dead_letters_left(cluster, topic)
+    places = first_pending(cluster, partitions_of(cluster, topic))
     ends = cluster.offsets(list(places), END)
     routes, planned, checked = Routes(cluster, topic, options), Counter[Route | None](), dict(places)
     for partition, letter in islice(follow_records(cluster, dict(places), ends), options.limit):

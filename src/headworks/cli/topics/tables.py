@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from headworks.cli.text import Display, columns, many
 from headworks.client import Answer
@@ -14,7 +14,6 @@ from headworks.names import short
 from headworks.streams.client import group_offsets
 from headworks.streams.client.interface import COUNT, END, START, KafkaClient, TopicPartition
 from headworks.streams.client.replicas import copies_of
-from headworks.streams.declared_readers import REDRIVE_GROUP
 
 EARLIEST, LATEST = "earliest", "latest"
 
@@ -47,30 +46,6 @@ def partitions_of(cluster: KafkaClient, name: str) -> list[TopicPartition]:
         )
         raise NotFound(f"cannot find the topic {name}", hint=hint or "declare it under `topics:`", code="no_such_topic")
     return [(name, part.number) for part in there[name].partitions]
-
-
-def dead_letters_left(cluster: KafkaClient, topic: str) -> dict[TopicPartition, int]:
-    """Where the dead letters begin that were not sent back yet."""
-    own = partitions_of(cluster, topic)
-    done = group_offsets.committed_offsets(cluster, REDRIVE_GROUP)
-    return {one: max(start, done.get(one, 0)) for one, start in cluster.offsets(own, START).items()}
-
-
-def unhandled(cluster: KafkaClient, only: Container[str] | None = None) -> Iterator[tuple[str, str]]:
-    """For each topic with dead letters that were not sent back: a sentence, and the commands that deal with them.
-    `only`: the topics that are of interest.
-    """
-    from headworks.streams.client.dead_letters import DEAD
-
-    for name in (name for name in cluster.topics() if name.endswith(DEAD)):
-        if only is not None and name.removesuffix(DEAD) not in only:
-            continue
-        left = dead_letters_left(cluster, name)
-        ends = cluster.offsets(list(left), END)
-        if count := sum(ends[one] - at for one, at in left.items()):
-            topic = name.removesuffix(DEAD)
-            text = f"{many(count, 'record')} of {topic} could not be processed; see the dead-letter topic {name}"
-            yield text, f"hw topic tail {name} (shows the errors); hw topic redrive {topic} (retries the records)"
 
 
 def _troubles(cluster: KafkaClient) -> dict[str, str]:

@@ -1,18 +1,29 @@
-"""When people are told of a problem: the keys of `alerts:`."""
+"""The keys of `alerts:`."""
 
 from __future__ import annotations
 
+from typing import Annotated
+
 from pydantic import Field
 
-from headworks.config.schema.field_types import Duration
-from headworks.config.schema.section import Section
+from headworks.config.schema.field_types import Duration, Text
+from headworks.config.schema.section import Section, one_or_many
 
 
 class Alerts(Section):
-    """Controls when a problem raises an alert. Alerts are recorded as events, which can trigger tasks that send
-    notifications.
-    """
+    """Controls when a condition raises an alert, and who is notified. Alerts are also recorded as events."""
 
+    to: Annotated[list[Text], one_or_many] = Field(
+        default=[],
+        description="A URL or a list of URLs that receive every alert, reminder and recovery: `https://HOST/PATH` for "
+        "a webhook, or `smtp://USER:${secret:NAME}@HOST?to=ADDRESS` for mail. `${secret:NAME}` can hold a whole URL.",
+    )
+    heartbeat: Text | None = Field(
+        default=None,
+        description="A URL that is requested periodically while the platform can do its work, so that an external "
+        "monitor notices when the requests stop.",
+    )
+    heartbeat_every: Duration = Field(default=60.0, description="Interval between heartbeats.")
     after: Duration = Field(
         default=30.0,
         description="How long a problem must last to raise an alert, so that planned restarts and brief failures raise "

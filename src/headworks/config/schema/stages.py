@@ -60,6 +60,12 @@ class Stage(Service):
         "per-minute averages. Default: one record at a time.",
     )
     late: Duration = Field(default=0.0, description="How long a window waits for late records.")
+    max_delay: Duration | None = Field(
+        default=None,
+        description="How long records may wait before the stage counts as unhealthy and raises an alert, for example "
+        "`12h` for an uplink that is offline at night. By default, an unavailable source or target counts at once, "
+        "and a backlog after 15 minutes.",
+    )
     bypass: Boolean = Field(
         default=False, description="Pass records through without applying `sql`, `command` or `plugin`."
     )

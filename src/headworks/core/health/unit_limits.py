@@ -8,7 +8,7 @@ from headworks.durations import span
 from headworks.model.conditions import Condition, Kind
 from headworks.model.resource_limits import CgroupUsage, ResourceLimits
 from headworks.model.state import Instance
-from headworks.names import short
+from headworks.names import short, unit_of
 from headworks.sizes import size
 
 OOM_ALERT_S = 600.0  # OOM kills that are closer together share one alert
@@ -55,6 +55,7 @@ def _fault(name: str, key: str, problem: str, *, final: bool) -> Condition:
         f"{short(name)} {problem}",
         fix=f"increase `limits.{key}`, or reduce the unit's usage",
         command=f"hw why {short(name)}",
+        affects=(unit_of(name),),
         final=final,
         kind=Kind.LIMIT,
     )

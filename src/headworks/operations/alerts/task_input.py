@@ -18,7 +18,7 @@ from headworks.client.find_home import name_of, shown_name
 from headworks.config.known_secrets import load_redactor
 from headworks.errors import Refused
 from headworks.model.trigger_input import EVENTS_TOPIC
-from headworks.operations.alerts.message import SAMPLE, Alert, Record, alert_of, without_records
+from headworks.notifications.message import SAMPLE, Alert, Record, alert_of, without_records
 from headworks.redact import Redactor
 
 

@@ -10,7 +10,9 @@ from headworks.system.api.snapshot import Snapshot
 from headworks.system.cleanup.disk_cleaner import DiskCleaner
 from headworks.system.context import SystemContext
 from headworks.system.health.monitor import HealthMonitor
+from headworks.system.health.survey import ConditionSurvey
 from headworks.system.journals.damage_scan import DamageScan
+from headworks.system.notifications.notifier import Notifier
 from headworks.system.processes.reader_watch import ReaderWatch
 from headworks.system.replicas.catalog import ReplicaCatalog
 from headworks.system.secrets.distribution import SecretDistribution
@@ -21,6 +23,8 @@ class ApiContext(SystemContext, frozen=True):
 
     damage: DamageScan
     health: HealthMonitor
+    survey: ConditionSurvey
+    notifier: Notifier
     secrets: KnownSecrets
     disk: DiskCleaner
     distribution: SecretDistribution

@@ -42,6 +42,9 @@ async def health(context: ApiContext, http: Http) -> HealthReport:
     `all`: also the units without a problem.
     """
     at = number(http, "at", 0.0, float("inf"))
+    if not at:
+        await context.survey.poll()
+        await context.survey.update()
     report = await context.health.history.at(at) if at else await context.health.measure()
     if is_set(http, "all") and not at and report.enabled:
         everything = shortened(units(await context.health.snapshot(), all_of_them=True), PARTS_MAX)

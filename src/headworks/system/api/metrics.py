@@ -33,6 +33,8 @@ if TYPE_CHECKING:
     from headworks.streams.client.connect import ClusterAddress
 
 METRICS = {
+    "headworks_conditions": ("gauge", "Current conditions, except those that are expected to pass; 0 when healthy"),
+    "headworks_condition": ("gauge", "Always 1; labelled with the ID and kind of one of those conditions"),
     "headworks_unit_up": ("gauge", "1 while the instance is ready"),
     "headworks_unit_as_wanted": ("gauge", "1 if the instance is in its desired state"),
     "headworks_unit_restarts_total": ("counter", "Restarts after a failure since the platform started"),
@@ -85,9 +87,11 @@ async def metrics(context: ApiContext, http: Http) -> PlainTextResponse:
         "headworks_loop_turns_total": context.controller.turns,
     }
     versions = await asyncio.to_thread(versions_of, context.home)
+    conditions = [condition for condition in await context.survey.current() if not condition.pending]
     health = samples(await context.health.measure(), context.health.machine)
     more = [*await _of_topics(context.broker, context.topics), *health, *_of_versions(versions)]
-    more += stages.samples(context)
+    more += [*stages.samples(context), ("headworks_conditions", {}, len(conditions))]
+    more += [("headworks_condition", {"id": condition.id, "kind": condition.kind}, 1) for condition in conditions]
     for where, count in context.unit_data.dropped_values().items():
         more.append(("headworks_values_dropped_total", {"where": where}, count))
     if context.broker.state == "up":

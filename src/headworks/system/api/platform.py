@@ -6,34 +6,33 @@ import asyncio
 import os
 import socket
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from itertools import islice
 from typing import Any
 
 import msgspec
 
 import headworks
-from headworks.core.supervision import rollout
-from headworks.model.conditions import Condition, merge_faults
+from headworks.model.conditions import Condition, Kind, merge_conditions, of_kind
 from headworks.model.fault_tolerance import FaultTolerance, Redundancy, assess
-from headworks.model.health import machine_problems
+from headworks.model.faults import Fault, faults_among, merge_faults
 from headworks.model.merged_response import MergedResponse, on_the_node
 from headworks.model.state import Status
 from headworks.model.triggers import OnStart
 from headworks.names import instance_of
-from headworks.system.api import explanations, stages
+from headworks.system.api import explanations
 from headworks.system.api.apps import upgrade_notes
 from headworks.system.api.cluster_apps import without_node
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.hanging_tasks import why_hanging
 from headworks.system.api.logs import run_output
-from headworks.system.api.nodes import removal
 from headworks.system.api.pools import PoolShape, pool_shapes
 from headworks.system.api.redundancy import redundancy_of
-from headworks.system.api.services import warnings_of
-from headworks.system.api.snapshot import GONE, Snapshot, counts, is_met, why_idle, why_late
+from headworks.system.api.snapshot import Snapshot, counts
+from headworks.system.health.sources.nodes import CLUSTER_STORE
+from headworks.system.processes.declared_topics import topics_trouble
 
+CONDITIONS_MAX = 1000  # of one node; failures come first
 OUTPUT_OF_MAX = 10  # instances
 WAIT = frozenset({Status.WAITING, Status.SKIPPED})
 NONE: Any = msgspec.field(default_factory=list)
@@ -83,8 +82,9 @@ class Platform(MergedResponse, frozen=True):
     stage_problems: list[str] = NONE  # not in `unmet`: a cut uplink must not fail a start, a deploy or an upgrade
     stage_warnings: list[str] = NONE
     store_unreachable: bool = False  # a node cannot reach the shared store; `shared_store` has the details
-    faults: list[Condition] = NONE  # problems that the state of no unit reveals
+    faults: list[Fault] = NONE  # problems that the state of no unit reveals
     data_warnings: list[str] = NONE  # overdue backups and unfinished service upgrades
+    conditions: list[Condition] = NONE  # every problem; the fields above that describe problems are views of it
     redundancy: Redundancy | None = None  # in the response of one cluster node
     fault_tolerance: FaultTolerance | None = None  # in the merged response of all nodes
     schema: str = "hw.status/1"
@@ -108,6 +108,7 @@ class Platform(MergedResponse, frozen=True):
             fault_tolerance=assess({node: answer.redundancy for node, answer in answers.items()}, here, query),
             store_unreachable=any(answer.store_unreachable for answer in answers.values()),
             faults=merge_faults({node: answer.faults for node, answer in answers.items()}, here),
+            conditions=merge_conditions({node: answer.conditions for node, answer in answers.items()}, here),
             unmet=[text for one in answers.values() for text in one.unmet],
             stage_problems=[text for one in answers.values() for text in one.stage_problems],
             stage_warnings=[text for answer in answers.values() for text in answer.stage_warnings],
@@ -134,15 +135,12 @@ async def platform(context: ApiContext, http: Http) -> Platform:
     """Get a summary of the platform's status."""
     context.version.keep_launcher()  # each `hw up` asks this after it has written the settings of boot
     await context.boot_connection.refresh()
-    snapshot = await context.snapshot()
+    snapshot, conditions = await context.survey.inspect()
     state, spec = snapshot.state, snapshot.state.spec
     # Together: in a busy process each of these waits some milliseconds for its thread.
-    status, (shared, bootstrap, topics_trouble), damages, output, health, upgrades = await asyncio.gather(
+    status, (shared, bootstrap), upgrades = await asyncio.gather(
         context.store.status(),
-        asyncio.to_thread(lambda: (_shared(context), context.broker.bootstrap(), context.topics.trouble())),
-        context.damage.known(),
-        _failed_output(http, context, snapshot),
-        context.health.measure(),
+        asyncio.to_thread(lambda: (_shared(context), context.broker.bootstrap())),
         upgrade_notes(context, snapshot),
     )
     return Platform(
@@ -160,7 +158,6 @@ async def platform(context: ApiContext, http: Http) -> Platform:
         root=spec.root if spec is not None else "",
         platform_start=state.platform_start,
         counts=counts(snapshot),
-        unmet=unmet(snapshot),
         stopped=stopped(snapshot),
         without_node=without_node(context),
         store={
@@ -172,28 +169,41 @@ async def platform(context: ApiContext, http: Http) -> Platform:
         socket=context.installation.socket,
         shared=shared,
         bootstrap=bootstrap,
-        topics_trouble=topics_trouble,
         cluster=context.topics.cluster,
-        topics_warning=context.topics.warning(),
         topics_pending=context.topics.is_pending,
-        damages=[damage._asdict() for damage in damages],
-        output=output,
-        machine=machine_problems(health),
+        output=await _failed_output(http, context, snapshot, unmet_names(conditions)),
         upgrades=upgrades,
-        shared_store=removal(context.nodes) or context.nodes.store_trouble() or "",
-        store_unreachable=bool(context.nodes.store_trouble()),
         pools=pool_shapes(state),
         redundancy=redundancy_of(context),
-        data_warnings=await warnings_of(context),
-        faults=context.controller.conditions.active(),
-        stage_problems=stages.problems(context),
-        stage_warnings=stages.warnings(context),
+        conditions=[msgspec.structs.replace(condition, details=()) for condition in conditions[:CONDITIONS_MAX]],
+        **_problem_fields(conditions),
         skipped=sorted(name for name, unit in spec.units.items() if unit.skip) if spec is not None else [],
     )
 
 
-async def _failed_output(http: Http, context: ApiContext, snapshot: Snapshot) -> list[FailedOutput]:
-    instances = (snapshot.state.instances[name] for name in unmet_names(snapshot))
+def _problem_fields(conditions: list[Condition]) -> dict[str, Any]:
+    """The fields that each describe one kind of condition."""
+
+    def lines(kind: Kind) -> list[str]:
+        return [line for condition in of_kind(conditions, kind) for line in condition.details or (condition.text,)]
+
+    return {
+        "unmet": unmet(conditions),
+        "topics_trouble": topics_trouble(conditions),
+        "topics_warning": "; ".join(lines(Kind.TOPICS_WARNING)),
+        "damages": [{"text": damage.text, "fix": damage.fix} for damage in of_kind(conditions, Kind.DAMAGE)],
+        "machine": lines(Kind.MACHINE),
+        "shared_store": next(iter(lines(Kind.CLUSTER_STORE)), ""),
+        "store_unreachable": any(condition.id == CLUSTER_STORE for condition in conditions),
+        "data_warnings": lines(Kind.BACKUP),
+        "faults": faults_among(conditions),
+        "stage_problems": lines(Kind.STAGE),
+        "stage_warnings": lines(Kind.STAGE_WARNING),
+    }
+
+
+async def _failed_output(http: Http, context: ApiContext, snapshot: Snapshot, names: list[str]) -> list[FailedOutput]:
+    instances = (snapshot.state.instances[name] for name in names)
     runs = (explanations.failed_run(snapshot, instance) for instance in instances if instance.status not in WAIT)
     chosen = list(islice(filter(None, runs), OUTPUT_OF_MAX))
     found = await asyncio.gather(*(run_output(http, context.home, run) for run in chosen))
@@ -206,33 +216,14 @@ def _shared(context: ApiContext) -> dict[str, list[str]]:
     return {app: names for app in apps if (names := files.names(app))}
 
 
-def unmet(snapshot: Snapshot) -> list[str]:
-    """Every instance whose found state is not the wanted one, with the reason."""
-    return [f"{name} {reason}" for name, reason in sorted(_unmet(snapshot))]
+def unmet(conditions: Iterable[Condition]) -> list[str]:
+    """Every instance that is not in its desired state, with the reason."""
+    return sorted(line for condition in of_kind(conditions, Kind.UNIT) for line in condition.details)
 
 
-def unmet_names(snapshot: Snapshot) -> list[str]:
+def unmet_names(conditions: Iterable[Condition]) -> list[str]:
     """The names of the same instances."""
-    return [name for name, _ in sorted(_unmet(snapshot))]
-
-
-def _unmet(snapshot: Snapshot) -> Iterator[tuple[str, str]]:
-    state = snapshot.state
-    specs = state.spec.units if state.spec is not None else {}
-    for name, found in state.instances.items():
-        spec = specs.get(found.unit)
-        if found.run is not None and found.run.id in snapshot.gone:
-            yield name, f"{Status.UNKNOWN.phrase}: {GONE}"
-        elif not is_met(found, spec.kind if spec is not None else "service"):
-            yield name, f"{found.status.phrase}: {found.reason}"
-        elif reason := why_idle(state, found):
-            yield name, f"cannot start runs: {reason}"
-        elif hangs := why_hanging(state, found, snapshot.now):
-            yield name, f"hangs: {hangs}"
-        elif late := why_late(state, found):
-            yield name, f"is late: {late}"
-        elif (update := rollout.update_progress(state, found, snapshot.now)) is not None and update.state == "stopped":
-            yield name, f"keeps the previous configuration because {update.reason}"
+    return [line.partition(" ")[0] for line in unmet(conditions)]
 
 
 def stopped(snapshot: Snapshot) -> list[str]:

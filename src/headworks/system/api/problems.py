@@ -6,16 +6,17 @@ One broken unit is one problem, however many units wait for it. The sentences ar
 from __future__ import annotations
 
 import asyncio
-import shlex
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import Iterator, Mapping
+from itertools import islice
 
 import msgspec
 
 import headworks
+from headworks.model.conditions import FAULT_KINDS, Condition, Kind
 from headworks.model.fault_tolerance import FaultTolerance, Redundancy, assess
-from headworks.model.health import machine_parts
-from headworks.model.merged_response import MergedResponse
-from headworks.names import instance_of, unit_of
+from headworks.model.faults import fault_id
+from headworks.model.merged_response import MergedResponse, on_the_node
+from headworks.names import instance_of, on_node, unit_of
 from headworks.system.api import explanations
 from headworks.system.api.alerts import AlertShape, alert_about
 from headworks.system.api.apps import upgrade_notes
@@ -23,7 +24,7 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.logs import run_output
 from headworks.system.api.output_hints import hint
-from headworks.system.api.platform import unmet_names
+from headworks.system.api.platform import CONDITIONS_MAX, unmet_names
 from headworks.system.api.redundancy import redundancy_of
 from headworks.system.api.snapshot import Snapshot, is_deploying
 from headworks.system.api.units import unit_shape
@@ -72,8 +73,12 @@ class PlatformProblem(msgspec.Struct, frozen=True):
     text: str
     fix: str = ""
     try_: str = msgspec.field(name="try", default="hw doctor")
-    fault: str = ""  # its ID, if the problem is a fault (`model/conditions.py`)
+    fault: str = ""  # its ID, if the problem is a fault (`model/faults.py`)
     cluster_wide: bool = False
+    id: str = ""  # this and the following fields are those of its condition
+    kind: str = ""
+    failed: bool = True
+    node: str = ""
 
 
 class Problems(MergedResponse, frozen=True):
@@ -97,11 +102,14 @@ class Problems(MergedResponse, frozen=True):
         platform: dict[str, PlatformProblem] = {}
         for node, answer in answers.items():
             for problem in answer.platform:
+                if problem.node in answers:  # that node's own response is more recent
+                    continue
                 if node == here or problem.cluster_wide:
-                    platform.setdefault(problem.fault or problem.text, problem)
+                    platform.setdefault(problem.fault or problem.id or problem.text, problem)
                 else:
-                    text = f"{problem.text} (on {node})"
-                    platform[text] = PlatformProblem(text, problem.fix, f"hw health --node {node}", problem.fault)
+                    text, command = on_the_node(problem.text, node, here), f"hw health --node {node}"
+                    id = problem.id and on_node(problem.id, node)
+                    platform[text] = msgspec.structs.replace(problem, text=text, try_=command, id=id, node=node)
         return cls(
             list(platform.values()),
             [one for answer in answers.values() for one in answer.problems][:PROBLEMS_MAX],
@@ -116,8 +124,8 @@ class Problems(MergedResponse, frozen=True):
 @endpoint("GET", "/v1/problems", anywhere=True)
 async def problems(context: ApiContext, http: Http) -> Problems:
     """List problems by root cause, with the instances that each one blocks."""
-    snapshot = await context.snapshot()
-    unmet = unmet_names(snapshot)
+    snapshot, conditions = await context.survey.inspect()
+    unmet = unmet_names(conditions)
     causes = await asyncio.to_thread(_causes, snapshot, unmet[:LOOKED_AT_MAX])
     found = [_problem(snapshot, names, waiting) for names, waiting in list(causes.values())[:PROBLEMS_MAX]]
     for number, one in enumerate(found[:EXPLAINED_MAX]):
@@ -125,7 +133,7 @@ async def problems(context: ApiContext, http: Http) -> Problems:
         if run and (output := await run_output(http, context.home, run)):
             cause = await hint(output, snapshot.state.unit(instance_of(run)))
             found[number] = msgspec.structs.replace(one, output_of=run, output=output, cause=cause)
-    own, upgrades = [one async for one in _of_platform(context, snapshot)], await upgrade_notes(context, snapshot)
+    own, upgrades = list(islice(_of_platform(conditions), CONDITIONS_MAX)), await upgrade_notes(context, snapshot)
     return Problems(
         own, found, len(causes), len(unmet), upgrades, headworks.__version__, redundancy=redundancy_of(context)
     )
@@ -172,19 +180,11 @@ def _problem(snapshot: Snapshot, names: list[str], waiting: list[str]) -> Proble
     )
 
 
-async def _of_platform(context: ApiContext, snapshot: Snapshot) -> AsyncIterator[PlatformProblem]:
-    if not snapshot.boot_up:
-        yield PlatformProblem("the boot process is not responding, so units cannot be started or stopped")
-    if snapshot.trouble:
-        yield PlatformProblem(f"the platform cannot persist its state: {snapshot.trouble}")
-    for fault in context.controller.conditions.active():
-        yield PlatformProblem(fault.text, fault.fix, fault.command, fault.id, fault.cluster_wide)
-    for part in machine_parts(await context.health.measure()):
-        large = f"du -xhd1 {shlex.quote(part.name)} | sort -h" if part.id.startswith("storage:/") else ""
-        yield PlatformProblem(part.reason, try_=large if " full" in part.reason else "hw health")
-    if shared := context.nodes.store_trouble():
-        yield PlatformProblem(shared, try_="hw node ls")
-    for line in (await asyncio.to_thread(context.topics.trouble)).splitlines():
-        yield PlatformProblem(f"topics: {line}", try_="hw topic ls")
-    for damage in await context.damage.known():
-        yield PlatformProblem(damage.text, damage.fix)
+def _of_platform(conditions: list[Condition]) -> Iterator[PlatformProblem]:
+    """The conditions other than those of this node's units, which are explained separately."""
+    for condition in conditions:
+        if condition.kind != Kind.UNIT or condition.node:
+            fault = fault_id(condition) if condition.kind in FAULT_KINDS else ""
+            text = f"topics: {condition.text}" if condition.kind == Kind.TOPICS else condition.text
+            fields = (condition.fix, condition.command, fault, condition.cluster_wide)
+            yield PlatformProblem(text, *fields, condition.id, condition.kind, condition.failed, condition.node)

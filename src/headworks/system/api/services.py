@@ -11,7 +11,7 @@ import msgspec
 from headworks.config.recipes.pins import Pin, read_pins
 from headworks.host.data_directories import DataDirectory
 from headworks.host.disk_usage import used_bytes
-from headworks.host.service_data import data_root, data_warnings, last_backup, old_data
+from headworks.host.service_data import data_conditions, data_root, last_backup, old_data
 from headworks.model.bindings import clients_of
 from headworks.model.limits import NAME
 from headworks.model.merged_response import MergedResponse
@@ -56,14 +56,6 @@ async def services(context: ApiContext, http: Http) -> ServiceList:
     return ServiceList(await asyncio.to_thread(lambda: list(rows)))
 
 
-async def warnings_of(context: ApiContext) -> list[str]:
-    """The data warnings of all units on this node."""
-    spec = context.controller.state.spec
-    units = [unit for unit in spec.units.values() if unit.data or unit.provides] if spec is not None else []
-    warnings = data_warnings(Path(context.home), units, context.clock.now().wall)
-    return await asyncio.to_thread(lambda: list(warnings)) if units else []
-
-
 def _services(home: Path, snapshot: Snapshot, now: float) -> Iterator[ServiceShape]:
     state, pins = snapshot.state, read_pins(home)
     units = state.spec.units if state.spec is not None else {}
@@ -86,6 +78,6 @@ def _services(home: Path, snapshot: Snapshot, now: float) -> Iterator[ServiceSha
                 ports=unit.provides.ports,
                 bindings=[client.unit for client in clients_of(units, unit.full_name)],
                 last_backup_at=last_backup(DataDirectory(home, unit)) if unit.data else None,
-                warnings=list(data_warnings(home, [unit], now)),
+                warnings=[condition.text for condition in data_conditions(home, [unit], now)],
             )
         yield row

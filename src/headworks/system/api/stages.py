@@ -132,25 +132,6 @@ async def register_reader(context: ApiContext, http: Http) -> Done:
     return Done()
 
 
-def warnings(context: ApiContext) -> list[str]:
-    """The reasons why results of running stages may be incomplete. The first word of each is the instance."""
-    return [
-        f"{instance} warns: {warning}"
-        for instance, targets in context.unit_data.stage_targets().items()
-        for warning in dict.fromkeys(target.warning for target in targets if target.warning)
-    ]
-
-
-def problems(context: ApiContext) -> list[str]:
-    """A sentence for each target that gets no records now. Its first word is the instance."""
-    return [
-        f"{instance} cannot deliver to {one.target}{f' (lag {one.waiting:,})' * bool(one.waiting)}: {one.problem}"
-        for instance, targets in context.unit_data.stage_targets().items()
-        for one in targets
-        if one.problem
-    ]
-
-
 def samples(context: ApiContext) -> Iterator[Sample]:
     """The metrics of all targets."""
     now = context.clock.now().wall

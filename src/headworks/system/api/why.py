@@ -9,6 +9,7 @@ from headworks.connectors.table import connectors_of
 from headworks.core.health.unit_limits import explain_limits
 from headworks.host.cgroups.run_group import group_of, usage_of
 from headworks.model.conditions import Condition
+from headworks.model.faults import Fault, faults_among
 from headworks.model.merged_response import NodeResponse
 from headworks.model.specs import UnitSpec
 from headworks.names import instance_of
@@ -46,7 +47,8 @@ class Why(NodeResponse, frozen=True):
     topics_trouble: str = ""  # why an external Kafka cluster, or the node with the topics, cannot be used
     cause: str = ""  # what that output means, when it is a well-known message; also in `because`
     alert: AlertShape | None = None  # once people were told that something is wrong with it
-    faults: list[Condition] = msgspec.field(default_factory=list)  # platform faults that concern this unit
+    faults: list[Fault] = msgspec.field(default_factory=list)  # platform faults that concern this unit
+    conditions: list[Condition] = msgspec.field(default_factory=list)  # all that concern it, including those faults
     shared_store: str = ""  # why the shared store is unavailable
     delivery: list[str] = msgspec.field(default_factory=list)  # the guarantees of a stage's source and targets
     schema: str = "hw.why/1"
@@ -75,6 +77,10 @@ async def why(context: ApiContext, http: Http) -> Why:
     away, shared = context.topics.away or context.broker.away, context.node_topics.shared
     if not away and shared is not None and not is_set(http, "brief") and (unit := snapshot.state.unit(name)):
         away = await shared.outage_for(unit)
+    if not is_set(http, "brief"):
+        await context.survey.poll()
+    await context.survey.update()
+    conditions = [condition for condition in context.controller.conditions.all() if condition.concerns(full_name)]
     usage = usage_of(group_of(context.home, shape.run)) if shape.run else None
     limits = None if shape.limits is msgspec.UNSET else shape.limits
     return Why(
@@ -99,7 +105,8 @@ async def why(context: ApiContext, http: Http) -> Why:
         topics_trouble=away,
         cause=cause,
         alert=alert_about(snapshot.state, name),
-        faults=[fault for fault in context.controller.conditions.active() if fault.concerns(full_name)],
+        faults=faults_among(conditions),
+        conditions=conditions,
         shared_store=context.nodes.store_trouble() or "",
         delivery=_guarantees(snapshot.state.unit(name)),
     )

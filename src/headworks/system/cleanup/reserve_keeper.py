@@ -49,9 +49,9 @@ class ReserveKeeper:
         except OSError as error:
             reason = "the disk is nearly full" if error.errno in DISK_FULL else error.strerror
             problem = f"cannot allocate the disk reserve in {self._home}: {reason}"
-        if is_full(self._runtime):
+        if halts := is_full(self._runtime):
             problem = f"the disk of {self._home} is full, and the platform is running on its reserve"
-        conditions = [Condition(CONDITION, problem, FIX, "hw disk", kind=Kind.DISK)] if problem else []
+        conditions = [Condition(CONDITION, problem, FIX, "hw disk", kind=Kind.DISK, halts=halts)] if problem else []
         self._controller.conditions.set(CONDITION, conditions)
         if self._is_low:
             return FULL_INTERVAL_S if problem else LOW_INTERVAL_S

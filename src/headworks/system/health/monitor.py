@@ -1,17 +1,18 @@
-"""The health monitor: looks at the machine and the platform once a minute, and on each request.
+"""The health monitor: measures the machine and the platform for each survey (`survey.py`) and each request.
 
-Each look is one report. A change of the machine, the store or the topics becomes an event, which can start a task;
-units have events of their own. Nothing else follows from a report: with `health: off` the platform does the same.
+A measurement above its threshold becomes a condition, and the report also shows all other conditions. A change of the
+machine, the store or the topics becomes an event, which can start a task.
 
-    reading (`host/machine/`) ─► judgement (`core/health/`) ─► report ─► API, events, history
+    reading (`host/machine/`) ─► judgement (`core/health/`) ─► conditions ─► report ─► API, events, history
 
-Callers within a second share one look, so a hundred open pages cost no more than one. Who asks: `api/health.py`.
+Callers within a second share one report, so a hundred open pages cost no more than one.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
+import shlex
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -24,23 +25,23 @@ from headworks.core.health.readings_over_time import ReadingHistory, with_readin
 from headworks.home import Layout
 from headworks.host.clock import Clock
 from headworks.host.machine.machine_reader import MachineReader
-from headworks.model.conditions import FAULTS
+from headworks.model.conditions import FAULTS, Condition, Kind
 from headworks.model.events import HistoryEvent
-from headworks.model.health import HealthPart, HealthReport, HealthState, all_parts, group, with_since
+from headworks.model.health import MACHINE, HealthPart, HealthReport, HealthState, all_parts, group, with_since
 from headworks.model.readings import Machine
 from headworks.model.specs import HealthSettings, PlatformSpec
 from headworks.model.triggers import File
 from headworks.system.api.snapshot import Snapshot
 from headworks.system.boot.connection import BootConnection
-from headworks.system.health.platform import StoreHealth, TopicsHealth, fault_groups
+from headworks.system.health.platform import STORE, TOPICS, WARNINGS, StoreHealth, topics_health, with_conditions
 from headworks.system.health.units import UNITS, units
-from headworks.system.health.volumes import VolumeHealth
+from headworks.system.health.volumes import VOLUMES, VolumeHealth
 from headworks.system.journals.health_history import HealthHistory
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.state_store import StateStore
+from headworks.system.processes.broker import Broker
 
-EVERY_S = 60.0  # without requests
-FIRST_AFTER_S = 3.0  # leaves the first seconds to the start itself
+EVERY_S = 60.0  # between records in the history
 FRESH_S = 1.0
 RECORD_AFTER_S = 5.0  # changes are recorded no more often
 PARTS_MAX = 100  # units with problems in a report
@@ -56,7 +57,7 @@ class Watched(Struct, frozen=True):
     boot_connection: BootConnection
     clock: Clock
     store: StoreHealth
-    topics: TopicsHealth
+    broker: Broker
 
 
 class HealthMonitor:
@@ -76,6 +77,8 @@ class HealthMonitor:
         self._recorded: dict[str, HealthState] = {}  # the states in the newest record of the history
         self._folders: tuple[PlatformSpec | None, tuple[str, ...]] = (None, ())
         self._one = asyncio.Lock()
+        self._conditions, self._revision = watched.controller.conditions, -1
+        self._measured: list[HealthPart] = []  # the groups without the conditions
 
     @property
     def settings(self) -> HealthSettings:
@@ -91,15 +94,23 @@ class HealthMonitor:
     def _spec(self) -> PlatformSpec | None:
         return self._watched.controller.state.spec
 
-    async def run(self) -> None:
-        """Look once a minute; ends by being cancelled."""
+    async def restore(self) -> None:
+        """Continue from the last recorded report, so that a restart repeats no event."""
         last = await self.history.newest()
         if last is not None:
             self._previous = _by_id(last)
-        await asyncio.sleep(FIRST_AFTER_S)
-        while True:
-            await self.measure()
-            await asyncio.sleep(EVERY_S)
+
+    def recovery_of(self, id: str) -> str | None:
+        """Why the alert about a part is over; empty while it cannot be measured, and None for other conditions."""
+        if id.partition(":")[0] not in (*MACHINE, VOLUMES, STORE, TOPICS) or "@" in id:
+            return None
+        if not self.settings.enabled:
+            return None if id.startswith((STORE, TOPICS)) else "health monitoring is disabled"
+        if self._report is None:
+            return ""
+        if (measured := self._previous.get(id)) is None:
+            return None
+        return f"recovered: {measured.reason}" if measured.lasting_state is HealthState.OK else ""
 
     async def measure(self) -> HealthReport:
         """How everything is now, or was a moment ago."""
@@ -107,25 +118,29 @@ class HealthMonitor:
             if not self.settings.enabled:
                 return self._off()
             is_fresh = time.monotonic() - self._looked_at < FRESH_S and self._folders[0] is self._spec
-            if self._report is None or not is_fresh:
-                report = await self._measure()
+            if self._report is None or not is_fresh or self._revision != self._conditions.revision:
+                report = await self._measure(reuse=is_fresh and self._report is not None)
                 self._report_changes(report)
                 self._record(report)
                 self._previous = _by_id(report)
-                self._report, self._looked_at = report, time.monotonic()
+                self._report = report
             return self._report
 
     def _off(self) -> HealthReport:
         self._report, self.machine, self._readings, self._previous = None, None, [], {}
+        self._conditions.set("health", [])
         spec, now = self._spec, self._watched.clock.now()
         reason = "health monitoring is disabled in platform.yaml"
         return HealthReport(spec.name if spec else None, now.wall, HealthState.UNKNOWN, reason, enabled=False)
 
-    async def _measure(self) -> HealthReport:
-        spec, now, snapshot = self._spec, self._watched.clock.now(), await self.snapshot()
-        store = await self._watched.store.measure()
-        *machine, topics = await asyncio.get_running_loop().run_in_executor(self._thread, self._read, snapshot)
-        parts = [*machine, store, topics, *fault_groups(self._watched.controller.conditions.active())]
+    async def _measure(self, *, reuse: bool) -> HealthReport:
+        spec, now = self._spec, self._watched.clock.now()
+        if not reuse:
+            snapshot, store = await self.snapshot(), await self._watched.store.measure()
+            machine = await asyncio.get_running_loop().run_in_executor(self._thread, self._read, snapshot)
+            self._measured, self._looked_at = [*machine, store, topics_health(self._watched.broker)], time.monotonic()
+            self._conditions.set("health", _threshold_conditions(self._measured))
+        parts, self._revision = with_conditions(self._measured, self._conditions.all()), self._conditions.revision
         (whole,) = with_since(
             [group("", WHOLE, map(shortened, parts), "all components are healthy")], self._previous, now.wall
         )
@@ -143,7 +158,7 @@ class HealthMonitor:
         self._readings = with_reading(self._readings, self.machine, settings.patience_s)
         course = ReadingHistory(self._readings, settings, self._previous)
         volumes = self._volumes.measure(snapshot.state, course)
-        return [units(snapshot), *machine_parts(course), *volumes, self._watched.topics.measure()]
+        return [units(snapshot), *machine_parts(course), *volumes]
 
     async def snapshot(self) -> Snapshot:
         """The last committed state."""
@@ -161,7 +176,7 @@ class HealthMonitor:
 
     def _report_changes(self, report: HealthReport) -> None:
         """Changes as events, one for each interface, file system and so on. Units and faults have their own events."""
-        for one in (one for above in report.parts if above.id not in (UNITS, FAULTS) for one in above.parts):
+        for one in (one for above in report.parts if above.id not in (UNITS, FAULTS, WARNINGS) for one in above.parts):
             was = self._previous[one.id].lasting_state if one.id in self._previous else HealthState.OK
             if one.lasting_state is not was and one.counted:
                 self._watched.controller.report(change(structs.replace(one, state=one.lasting_state), was, report.at))
@@ -173,6 +188,22 @@ class HealthMonitor:
         if since_s >= EVERY_S - FRESH_S or (states != self._recorded and since_s >= RECORD_AFTER_S):
             self._recorded_at, self._recorded = time.monotonic(), states
             self.history.put(report)
+
+
+def _threshold_conditions(groups: list[HealthPart]) -> Iterator[Condition]:
+    """A part of the machine that cannot be measured is listed, but raises no alert."""
+    for above in groups:
+        for measured in above.parts if above.id != UNITS else ():
+            if measured.counted and (state := measured.lasting_state) is not HealthState.OK:
+                is_full = measured.id.startswith("storage:/") and " full" in measured.reason
+                yield Condition(
+                    measured.id,
+                    measured.reason,
+                    command=f"du -xhd1 {shlex.quote(measured.name)} | sort -h" if is_full else "hw health",
+                    kind=Kind.MACHINE if above.id in MACHINE else Kind.HEALTH,
+                    failed=state is HealthState.FAILED,
+                    pending=state is HealthState.UNKNOWN,
+                )
 
 
 def shortened(one: HealthPart, most: int = PARTS_MAX) -> HealthPart:

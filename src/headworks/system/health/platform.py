@@ -3,35 +3,50 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
-from pathlib import Path
+from collections.abc import Callable, Iterable, Sequence
+
+from msgspec.structs import replace
 
 from headworks.durations import span
-from headworks.model.conditions import FAULTS, Condition
+from headworks.model.conditions import FAULT_KINDS, FAULTS, Condition, Kind
+from headworks.model.faults import fault_id
 from headworks.model.health import HealthPart, HealthState, group, part
 from headworks.sizes import percent, size
 from headworks.store import Store
-from headworks.streams.broker.problem_reports import damages, shortages
 from headworks.system.cleanup.disk_cleaner import DiskCleaner
 from headworks.system.journals.damage_scan import DamageScan
 from headworks.system.loop.state_store import StateStore
 from headworks.system.processes.broker import Broker
-from headworks.system.processes.declared_topics import DeclaredTopics
 from headworks.system.unit_data.unit_data import UnitData
 
 STORE, TOPICS = "store", "topics"
+WARNINGS = "warnings"
+BOOT = "processes:boot"
+MEASURED = frozenset({Kind.UNIT, Kind.MACHINE, Kind.HEALTH})  # conditions that already are parts of the report
 FULL_RATIO = 0.9
 SLOW_S = 1.0  # for one commit, on average
 CRASH_S = 60.0  # so long the end of a broker that runs again is shown
+BROKER_STATES = {"off": "the broker is not running because there are no topics", "starting": "the broker is starting"}
 
 
-def fault_groups(faults: Sequence[Condition]) -> list[HealthPart]:
-    """The group `faults`, which exists only while a component reports a fault."""
-    parts = [
-        HealthPart(fault.id, f"{FAULTS}:{fault.id}", HealthState.FAILED, fault.text, try_=fault.command)
-        for fault in faults
-    ]
-    return [group("", FAULTS, parts, "")] if parts else []
+def with_conditions(groups: Sequence[HealthPart], conditions: Iterable[Condition]) -> list[HealthPart]:
+    """Add the conditions that the measurements do not show. The groups `faults` and `warnings` exist only for these."""
+    by_id = {measured.id: measured for measured in groups}
+    added: dict[str, list[HealthPart]] = {}
+    for condition in conditions:
+        if condition.pending or (condition.kind in MEASURED and not condition.node and condition.id != BOOT):
+            continue
+        prefix, _, name = condition.id.partition(":")
+        if condition.node or prefix not in (STORE, TOPICS):
+            prefix, name = FAULTS if condition.kind in FAULT_KINDS else WARNINGS, fault_id(condition)
+        state = HealthState.FAILED if condition.failed else HealthState.DEGRADED
+        listed = HealthPart(name, f"{prefix}:{name}", state, condition.text, try_=condition.command)
+        added.setdefault(prefix, []).append(listed)
+    for name, parts in added.items():
+        measured = {item.id: item for item in by_id[name].parts} if name in by_id else {}
+        merged = {item.id: replace(item, values=measured.get(item.id, item).values) for item in parts}
+        by_id[name] = group("", name, (measured | merged).values(), "")
+    return list(by_id.values())
 
 
 class StoreHealth:
@@ -44,20 +59,17 @@ class StoreHealth:
         self.shared_trouble: Callable[[], str | None] = lambda: None  # None: no other node shares anything
 
     async def measure(self) -> HealthPart:
-        """The store as it is now."""
-        status, trouble = await self._store.status(), self._state_store.trouble
+        """The store as it is now. `with_conditions` replaces the parts that have failed."""
+        status = await self._store.status()
         used = status.size_bytes / status.quota_bytes if status.quota_bytes else 0.0
-        reason = f"the store is not writable: {trouble}" if trouble else "the store is writable"
-        writes = part(STORE, "writes", HealthState.FAILED if trouble else HealthState.OK, reason)
+        writes = part(STORE, "writes", HealthState.OK, "the store is writable")
         is_full = used >= FULL_RATIO
         reason = f"the store holds {size(status.size_bytes)}"
         reason += f", {percent(used)} of its limit" if status.quota_bytes else ""
         state = HealthState.DEGRADED if is_full else HealthState.OK
         space = part(STORE, "space", state, reason, size_bytes=status.size_bytes)
         parts = [writes, space, self._latency()]
-        known = self._damage.latest
-        reason = "; ".join(one.text for one in known[:3]) or "no corruption detected"
-        parts.append(part(STORE, "damage", HealthState.DEGRADED if known else HealthState.OK, reason, found=len(known)))
+        parts.append(part(STORE, "damage", HealthState.OK, "no corruption detected", found=len(self._damage.latest)))
         if (limit := self._disk.limit) is not None and (found := self._disk.latest) is not None:
             reason = self._disk.trouble or f"the platform uses {size(found.used)} of {size(limit)}"
             state = HealthState.DEGRADED if self._disk.trouble else HealthState.OK
@@ -68,9 +80,8 @@ class StoreHealth:
             dropped = self.unit_data.dropped_values().get("redis")
             reason = "Redis is up to date" + (f"; {dropped:,} earlier readings were dropped" if dropped else "")
             parts.append(part(STORE, "values", state, trouble or reason))
-        if (away := self.shared_trouble()) is not None:
-            state = HealthState.DEGRADED if away else HealthState.OK
-            parts.append(part(STORE, "shared", state, away or "the cluster store is available"))
+        if self.shared_trouble() is not None:
+            parts.append(part(STORE, "shared", HealthState.OK, "the cluster store is available"))
         return group("", STORE, parts, f"the store is writable and holds {size(status.size_bytes)}")
 
     def _latency(self) -> HealthPart:
@@ -83,51 +94,18 @@ class StoreHealth:
         return part(STORE, "latency", state, f"write latency is {span(latency_s)}", latency_seconds=latency_s)
 
 
-class TopicsHealth:
-    """The group `topics`: the broker or cluster, and each topic that is not as declared."""
-
-    def __init__(self, home: Path, broker: Broker, topics: DeclaredTopics) -> None:
-        self._home, self._broker, self._topics = home, broker, topics
-
-    def measure(self) -> HealthPart:
-        """The topics as they are now. Reads files."""
-        here = self._other_node if self._broker.is_elsewhere else self._embedded
-        parts = [self._cluster() if self._broker.external else here()]
-        faults = self._topics.faults_now()
-        if not self._broker.is_remote:
-            faults = {**faults, **{place: f"corrupt data ({told})" for place, told in damages(self._home).items()}}
-        for name, fault in faults.items():
-            parts.append(
-                part(TOPICS, name, HealthState.DEGRADED, f"topic {name} does not match its declaration: {fault}")
-            )
-        return group("", TOPICS, parts, parts[0].reason)
-
-    def _cluster(self) -> HealthPart:
-        away = self._topics.away
-        return part(
-            TOPICS, "cluster", HealthState.FAILED if away else HealthState.OK, away or "the Kafka cluster is available"
-        )
-
-    def _other_node(self) -> HealthPart:
-        trouble, node = self._broker.trouble(), self._broker.topic_place.node or "another node"
-        state = HealthState.FAILED if trouble else HealthState.OK
-        return part(TOPICS, "broker", state, trouble or f"topics are stored on {node}")
-
-    def _embedded(self) -> HealthPart:
-        """A broker that ended is running again at once. That it did is shown for a while."""
-        process, state = self._broker.process, self._broker.state
-        crashed_s = time.monotonic() - process.crashed_at
-        if trouble := self._broker.trouble():
-            found, reason = HealthState.FAILED, trouble
-        elif crashed_s < CRASH_S:
+def topics_health(broker: Broker) -> HealthPart:
+    """The group `topics` if nothing has failed. A broker restarts at once, so a crash is shown for a while."""
+    process, state, health = broker.process, broker.state, HealthState.OK
+    crashed_s = time.monotonic() - process.crashed_at
+    if broker.external:
+        measured = part(TOPICS, "cluster", health, "the Kafka cluster is available")
+    elif broker.is_elsewhere:
+        measured = part(TOPICS, "broker", health, f"topics are stored on {broker.topic_place.node or 'another node'}")
+    else:
+        reason = BROKER_STATES.get(state, "the broker is running")
+        if crashed_s < CRASH_S:
             again = "and was restarted" if state == "up" else "and is restarting"
-            found, reason = HealthState.DEGRADED, f"the broker exited unexpectedly {span(crashed_s)} ago {again}"
-        elif state == "up" and (lacking := shortages(self._home)):
-            found, reason = HealthState.DEGRADED, f"the broker is low on resources: {'; '.join(lacking)}"
-        else:
-            words = {
-                "off": "the broker is not running because there are no topics",
-                "starting": "the broker is starting",
-            }
-            found, reason = HealthState.OK, words.get(state, "the broker is running")
-        return part(TOPICS, "broker", found, reason, up=float(state == "up"), restarts=process.restarts)
+            health, reason = HealthState.DEGRADED, f"the broker exited unexpectedly {span(crashed_s)} ago {again}"
+        measured = part(TOPICS, "broker", health, reason, up=float(state == "up"), restarts=process.restarts)
+    return group("", TOPICS, [measured], measured.reason)

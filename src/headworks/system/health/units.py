@@ -1,7 +1,7 @@
-"""The health of units. Pure. It says the same as `hw why`.
+"""The health of units, consistent with `hw why`. Pure.
 
-A unit that a user stopped is fine, and so is one that is just starting. One that fails again and again is degraded
-while Headworks still restarts it, and has failed when it is restarted rarely or no more.
+A unit is healthy if a user stopped it or if it is just starting. A crashing unit is degraded while Headworks restarts
+it promptly, and has failed once it reaches its restart limit.
 """
 
 from __future__ import annotations
@@ -11,9 +11,10 @@ from headworks.model.health import HealthPart, HealthState, group
 from headworks.model.state import Instance, Status
 from headworks.names import short
 from headworks.system.api.hanging_tasks import why_hanging
-from headworks.system.api.snapshot import GONE, Snapshot, counts, found_of, is_met, why_late
+from headworks.system.api.snapshot import GONE, Snapshot, counts, found_of, is_met, why_idle, why_late
 
 UNITS = "units"
+TRANSITION_S_MAX = 900.0  # an instance that starts, waits or stops for longer needs attention
 STATES = {
     Status.FAILED: HealthState.FAILED,
     Status.RETRYING: HealthState.FAILED,
@@ -70,15 +71,36 @@ def health_of(snapshot: Snapshot, instance: Instance) -> tuple[HealthState, str]
     spec = state.spec.units.get(instance.unit) if state.spec is not None else None
     if not is_met(instance, spec.kind if spec is not None else "service"):
         fails = instance.failures > 0 and found in {Status.STARTING, Status.WAITING}
-        return STATES.get(found, HealthState.DEGRADED if fails else HealthState.OK), _status_text(instance, found)
-    if spec is not None and spec.kind == "task" and (hangs := why_hanging(state, instance, snapshot.now)):
-        return HealthState.DEGRADED, f"hangs: {hangs}"
+        is_stuck = snapshot.now.steady - instance.since_at > TRANSITION_S_MAX
+        health = STATES.get(found, HealthState.DEGRADED if fails or is_stuck else HealthState.OK)
+        return health, _status_text(instance, found)
+    reason = _impediment(snapshot, instance)
+    return HealthState.DEGRADED if reason else HealthState.OK, reason
+
+
+def unmet_reason(snapshot: Snapshot, instance: Instance) -> str:
+    """Why an instance is not in its desired state, as the predicate of a sentence; empty if it is."""
+    spec = snapshot.state.unit(instance.unit)
+    if instance.run is not None and instance.run.id in snapshot.gone:
+        return f"{Status.UNKNOWN.phrase}: {GONE}"
+    if not is_met(instance, spec.kind if spec is not None else "service"):
+        return f"{instance.status.phrase}: {instance.reason}"
+    return _impediment(snapshot, instance)
+
+
+def _impediment(snapshot: Snapshot, instance: Instance) -> str:
+    """The problem of an instance whose status is the desired one."""
+    state = snapshot.state
+    if idle := why_idle(state, instance):
+        return f"cannot start runs: {idle}"
+    if hangs := why_hanging(state, instance, snapshot.now):
+        return f"hangs: {hangs}"
     if late := why_late(state, instance):
-        return HealthState.DEGRADED, f"is late: {late}"
+        return f"is late: {late}"
     update = rollout.update_progress(state, instance, snapshot.now)
     if update is not None and update.state == "stopped":
-        return HealthState.DEGRADED, f"keeps the previous configuration because {update.reason}"
-    return HealthState.OK, ""
+        return f"keeps the previous configuration because {update.reason}"
+    return ""
 
 
 def _status_text(instance: Instance, found: Status) -> str:

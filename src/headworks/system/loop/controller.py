@@ -54,7 +54,8 @@ class Controller:
         self.state = state
         self.effects: PerformsEffects  # set by `assemble.py`: it needs `report`
         self.turns = 0
-        self.conditions = ConditionRegistry()
+        self.conditions = ConditionRegistry(lambda: clock.now().wall)
+        self.turns_done = 0  # see `next_turn`
         self.applying = asyncio.Lock()  # configurations and releases come one after the other
         self.first_turn_done = asyncio.Event()  # from then on the state reflects what boot has reported
         self.stuck = asyncio.Event()  # set while a commit fails and is tried again, as on a full disk
@@ -81,6 +82,11 @@ class Controller:
         if events and self._boot_seen:
             self._arrived.set()
 
+    @property
+    def next_turn(self) -> int:
+        """An event that is reported now has taken effect in `state` when `turns_done` reaches this number."""
+        return self._turns_taken + 1
+
     async def ask(self, event: Event, done: Callable[[State], bool], timeout_s: float) -> State:
         """Report an event and return the first committed state in which `done` holds. Raises `Unavailable` while
         nothing can be committed; the event is committed as soon as that is possible.
@@ -97,7 +103,7 @@ class Controller:
         committed this returns earlier, and the event follows later.
         """
         self.report(event)
-        turn = self._turns_taken + 1  # the one that will take it
+        turn = self.next_turn
         if not self._state_store.trouble:
             with suppress(Unavailable, TimeoutError):
                 await self.until(lambda _: self._turn_published >= turn, RECORD_S, asking=True)
@@ -128,6 +134,7 @@ class Controller:
 
     def _on_trouble(self, trouble: str) -> None:
         self.stuck.set()
+        self.conditions.notify()
         self._refuse(_not_written(trouble))
 
     def _refuse(self, error: Unavailable) -> None:
@@ -146,7 +153,7 @@ class Controller:
         """See `LoopIO.wait`. The loop decides nothing before boot has reported its processes."""
         if self._boot_seen and self.turns:
             self.first_turn_done.set()
-        self.turns += 1
+        self.turns, self.turns_done = self.turns + 1, self._turns_taken
         if not self._arrived.is_set():
             wait_s = None if until is None else max(0.0, until - self.now().steady)
             try:
@@ -165,7 +172,9 @@ class Controller:
         self.effects.prepare(turn)
         self.die("before_commit")
         await self._state_store.commit(turn)
-        self.stuck.clear()
+        if self.stuck.is_set():
+            self.stuck.clear()
+            self.conditions.notify()
         self.die("after_commit")
 
     def publish(self, turn: Turn) -> None:

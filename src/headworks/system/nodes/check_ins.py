@@ -1,4 +1,4 @@
-"""Check-ins: each node records its version and backlog in the cluster store, and servers track when they arrive.
+"""Check-ins: each node records its version, backlog and conditions in the cluster store.
 
 They provide the last contact for `hw node status`, and let a rollout detect an offline edge node before its heartbeat
 expires (`core/cluster/fleet.py`). Their timestamps also reveal a node whose clock differs (`clock_skew.py`).
@@ -12,12 +12,16 @@ from collections.abc import Callable
 from contextlib import suppress
 from math import inf
 
+from msgspec.structs import replace
+
 import headworks
 from headworks.core.cluster.fleet import is_awaited
 from headworks.core.cluster.view import Cluster
 from headworks.errors import Error
 from headworks.model.assignments import NodeReport
-from headworks.model.fleet import CHECK_INS, RESPONSE_S, CheckIn
+from headworks.model.conditions import Condition, Kind
+from headworks.model.fleet import CHECK_INS, CONDITIONS_MAX, RESPONSE_S, CheckIn
+from headworks.model.notifications import destination_ids
 from headworks.model.placement import Node
 from headworks.model.stages import TargetState
 from headworks.model.state import State
@@ -27,6 +31,7 @@ from headworks.system.nodes.members import ALIVE_S
 from headworks.system.nodes.mirror import Mirror, decode, encode
 
 AWAITED_S, CHANGED_S, IDLE_S = 4.0, 60.0, 300.0  # intervals: while awaited, if the backlog changed, and otherwise
+CONDITIONS_S = 6.0  # the interval while the conditions keep changing
 StageTargets = dict[str, list[TargetState]]
 
 
@@ -36,6 +41,7 @@ class CheckIns:
     def __init__(self, node: ThisNode, registry: AppRegistry, report: Callable[[], NodeReport]) -> None:
         self._node, self._registry, self._report = node, registry, report
         self.mirror = Mirror(node.store, CHECK_INS, self._receive)
+        self.mirror.on_change.append(node.controller.conditions.notify)
         self._skew = ClockSkew(node.name, node.controller.conditions)
         self._latest: dict[str, CheckIn] = {}
         self._received_at: dict[str, float] = {}
@@ -79,17 +85,22 @@ class CheckIns:
         await asyncio.gather(self._send(stage_targets), *(() if self._node.edge else (self.mirror.follow(),)))
 
     async def _send(self, stage_targets: Callable[[], StageTargets]) -> None:
-        sent_at, sent_backlog = -inf, None
+        sent_at, sent_backlog, sent_summary = -inf, None, None
         while True:
-            backlog, age_s = _backlog(self._node.controller.state, stage_targets()), time.monotonic() - sent_at
+            state = self._node.controller.state
+            backlog, age_s = _backlog(state, stage_targets()), time.monotonic() - sent_at
+            conditions = _own_conditions(self._node.controller.conditions.all())
+            notifies = tuple(destination_ids(state.spec.alerts)) if state.spec is not None else ()
+            summary = ({condition.id for condition in conditions}, notifies)
             interval_s = IDLE_S if backlog == sent_backlog else 0.0 if sent_backlog is None else CHANGED_S
+            interval_s = interval_s if summary == sent_summary else min(interval_s, CONDITIONS_S)
             self._skew.update(self._node.members)
             is_due = age_s >= min(interval_s, self._node.members.connected_s() or inf) or self._skew.is_check_in_due()
             if is_due or self._is_awaited():
                 with suppress(Error):  # the heartbeat reports store outages
-                    check_in = CheckIn(round(time.time(), 3), headworks.__version__, backlog)
+                    check_in = CheckIn(round(time.time(), 3), headworks.__version__, backlog, conditions, notifies)
                     await self._node.store.put(f"{CHECK_INS}/{self._node.name}", encode(check_in))
-                    sent_at, sent_backlog = time.monotonic(), backlog
+                    sent_at, sent_backlog, sent_summary = time.monotonic(), backlog, summary
                     self._skew.checked_in()
             await asyncio.sleep(AWAITED_S)
 
@@ -100,6 +111,19 @@ class CheckIns:
         own = Node(name, seen.member.labels, capabilities=frozenset(report.capabilities), edge=True)
         cluster = Cluster({name: own}, self._registry.apps, releases=self._registry.releases, reports={name: report})
         return is_awaited(cluster, name)
+
+
+def _own_conditions(conditions: list[Condition]) -> tuple[Condition, ...]:
+    """The conditions that servers cannot see for themselves, without details, because the link may be metered."""
+    own = [
+        replace(condition, details=(), affects=condition.affects[:1])
+        for condition in conditions
+        if not (condition.pending or condition.cluster_wide or condition.node or condition.kind == Kind.CLUSTER_STORE)
+    ]
+    if len(own) > CONDITIONS_MAX:
+        omitted = f"{len(own) - CONDITIONS_MAX + 1} further conditions are not listed"
+        own[CONDITIONS_MAX - 1 :] = [Condition("conditions:more", omitted, kind=Kind.NODE)]
+    return tuple(own)
 
 
 def _backlog(state: State, targets: StageTargets) -> int | None:

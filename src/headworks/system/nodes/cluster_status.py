@@ -9,12 +9,9 @@ from __future__ import annotations
 import asyncio
 import time
 
-from msgspec.structs import replace
-
 from headworks.core.cluster import convergence
 from headworks.core.cluster.view import Cluster
 from headworks.model.assignments import NodeAssignment, NodeReport
-from headworks.model.conditions import Kind
 from headworks.model.placement import Node
 from headworks.system.loop.tasks import repeat
 from headworks.system.nodes.app_registry import AppRegistry, ThisNode
@@ -70,8 +67,6 @@ class ClusterStatus:
     async def _compare(self) -> float | None:
         began, cluster = time.thread_time(), self.cluster()
         faults = list(convergence.faults(cluster)) if cluster is not None else []
-        if self._members.trouble:  # possibly stale: status reports the store instead, and the alerts stay open
-            faults = [replace(fault, kind=Kind.STALE) for fault in faults]
-        self._faults.set(COMPONENT, faults)
+        self._faults.set(COMPONENT, faults, stale=bool(self._members.trouble))
         await asyncio.sleep(IDLE_FACTOR * (time.thread_time() - began))
         return RECHECK_S if faults else None

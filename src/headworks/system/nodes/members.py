@@ -113,6 +113,7 @@ class Members:
         self._updated = asyncio.Event()  # set when `seen` changes; then there is a new one
         self.changed = asyncio.Event()  # set it when this node has something else to tell of itself
         self.on_change: Callable[[set[str]], None] = lambda removed: None
+        self.on_connection: Callable[[], None] = lambda: None  # the store was lost or has recovered
 
     async def is_member(self, name: str, serial: str) -> bool:
         """Whether this certificate is that of a member. One that is not known yet is looked up in the store."""
@@ -226,6 +227,7 @@ class Members:
                     log("the cluster store is available again")
                 if self.trouble or not self._connected_at:
                     self._connected_at = time.monotonic()
+                    self.on_connection()
                 self.trouble, self.cut_off_at = "", 0.0
                 changed = asyncio.create_task(self.changed.wait())
                 await asyncio.wait((lost, changed), return_when=asyncio.FIRST_COMPLETED)
@@ -285,6 +287,7 @@ class Members:
     def _lost(self, reason: str) -> None:
         if not self.trouble:
             log(f"{reason}; this node keeps running independently and will retry")
+            self.on_connection()
         self.trouble, self.cut_off_at = reason, self.cut_off_at or time.time()
         self.were_up.clear()
 

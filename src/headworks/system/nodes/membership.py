@@ -243,7 +243,7 @@ class Nodes:
         cluster_store = ClusterStore(self._home, self._own, self, identity.first_node)
         alive_s = EDGE_ALIVE_S if identity.edge else ALIVE_S
         members = Members(Path(self._home), identity.name, cluster_store.store, self._about, alive_s)
-        members.on_change = self._members_changed
+        members.on_change, members.on_connection = self._members_changed, self._controller.conditions.notify
         this_node = ThisNode(
             self._home, identity.name, cluster_store.store, members, self._controller, self._boot, edge=identity.edge
         )

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -24,6 +24,7 @@ from headworks.durations import backoff_s
 from headworks.errors import Error, Refused
 from headworks.home import Layout
 from headworks.host.process_log import log
+from headworks.model.conditions import Condition, Kind, of_kind
 from headworks.model.keys import PLATFORM_KEY
 from headworks.model.record_schema import CONVERTED
 from headworks.model.schema_versions import converters_for, ordered
@@ -45,6 +46,7 @@ TRIES_QUIET = 8  # about half a minute
 LOOK_S, ASK_S = 2.0, 5.0  # how often we look whether declared topics are still there: in our folder, and elsewhere
 LATE_NS = 100_000_000  # a folder that was changed so recently may change again without another time
 ROUNDS_MAX = 3
+CHECK_RECORDS = "run `hw doctor records` for a full check and repair advice"
 REMOVED = "the topic was deleted and is being recreated"
 
 
@@ -85,6 +87,13 @@ def with_converted_schemas(home: Path, topic: TopicSpec) -> TopicSpec:
         if len(text.encode()) <= SCHEMA_BYTES_MAX:
             return replace(topic, schema=replace(schema, text=text))
     return topic
+
+
+def topics_trouble(conditions: Iterable[Condition]) -> str:
+    """The conditions of the kind `topics` as one text, with a line for each reason."""
+    failures = of_kind(conditions, Kind.TOPICS)
+    lines = [line for condition in failures for line in condition.details or (condition.text,)]
+    return "\n".join([*lines, *{condition.fix for condition in failures} & {CHECK_RECORDS}])
 
 
 class DeclaredTopics:
@@ -280,24 +289,35 @@ class DeclaredTopics:
 
     def trouble(self) -> str:
         """Why topics cannot be used as declared, a line for each reason; empty when all is well. Reads files."""
+        return topics_trouble(self._failures())
+
+    def conditions(self) -> Iterator[Condition]:
+        """The problems of the broker and of the declared topics. Reads files."""
+        yield from self._failures()
+        if warning := self.warning():
+            yield Condition("warnings:topics", warning, command="hw topic ls", kind=Kind.TOPICS_WARNING)
+
+    def _failures(self) -> Iterator[Condition]:
+        failure = partial(Condition, command="hw topic ls", kind=Kind.TOPICS)
         if self.away:
-            return self.away
-        if stuck := self._broker.trouble():
-            return stuck
+            yield failure("topics:cluster", self.away, cluster_wide=True, failed=True, halts=True)
+            return
+        if trouble := self._broker.trouble():
+            yield failure("topics:broker", trouble, failed=True, halts=True)
+            return
         damage = {} if self._broker.is_remote else damages(self._home)
-        faults = [
-            f"topic {name} does not match its declaration: {fault}"
-            for name, fault in self.faults_now().items()
-            if name not in damage
-        ]
-        damaged = [f"{place} is corrupt: {told}" for place, told in damage.items()]
-        if damaged:
-            damaged.append("run `hw doctor records` for a full check and repair advice")
-        lacking = shortages(self._home) if self._broker.state == "up" else []
-        short = [f"the broker is low on resources: {told}" for told in lacking]
-        outside = listener_problems(self._home) if self._broker.state == "up" else []
-        closed = [f"broker password authentication: {told}" for told in outside]
-        return "\n".join([*faults, *damaged, *short, *closed])
+        for name, fault in self.faults_now().items():
+            if name not in damage:
+                fix = f"correct the declaration; `hw topic describe {name}` shows the actual settings"
+                yield failure(f"topics:{name}", f"topic {name} does not match its declaration: {fault}", fix)
+        for partition, cause in damage.items():
+            yield failure(f"topics:{partition}", f"{partition} is corrupt: {cause}", CHECK_RECORDS)
+        if self._broker.state == "up" and (lines := shortages(self._home)):
+            details = tuple(f"the broker is low on resources: {line}" for line in lines)
+            yield failure("topics:broker", "; ".join(details), details=details)
+        if self._broker.state == "up" and (lines := listener_problems(self._home)):
+            details = tuple(f"broker password authentication: {line}" for line in lines)
+            yield failure("topics:listener", "; ".join(details), details=details)
 
     def warning(self) -> str:
         """What may go wrong with the topics of a cluster; empty when there is nothing to tell."""

@@ -180,6 +180,7 @@ class ReaderWatch:
                 f"topic {topic} refuses writes: the disk is nearly full of records not yet read by {_names(units)}",
                 fix="repair the reader, free disk space, set `retention: {size: …}`, or run `hw topic forget`",
                 command="hw topic lag",
+                halts=True,
             )
         if report.trimmed:
             yield Condition(

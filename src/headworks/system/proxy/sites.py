@@ -10,12 +10,14 @@ import errno
 import hashlib
 import socket
 import ssl
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from headworks import files
 from headworks.home import Layout
+from headworks.host.certificates import CERTIFICATE_BYTES_MAX, parse_certificate
 from headworks.host.port_owners import LISTENING
 from headworks.host.process_sockets import open_sockets
 from headworks.model.proxy import ServiceProxy
@@ -23,7 +25,6 @@ from headworks.system.proxy.configuration import VirtualHost
 from headworks.system.proxy.tier import ProxyTier
 
 Claim = tuple[str, ServiceProxy]  # a unit and an address that it asks for
-CERTIFICATE_BYTES_MAX = 1024 * 1024
 
 
 class HostSelection(NamedTuple):
@@ -94,6 +95,9 @@ class EdgeSites:
             if copy not in copies:
                 files.replace(candidate, content, durable=False)
                 ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(candidate, password="")
+                parsed = parse_certificate(content)
+                if copies and parsed is not None and (problem := parsed.problem(name, time.time())):
+                    return copies[0].name, f"cannot use the certificate {source}: it {problem}"
                 files.replace(copy, content, durable=True)
         except OSError as error:
             expected = "expected the chain and its unencrypted key in PEM format"

@@ -40,6 +40,8 @@ def inventory(home: Path, state: State, requested: frozenset[str] = frozenset())
         for name in referenced_secrets(unit) | referenced_secrets(unquote(unit.streams)) if instances else ():
             users[name].add(short(unit.full_name))
             affected[name].update(dict.fromkeys(active, phase))
+        if instances and unit.proxy is not None and unit.proxy.tls:  # nginx reloads it, so nothing restarts
+            users[f"{unit.proxy.name}.pem"].add(short(unit.full_name))
     for user, names in _other_users(home, state):
         for name in names:
             users[name].add(user)
@@ -59,6 +61,7 @@ def inventory(home: Path, state: State, requested: frozenset[str] = frozenset())
 def _other_users(home: Path, state: State) -> Iterator[tuple[str, set[str]]]:
     if state.spec is not None:
         yield "broker.users", referenced_secrets(state.spec.broker)
+        yield "alerts", referenced_secrets(state.spec.alerts)
         for engine, address in state.spec.engines.items():
             yield f"engines.{engine}", referenced_secrets(unquote(address))
     if (location := read_store_location(home)) is not None:  # nodes without the file get it with the store's address

@@ -112,6 +112,7 @@ class UnitData:
         self._home, self._folder = home, home / Layout.STORE_FOLDER
         self._statuses: dict[str, str] = {}  # run: its newest words, to be written down
         self._targets: dict[str, tuple[str, list[TargetState]]] = {}  # instance of a stage: its run, and what that said
+        self.on_stage_report: Callable[[list[TargetState], list[TargetState]], None] = lambda before, after: None
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def start(self, state: State, meter: Meter) -> None:
@@ -238,7 +239,9 @@ class UnitData:
 
     def note_targets(self, who: CallingRun, targets: list[TargetState]) -> None:
         """How a stage gets on. Only in memory: it says so again to the next system process."""
+        run, before = self._targets.get(who.instance, ("", []))
         self._targets[who.instance] = who.run, targets
+        self.on_stage_report(before if run == who.run else [], targets)
 
     def stage_targets(self) -> dict[str, list[TargetState]]:
         """By instance, what the stages that run have said last."""

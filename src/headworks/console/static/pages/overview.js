@@ -132,6 +132,7 @@ export async function page(view) {
   view.refresh({ units: true, events: true, every_s: 4 }); // a fault of the machine is there within 5 s
   const [found, [{ events }, { firings }, apps]] = await Promise.all([view.get("v1/problems"), sidePanels(view), loadCounts()]);
   const { counts } = known;
+  found.platform = found.platform.filter((problem) => !problem.id?.startsWith("node:")); // shown with the nodes
   if (!counts.all && !known.nodes.length && !found.platform.length) {
     return [h("h1", {}, "No units yet"), h("section", { class: "panel" },
       nothing("This platform has no units.", "Define units in platform.yaml and apply the file.", "hw apply"))];
@@ -145,7 +146,7 @@ export async function page(view) {
     lost.length + found.platform.length + late.length > 0 && h("section", { class: "panel", "aria-label": "Platform problems" },
       lost.map((one) => h("article", { class: "problem", "data-key": `@${one.name}` }, h("p", { class: "cause bad" }, `Node ${one.name} is unreachable`, lastSeen(one)),
         h("p", {}, `${one.lost}. Its units may still be running.`), command("hw node ls"))),
-      found.platform.map((one) => h("article", { class: "problem" }, h("p", { class: "cause bad" }, one.text), one.fix && h("p", {}, coded(one.fix)), command(one.try))),
+      found.platform.map((one) => h("article", { class: "problem" }, h("p", { class: one.failed === false ? "cause warn" : "cause bad" }, one.text), one.fix && h("p", {}, coded(one.fix)), command(one.try))),
       late.map((one) => h("article", { class: "problem", "data-key": `${one.topic} ${one.group}` }, h("p", { class: "cause warn" }, `${one.group} is ${many(one.lag, "record")} behind in `, h("a", { href: `#/topics/${encodeURIComponent(one.topic)}` }, one.topic),
         one.rate > 0 && ` (${span(one.lag / one.rate)} at the current write rate)`), command(`hw topic lag --topic ${one.topic}`)))),
     slow.length > 0 && h("p", { class: "warn" }, `The request to ${slow.join(", ")} timed out, so this list may be incomplete.`),

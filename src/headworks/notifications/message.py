@@ -1,9 +1,7 @@
-"""The message of `hw alert`: one for all records that a run was given, however many they are.
+"""Builds one message for a batch of events or records.
 
 Events about the same unit become one item, with the newest event, their number, and the last output. Records of other
 topics and files are listed as they are. Pure but for the time zone of the machine.
-
-Who calls this: `task_input.py`. Where the records come from: `system/runs/run_input.py`.
 """
 
 from __future__ import annotations
@@ -57,6 +55,7 @@ class Item(msgspec.Struct, frozen=True):
     count: int = 1  # events about this unit; the newest is described
     output: list[str] = []
     commands: list[str] = []  # that say more
+    fix: str = ""  # advice for the operator
 
 
 class Alert(msgspec.Struct, frozen=True):
@@ -114,7 +113,10 @@ def _of_events(records: Sequence[Record], home: str) -> Item:
     commands = [f"hw why {short(about)}{more}"] if of_unit else [f"hw {'health' if of_health else 'status'}{more}"]
     if about.startswith("node:"):
         commands = [f"hw node ls{more}"]
-    if kind in OPEN_ALERTS:
+    advice = event.get("data") or {}
+    if kind in ALERTS and advice.get("command"):
+        commands = [_tame(f"{advice['command']}{more}" if advice["command"].startswith("hw ") else advice["command"])]
+    if kind in OPEN_ALERTS and not advice.get("by"):
         commands.append(f"hw alert ack {shlex.quote(short(about))}{more}")
     return Item(
         title=title_of(event),
@@ -127,6 +129,7 @@ def _of_events(records: Sequence[Record], home: str) -> Item:
         count=len(runs) or len(records),
         output=[] if kind in ALERTS - OPEN_ALERTS else [_tame(last_state(str(line))) for line in output[-LINES_MAX:]],
         commands=commands,
+        fix=_tame(str(advice.get("fix", ""))) if kind in OPEN_ALERTS else "",
     )
 
 
@@ -167,7 +170,7 @@ def details(item: Item) -> str:
     facts += [f"run {short(item.run)}"] if item.run else []
     facts += [f"{item.count} times"] if item.count > 1 and item.unit else []
     lines = [", ".join(facts)] if facts else []
-    lines += [f"| {line}" for line in item.output]
+    lines += [f"| {line}" for line in item.output] + ([item.fix] if item.fix else [])
     return "\n".join(f"  {line}" for line in [*lines, *item.commands])
 
 
@@ -191,6 +194,7 @@ def _shorten(alert: Alert, items_max: int, lines_max: int) -> Alert:
         msgspec.structs.replace(
             item,
             title=item.title[:CHAT_CHARACTERS_MAX],
+            fix=item.fix[:CHAT_CHARACTERS_MAX],
             output=[line[:CHAT_CHARACTERS_MAX] for line in item.output[-lines_max:]],
         )
         for item in alert.items[:items_max]

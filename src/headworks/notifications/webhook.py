@@ -5,10 +5,9 @@ The URLs of chat services are secrets, so errors name only the host.
 
 from __future__ import annotations
 
-import os
 import re
 import ssl
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from http.client import HTTPException
 from typing import Any, NamedTuple
 from urllib.error import HTTPError, URLError
@@ -17,60 +16,12 @@ from urllib.request import HTTPRedirectHandler, Request, build_opener
 
 import msgspec
 
-from headworks.errors import Refused
-from headworks.operations.alerts.delivery import Undelivered, secret_in
-from headworks.operations.alerts.message import Alert, details, short_forms, text_of
+from headworks.notifications.delivery import Undelivered
+from headworks.notifications.message import Alert, details, short_forms, text_of
 
 ANSWER_BYTES_MAX = 300
 TEMPORARY = {408, 425, 429}
 WAIT_S_MAX = 60.0
-SERVICES = {"hooks.slack.com": "slack", "webhook.office.com": "teams", "logic.azure.com": "teams"}
-SERVICES |= {"powerplatform.com": "teams", "discord.com": "discord", "discordapp.com": "discord", "ntfy.sh": "text"}
-HEADER = re.compile(r"([!#$%&'*+.^_`|~0-9A-Za-z-]+):[ \t]*([\x20-\x7e]*)")
-
-
-def format_for(url: str) -> str:
-    """The format of a known service, by its host; `json` for others."""
-    parts = urlsplit(url)
-    host = parts.hostname or ""
-    form = next((form for name, form in SERVICES.items() if host == name or host.endswith(f".{name}")), "json")
-    return "slack" if form == "discord" and parts.path.endswith("/slack") else form  # its Slack-compatible endpoint
-
-
-def read_headers(lines: Iterable[str], path: str | None) -> dict[str, str]:
-    """Parse the given `Name: value` lines and those in the file."""
-    headers = {}
-    for number, line in enumerate(filter(str.strip, [*lines, *(secret_in(path).splitlines() if path else ())]), 1):
-        header = HEADER.fullmatch(line.strip())
-        if header is None:  # the line may hold a secret, so the error omits it
-            raise Refused(f"cannot read header {number}", hint="write it as `Name: value`")
-        headers[header[1]] = header[2]
-    return headers
-
-
-def read_url(argument: str | None, path: str | None) -> str:
-    """Return the validated URL from the argument, the file or WEBHOOK_URL, in that order."""
-    url = (argument or (secret_in(path) if path else os.environ.get("WEBHOOK_URL", ""))).strip()
-    if path and not url:
-        raise Refused(f"cannot post without a URL: {path} is empty")
-    if not url:
-        raise Refused(
-            "cannot post without a URL", hint="pass the URL as an argument, in WEBHOOK_URL, or with --url-file"
-        )
-    try:
-        parts = urlsplit(url)
-        parts.port  # noqa: B018 - raises ValueError when it is no number
-    except ValueError as error:
-        raise Refused(f"cannot use this URL: {error}") from None
-    if parts.scheme not in ("http", "https") or not parts.hostname:
-        raise Refused("cannot use this URL", hint="write https://HOST/PATH")
-    if parts.username or parts.password:
-        raise Refused(
-            "cannot use a URL with a password", hint="put `Authorization: …` in a file and pass it with --header-file"
-        )
-    if not url.isascii() or any(character <= " " for character in url):
-        raise Refused("cannot use this URL: it contains characters that must be percent-encoded")
-    return url
 
 
 def _escaped(text: str) -> str:
@@ -148,12 +99,12 @@ class _NoRedirect(HTTPRedirectHandler):
 
 
 class Webhook:
-    """One message to one URL."""
+    """One message to one URL. Without an alert, it is the GET request of a heartbeat."""
 
-    def __init__(self, url: str, headers: Mapping[str, str], form: str, alert: Alert) -> None:
-        self._host, body = urlsplit(url).netloc, FORMATS[form].encode(alert)
-        given = {"Content-Type": FORMATS[form].content_type, "User-Agent": "headworks"} | dict(headers)
-        self._request = Request(url, body, given, method="POST")
+    def __init__(self, url: str, headers: Mapping[str, str], form: str, alert: Alert | None) -> None:
+        self._host, body = urlsplit(url).netloc, None if alert is None else FORMATS[form].encode(alert)
+        content = {} if alert is None else {"Content-Type": FORMATS[form].content_type}
+        self._request = Request(url, body, {**content, "User-Agent": "headworks", **headers})
         self._opener = build_opener(_NoRedirect)
 
     def send(self, timeout_s: float) -> None:

@@ -7,11 +7,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from pathlib import Path
 
-from headworks.config.reading.text_files import read_text
 from headworks.durations import backoff_s
-from headworks.errors import Error, Refused
+from headworks.errors import Error
 
 FIRST_WAIT_S, LONGEST_WAIT_S = 1.0, 15.0
 ATTEMPT_S = 20.0  # without an answer
@@ -39,11 +37,3 @@ def deliver(attempt: Callable[[float], None], limit_s: float) -> None:
             if not error.again or time.monotonic() + wait_s >= deadline:
                 raise Undelivered(f"cannot deliver the alert: {error.message}", hint=error.hint) from None
             time.sleep(wait_s)
-
-
-def secret_in(path: str) -> str:
-    """The content of a file with a password, an address or headers, without the end of its last line."""
-    text = read_text(Path(path), f"file {path}")
-    if text is None:
-        raise Refused(f"cannot read {path}: no such file")
-    return text.rstrip("\r\n")

@@ -1,0 +1,43 @@
+"""Checks that read the platform's list of conditions (`model/conditions.py`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from headworks.cli.checks import CheckedPlatform, Problem
+from headworks.names import short, short_names
+
+
+def dead_letters(place: CheckedPlatform) -> Iterator[Problem]:
+    """No dead letters are pending"""
+    yield from _problems(condition for condition in place.conditions if condition["kind"] == "dead-letters")
+
+
+def certificates(place: CheckedPlatform) -> Iterator[Problem]:
+    """Certificates are valid and not about to expire"""
+    yield from _problems(condition for condition in place.conditions if condition["kind"] == "certificate")
+
+
+def conditions(place: CheckedPlatform) -> Iterator[Problem]:
+    """The platform reports no other condition"""
+    yield from _problems(condition for condition in place.conditions if not _is_covered(place, condition))
+
+
+def _is_covered(place: CheckedPlatform, condition: dict[str, Any]) -> bool:
+    """Whether a condition is expected to pass, or an earlier check has described it."""
+    if condition["pending"]:
+        return True
+    if condition["kind"] == "unit" and not condition["node"]:
+        subjects = (f"{short(condition['id'])} ", f"{short(condition['id'])}.")
+        return any(text.startswith(subjects) for text in place.reported)
+    return any(text in short_names(condition["text"]) or text in condition["text"] for text in place.reported)
+
+
+def _problems(conditions: Iterable[dict[str, Any]]) -> Iterator[Problem]:
+    for condition in conditions:
+        command = "" if condition["command"] == "hw doctor" else condition["command"]
+        yield Problem(short_names(condition["text"]), condition["fix"] or command or "see `hw status`")
+
+
+CHECKS = (dead_letters, certificates, conditions)

@@ -1,0 +1,46 @@
+"""Builds `alerts:`, and validates its URLs as far as possible without reading secrets."""
+
+from __future__ import annotations
+
+import re
+
+from headworks.config.building.declared import Declared
+from headworks.config.schema.alerts import Alerts
+from headworks.errors import Refused
+from headworks.model.specs import AlertSettings
+from headworks.notifications.destinations import WebDestination, parse_destination
+
+HEARTBEAT_S_MIN = 1.0
+DESTINATIONS_MAX = 20
+_REFERENCE = re.compile(r"\$\{[^}]*\}")
+_LITERAL_CREDENTIAL = re.compile(r"^[^/]*//[^/?#:]*:(?![^/?#]*\$\{)[^/?#]+@|#(?:.*&)?token=(?![^&]*\$\{)")
+
+
+def build_alerts(declared: Declared, settings: Alerts) -> AlertSettings:
+    """The URLs keep their `${secret:…}` and `${file:…}`."""
+    to = tuple(_url(declared, text, "to", number) for number, text in enumerate(settings.to))
+    if len(set(to)) < len(to):
+        declared.refuse(("alerts", "to"), "duplicate destination", "list each URL once")
+    if len(to) > DESTINATIONS_MAX:
+        declared.refuse(("alerts", "to"), f"too many destinations (the limit is {DESTINATIONS_MAX})")
+    if settings.heartbeat_every < HEARTBEAT_S_MIN:
+        declared.refuse(("alerts", "heartbeat_every"), "the heartbeat interval must be at least 1s")
+    heartbeat = _url(declared, settings.heartbeat, "heartbeat") if settings.heartbeat else ""
+    return settings.to_spec(AlertSettings, to=to, heartbeat=heartbeat)
+
+
+def _url(declared: Declared, written: str, *key: str | int) -> str:
+    path = ("alerts", *key)
+    url = declared.text(written, *path, secrets=True).strip()
+    if _REFERENCE.match(url):  # the secret holds the URL
+        return url
+    if _LITERAL_CREDENTIAL.search(url):
+        message = "a literal password is not allowed because the configuration is stored and displayed"
+        declared.refuse(path, message, "run `hw secret set NAME`, and write ${secret:NAME} in its place")
+        return url
+    try:
+        if not isinstance(parse_destination(_REFERENCE.sub("1", url)), WebDestination) and key == ("heartbeat",):
+            raise Refused("the heartbeat needs an HTTP URL", hint="write https://HOST/PATH")
+    except Refused as error:
+        declared.refuse(path, error.message, error.hint)
+    return url

@@ -1,0 +1,113 @@
+"""Decides which notices a destination receives. Pure.
+
+Notices are derived by comparing the open alerts with those already announced, so a crash delays a notice but cannot
+lose it. Delivery is at least once: a crash just after sending repeats a message.
+
+Every server raises the cluster-wide alerts. Before sending one, a server merges the receipts of the others and drops
+what any of them has delivered. This needs neither the cluster store nor a leader, whose loss is itself an alert.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+
+from headworks.core.alerts import raised_text, reminder_text, solved_text
+from headworks.model.alerts import Alert
+from headworks.model.notifications import Notice, Outbox, PeerOutbox, Receipt
+
+BATCH_MAX = 10  # notices in one message; chat formats show no more
+QUEUE_MAX = 3000  # per destination: more than two for each possible alert
+RECEIPTS_MAX = 2000
+SKEW_S = 60.0  # between the clocks of servers
+
+
+def enqueue(outbox: Outbox, alerts: Mapping[str, Alert], resolution: Callable[[Alert], str], now: float) -> bool:
+    """Queue a notice for each change of the open alerts, and return whether the outbox has changed."""
+    before = dict(outbox.announced)
+    for id, alert in before.items():
+        if id not in alerts and (reason := resolution(alert)):
+            del outbox.announced[id]
+            _append(outbox, Notice("AlertSolved", alert, solved_text(alert, reason, now), now))
+    for id, alert in alerts.items():
+        outbox.announced[id] = alert
+        if id not in before:
+            _append(outbox, Notice("AlertRaised", alert, raised_text(alert.problem), now))
+        elif alert.told_at != before[id].told_at and not any(notice.id == id for notice in outbox.queue):
+            _append(outbox, Notice("AlertRepeated", alert, reminder_text(alert, now), now))
+    return outbox.announced != before
+
+
+def _append(outbox: Outbox, notice: Notice) -> None:
+    """While a destination is unreachable, keep the first and the latest episode of an alert that comes and goes."""
+    episodes = [queued for queued in outbox.queue if queued.id == notice.id]
+    if notice.kind == "AlertRaised" and len(episodes) >= 4:
+        outbox.queue = [queued for queued in outbox.queue if all(queued is not last for last in episodes[-2:])]
+    outbox.queue = [*outbox.queue, notice][-QUEUE_MAX:]
+
+
+def has_shared(outbox: Outbox) -> bool:
+    """Whether a queued notice must be coordinated with the other servers."""
+    return any(notice.alert.problem.shared for notice in outbox.queue)
+
+
+def next_batch(outbox: Outbox, peers: Sequence[PeerOutbox], remind_s: float) -> list[Notice]:
+    """Drop the notices that another server has delivered, and return those to send now, at most one per alert."""
+    for peer in peers:
+        for id, receipt in peer.receipts.items():
+            outbox.receipts[id] = max(receipt, outbox.receipts.get(id, receipt))
+    _prune_receipts(outbox)
+    is_contended = any(peer.is_sending for peer in peers)
+    open_elsewhere = {id for peer in peers for id in peer.open}
+    batch, remaining, seen = list[Notice](), list[Notice](), set[str]()
+    for notice in outbox.queue:
+        is_shared = notice.alert.problem.shared and bool(peers or outbox.receipts)
+        is_first = notice.id not in seen
+        if is_first and is_shared and not is_contended and _is_delivered(notice, outbox, peers, remind_s):
+            continue
+        seen.add(notice.id)
+        remaining.append(notice)
+        # A recovery waits for the other servers, unless the alert is open here again and a notice is queued behind it.
+        is_early = notice.kind == "AlertSolved" and notice.id in open_elsewhere - outbox.announced.keys()
+        if is_first and len(batch) < BATCH_MAX and not (is_shared and (is_contended or is_early)):
+            batch.append(notice)
+    outbox.queue = remaining
+    return batch
+
+
+def _is_delivered(notice: Notice, outbox: Outbox, peers: Sequence[PeerOutbox], remind_s: float) -> bool:
+    receipt, id = outbox.receipts.get(notice.id), notice.id
+    if receipt is None:
+        return False
+    if notice.kind == "AlertSolved":
+        return not receipt.is_open or (id in outbox.announced and any(id in peer.open for peer in peers))
+    if notice.kind == "AlertRepeated":
+        is_recent = 0 <= notice.at - receipt.at + SKEW_S < remind_s / 2 + SKEW_S
+        return receipt.is_open and (is_recent or any(id in peer.acknowledged for peer in peers))
+    if receipt.is_open:  # it may be left over from a server that failed before it could report the recovery
+        is_current = any(id in peer.open or id in peer.resolving for peer in peers)
+        return is_current or abs(receipt.at - notice.at) <= notice.at - notice.alert.since_at + SKEW_S
+    return id not in outbox.announced and receipt.at >= notice.at
+
+
+def record_delivery(outbox: Outbox, batch: Sequence[Notice], now: float) -> None:
+    """Remove delivered notices from the queue."""
+    outbox.queue = [notice for notice in outbox.queue if all(notice is not sent for sent in batch)]
+    for notice in batch:
+        if notice.alert.problem.shared:
+            sequence = previous.sequence + 1 if (previous := outbox.receipts.get(notice.id)) else 1
+            outbox.receipts[notice.id] = Receipt(sequence, now, notice.kind != "AlertSolved")
+    _prune_receipts(outbox)
+
+
+def _prune_receipts(outbox: Outbox) -> None:
+    if len(outbox.receipts) > RECEIPTS_MAX:
+        newest = sorted(outbox.receipts.items(), key=lambda item: (item[1].is_open, item[1].at))
+        outbox.receipts = dict(newest[-RECEIPTS_MAX:])
+
+
+def describe(outbox: Outbox, *, is_sending: bool) -> PeerOutbox:
+    """This server's view, for the others."""
+    shared = {id: alert for id, alert in outbox.announced.items() if alert.problem.shared}
+    resolving = [notice.id for notice in outbox.queue if notice.kind == "AlertSolved" and notice.alert.problem.shared]
+    acknowledged = [id for id, alert in shared.items() if alert.taken_by]
+    return PeerOutbox(is_sending, outbox.receipts, list(shared), resolving, acknowledged)

@@ -1,0 +1,67 @@
+"""Notifications: the messages that wait for each destination of `alerts.to`, and what servers tell each other.
+
+The decisions are in `core/notifications.py`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Literal
+
+from msgspec import Struct, field
+
+from headworks.model.alerts import Alert
+from headworks.model.specs import AlertSettings
+
+NoticeKind = Literal["AlertRaised", "AlertRepeated", "AlertSolved"]
+
+
+class Notice(Struct, frozen=True):
+    """One change of one alert."""
+
+    kind: NoticeKind
+    alert: Alert
+    text: str
+    at: float
+
+    @property
+    def id(self) -> str:
+        """The ID of the alert's condition."""
+        return self.alert.problem.about
+
+
+class Receipt(Struct, frozen=True, order=True):
+    """The last notice about a cluster-wide alert that any server has delivered. The highest `sequence` wins."""
+
+    sequence: int
+    at: float
+    is_open: bool
+
+
+class Outbox(Struct):
+    """The state of one destination. `announced`: the open alerts whose notices are queued or were delivered."""
+
+    announced: dict[str, Alert] = field(default_factory=dict)
+    queue: list[Notice] = field(default_factory=list)
+    receipts: dict[str, Receipt] = field(default_factory=dict)
+
+
+class PeerOutbox(Struct, frozen=True):
+    """Response of GET /v1/notifications/{destination}: another server's view of the cluster-wide alerts."""
+
+    is_sending: bool = False
+    receipts: dict[str, Receipt] = {}
+    open: list[str] = []
+    resolving: list[str] = []  # solved, but the notice is still queued
+    acknowledged: list[str] = []
+    schema: str = "hw.notifications.outbox/1"
+
+
+def destination_id(url: str) -> str:
+    """Identifies a destination across nodes by its URL as written, without revealing it."""
+    return hashlib.blake2b(url.encode(), digest_size=6).hexdigest()
+
+
+def destination_ids(settings: AlertSettings) -> list[str]:
+    """The IDs of all configured destinations."""
+    return [destination_id(url) for url in settings.to]

@@ -1,0 +1,126 @@
+"""Parses the URLs of `alerts.to` and `alerts.heartbeat`. Errors never quote a URL, because it may hold a credential.
+
+https://[USER:PASSWORD@]HOST/PATH[#format=slack&token=TOKEN]
+smtp://[USER:PASSWORD@]HOST[:PORT]?to=ADDRESS,ADDRESS[&from=ADDRESS&starttls=false]
+smtps://…
+"""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Collection
+from typing import Literal, NamedTuple
+from urllib.parse import SplitResult, unquote, urlsplit
+
+import msgspec
+
+from headworks.errors import Refused
+from headworks.sockets import is_loopback
+
+Encryption = Literal["none", "starttls", "tls"]
+MAIL_PORTS = {"none": 25, "starttls": 587, "tls": 465}
+MAIL_ADDRESS = re.compile(r"[^\s,;<>\"]+")
+FORMAT_NAMES = ("slack", "teams", "discord", "text", "json")
+SERVICES = {"hooks.slack.com": "slack", "webhook.office.com": "teams", "logic.azure.com": "teams"}
+SERVICES |= {"powerplatform.com": "teams", "discord.com": "discord", "discordapp.com": "discord", "ntfy.sh": "text"}
+URL_CHARS_MAX = 4000
+SYNTAX = "write https://HOST/PATH or smtp://HOST?to=ADDRESS"
+
+
+class MailServer(msgspec.Struct, frozen=True):
+    """How to reach an SMTP server."""
+
+    host: str
+    port: int
+    encryption: Encryption = "none"
+    user: str = ""
+    password: str = ""
+
+
+class MailDestination(NamedTuple):
+    """The recipients on one SMTP server."""
+
+    server: MailServer
+    sender: str | None
+    recipients: tuple[str, ...]
+
+
+class WebDestination(NamedTuple):
+    """A URL without credentials and options, the headers that carry the credentials, and the payload format."""
+
+    url: str
+    headers: dict[str, str]
+    format: str
+
+
+def parse_destination(url: str) -> MailDestination | WebDestination:
+    """Raise Refused for an invalid URL."""
+    if len(url) > URL_CHARS_MAX:
+        raise Refused(f"the URL is longer than {URL_CHARS_MAX} characters")
+    if not url.isascii() or not url.isprintable() or " " in url:
+        raise Refused("the URL contains characters that must be percent-encoded")
+    try:
+        parts = urlsplit(url)
+        is_valid = bool(parts.hostname) and parts.port != 0 and bool((parts.hostname or "").encode("idna"))
+    except ValueError:
+        is_valid = False
+    if not is_valid or parts.scheme not in ("http", "https", "smtp", "smtps"):
+        raise Refused("the URL needs a supported scheme, a host and a valid port", hint=SYNTAX)
+    return _web(parts) if parts.scheme.startswith("http") else _mail(parts)
+
+
+def format_for(url: str) -> str:
+    """The format of a known service, by its host; `json` for others."""
+    parts = urlsplit(url)
+    host = parts.hostname or ""
+    form = next((form for name, form in SERVICES.items() if host == name or host.endswith(f".{name}")), "json")
+    return "slack" if form == "discord" and parts.path.endswith("/slack") else form  # its Slack-compatible endpoint
+
+
+def _web(parts: SplitResult) -> WebDestination:
+    options, headers = _options(parts.fragment, ("format", "token"), "#"), {}
+    url = parts._replace(netloc=parts.netloc.rpartition("@")[2], fragment="").geturl()
+    if "token" in options:
+        if not re.fullmatch(r"[\x21-\x7e]+", options["token"]):
+            raise Refused("the token must be printable ASCII without spaces")
+        headers["Authorization"] = f"Bearer {options['token']}"
+    elif "@" in parts.netloc:
+        login = f"{unquote(parts.username or '')}:{unquote(parts.password or '')}"
+        headers["Authorization"] = f"Basic {base64.b64encode(login.encode()).decode()}"
+    if (form := options.get("format") or format_for(url)) not in FORMAT_NAMES:
+        raise Refused("the URL has an unknown `format`", hint=f"allowed: {', '.join(FORMAT_NAMES)}")
+    return WebDestination(url, headers, form)
+
+
+def _mail(parts: SplitResult) -> MailDestination:
+    if parts.path.strip("/") or parts.fragment:
+        raise Refused("a mail URL takes no path or fragment", hint=SYNTAX)
+    options = _options(parts.query, ("to", "from", "starttls"), "?")
+    host, user, password = parts.hostname or "", unquote(parts.username or ""), unquote(parts.password or "")
+    recipients, sender = tuple(dict.fromkeys(options.get("to", "").split(","))), options.get("from")
+    if not all(MAIL_ADDRESS.fullmatch(address) and address.isprintable() for address in (*recipients, sender or "-")):
+        raise Refused(
+            "a mail URL needs plain addresses in `to` and `from`", hint="write ?to=a@example.org,b@example.org"
+        )
+    is_submission = parts.port == MAIL_PORTS["starttls"] or bool(user and not is_loopback(host))
+    if (starttls := options.get("starttls", str(is_submission).lower())) not in ("true", "false"):
+        raise Refused("`starttls` must be true or false")
+    encryption: Encryption = "tls" if parts.scheme == "smtps" else "starttls" if starttls == "true" else "none"
+    if bool(user) != bool(password):
+        raise Refused("a mail login needs a user name and a password", hint="write smtp://USER:${secret:NAME}@HOST")
+    if user and encryption == "none" and not is_loopback(host):
+        raise Refused(f"the password would be sent to {host} unencrypted", hint="remove `starttls=false`")
+    server = MailServer(host, parts.port or MAIL_PORTS[encryption], encryption, user, password)
+    return MailDestination(server, sender, recipients)
+
+
+def _options(text: str, allowed: Collection[str], mark: str) -> dict[str, str]:
+    """Unlike a form, `+` is literal: it is common in mail addresses and tokens."""
+    pairs = [item.partition("=") for item in text.split("&") if item]
+    options = {name: unquote(value) for name, _, value in pairs}
+    if len(options) < len(pairs) or not options.keys() <= set(allowed):
+        raise Refused(
+            f"the URL has an unknown or repeated option after `{mark}`", hint=f"allowed: {', '.join(allowed)}"
+        )
+    return options

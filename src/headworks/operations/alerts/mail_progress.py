@@ -1,0 +1,75 @@
+"""Remembers which recipients have accepted the mail of an alert task, so that its retries skip them.
+
+They are stored in the unit's reports (docs/contributors/formats/reports.md).
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
+
+from headworks.errors import Error
+from headworks.notifications.delivery import deliver
+from headworks.notifications.mail import Mail
+from headworks.notifications.message import Record
+from headworks.unit.calls import Endpoint, call
+
+PATIENCE_S = 5.0  # an alert is more important than a second copy of it
+
+
+class AcceptedAddresses:
+    """The addresses that have accepted the mail about some records."""
+
+    def __init__(self, records: Iterable[Record]) -> None:
+        identities = [_identity(record) for record in records]
+        self._alert = hashlib.sha256(json.dumps(identities, sort_keys=True).encode()).hexdigest() if identities else ""
+        self._place = Endpoint(patience_s=PATIENCE_S)
+
+    def read(self) -> frozenset[str]:
+        """What the last run for these records has noted."""
+        with suppress(Error, ValueError, KeyError, TypeError):
+            if self._alert and self._place.path:
+                for one in reversed(json.loads(call(self._place, "GET", "/v1/self/reports"))["reports"]):
+                    if one["kind"] == "own" and self._alert in str(one["report"]):
+                        return frozenset(json.loads(one["report"])["accepted_by"])
+        return frozenset()
+
+    def note(self, addresses: Collection[str]) -> None:
+        """Keep the addresses for the next run; none when all have the mail."""
+        if self._alert and self._place.path:
+            body = json.dumps({"alert": self._alert, "accepted_by": sorted(addresses)}).encode()
+            with suppress(Error):
+                call(self._place, "POST", "/v1/self/reports", body, id=os.urandom(12).hex())
+
+
+def _identity(record: Record) -> object:
+    """What is the same for each run of the task. The output of others is read again, and the event about a run that has
+    just ended is completed later.
+    """
+    if "offset" in record:
+        return [record.get(name) for name in ("topic", "partition", "offset")]
+    event = record.get("value")
+    if isinstance(event, dict) and isinstance(data := event.get("data"), dict) and "run" in data:
+        return [event.get("kind"), data["run"]]
+    return {key: value for key, value in record.items() if key != "output"}
+
+
+def send_mail(mail: Mail, records: Sequence[Record], timeout_s: float) -> list[str]:
+    """Deliver the mail to the recipients that no earlier run for these records has reached, and return them."""
+    acceptance = AcceptedAddresses(records)
+    reached = acceptance.read()
+    mail.leave_out(reached)
+    recipients = list(mail.pending)
+    try:
+        if recipients:
+            deliver(mail.send, timeout_s)
+    except Error:
+        if mail.accepted_by:
+            acceptance.note(mail.accepted_by)
+        raise
+    if reached:
+        acceptance.note(())  # a further run for these records is a manual one, and mails everyone
+    return recipients

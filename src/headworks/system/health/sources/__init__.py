@@ -1,0 +1,1 @@
+"""Producers of conditions, one per subject. `survey.py` runs them."""

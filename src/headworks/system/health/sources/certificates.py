@@ -1,0 +1,78 @@
+"""Conditions of the TLS certificates that the operator renews: those of services, the broker and stages."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from headworks.config.cluster_connection import connection_of
+from headworks.connectors.table import parse_address
+from headworks.durations import span
+from headworks.errors import Error
+from headworks.home import Layout
+from headworks.host.certificates import read_certificate
+from headworks.model.conditions import Condition, Kind
+from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.names import short
+
+WARNING_S = 14 * 86_400.0
+WARNING_SHARE = 0.25  # of the lifetime, if that is shorter: short-lived certificates are renewed late
+
+
+class _Use(NamedTuple):
+    id: str
+    label: str
+    file: Path
+    units: tuple[str, ...] = ()
+    host: str = ""  # the name that clients verify
+
+
+def certificate_conditions(home: Path, spec: PlatformSpec, now: float) -> Iterator[Condition]:
+    """Report certificates that clients reject, or soon will. Reads files."""
+    for use in {use.id: use for use in _uses(home, spec)}.values():
+        if (certificate := read_certificate(use.file)) is None:
+            continue  # the component that loads it reports an unreadable file
+        left_s, lifetime_s = certificate.not_after - now, certificate.not_after - certificate.not_before
+        problem = certificate.problem(use.host, now)
+        if problem or left_s < min(WARNING_S, lifetime_s * WARNING_SHARE):
+            yield Condition(
+                f"certificate:{use.id}",
+                f"the certificate of {use.label} {problem or f'expires in {span(left_s)}'}",
+                f"write a new certificate and its key to {use.file}",
+                affects=use.units,
+                kind=Kind.CERTIFICATE,
+                failed=bool(problem),
+            )
+
+
+def _uses(home: Path, spec: PlatformSpec) -> Iterator[_Use]:
+    secrets = home / Layout.SECRETS
+    with suppress(OSError):  # a server terminates TLS for the published services of all nodes
+        settings = (home / Layout.NGINX_FOLDER / "nginx.conf").read_text()
+        for file in sorted(secrets.glob("*.pem")):
+            if f"server_name {file.stem};" in settings:
+                yield _Use(file.stem, file.stem, file, host=file.stem)
+    for unit in spec.units.values():
+        if unit.proxy is not None and unit.proxy.tls and unit.here != ():
+            name = unit.proxy.name
+            yield _Use(name, name, secrets / f"{name}.pem", (unit.full_name,), name)
+        if unit.stage is not None and unit.here != ():
+            yield from _client_certificates(unit)
+    if spec.broker is not None and spec.broker.certificate:
+        yield _Use("broker", "the broker", Path(spec.broker.certificate))
+    with suppress(Error):
+        cluster = connection_of(home, spec.engines.get("streams", "embedded"))
+        if cluster is not None and cluster.certificate:
+            yield _Use("kafka", "the Kafka client", Path(cluster.certificate))
+
+
+def _client_certificates(unit: UnitSpec) -> Iterator[_Use]:
+    assert unit.stage is not None
+    for number, address in enumerate((unit.stage.source, *unit.stage.targets)):
+        with suppress(ValueError):
+            options = parse_address(address).options if "cert" in address else {}
+            if name := options.get("cert") or options.get("certificate") or options.get("sslcert"):
+                label = f"the stage {short(unit.full_name)}"
+                yield _Use(f"{unit.full_name}:{number}", label, Path(unit.directory, name), (unit.full_name,))

@@ -1,0 +1,85 @@
+"""Conditions of dead letters: one for each topic whose rejected records were neither redriven nor deleted.
+
+The node that stores the topics reports them. All servers report those of a Kafka cluster, but only for declared topics,
+since the others may belong to anyone. Edge nodes never poll a remote broker.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Container
+from contextlib import suppress
+from math import inf
+from pathlib import Path
+
+from headworks.errors import Error
+from headworks.file_timeouts import in_time
+from headworks.home import Layout
+from headworks.model.conditions import Condition, Kind
+from headworks.model.state import State
+from headworks.system.context import SystemContext
+
+RESPONSE_S = 2.0
+REMOTE_EVERY_S = 10.0
+
+
+class DeadLetterConditions:
+    """Polls the broker. While it is unavailable, the previous result stands."""
+
+    def __init__(self, context: SystemContext) -> None:
+        self._context = context
+        self._counts: dict[str, int] = {}
+        self._grew_at: dict[str, float] = {}
+        self._polled_at = -inf
+        self._is_polling = False  # a request that timed out may still be in progress
+
+    def examine(self, state: State) -> list[Condition]:
+        """Return the current conditions. Blocks."""
+        broker, identity = self._context.broker, self._context.nodes.identity
+        if broker.external and not (identity is not None and identity.edge) and self._context.topics.specs:
+            if self._context.topics.cluster == "reached" and time.monotonic() >= self._polled_at + REMOTE_EVERY_S:
+                self._poll(self._context.topics.specs)
+        elif broker.is_remote or not any(Path(self._context.home, Layout.TOPICS).glob("*.dlq-0")):
+            self._counts = {}
+        elif broker.state == "up":
+            self._poll(None)
+        return [self._condition(state, topic, count) for topic, count in self._counts.items()]
+
+    def _poll(self, only: Container[str] | None) -> None:
+        if self._is_polling:
+            return
+        self._is_polling = True
+        with suppress(Error):  # an unavailable broker is a condition of its own
+            in_time(lambda: self._count(only), RESPONSE_S)
+
+    def _count(self, only: Container[str] | None) -> None:
+        try:
+            from headworks.streams.client.connect import connect
+            from headworks.streams.client.dead_letter_backlog import pending_dead_letters
+
+            with connect(self._context.broker.place(), 0.0) as cluster:
+                counts = pending_dead_letters(cluster, only)
+            now = 0.0 if self._polled_at == -inf else time.time()  # after a start, growth cannot be detected
+            self._grew_at = {
+                topic: now if count > self._counts.get(topic, 0) else self._grew_at.get(topic, 0.0)
+                for topic, count in counts.items()
+            }
+            self._counts, self._polled_at = counts, time.monotonic()
+        finally:
+            self._is_polling = False
+
+    def _condition(self, state: State, topic: str, count: int) -> Condition:
+        units = state.spec.units.values() if state.spec is not None else ()
+        stages = [unit.full_name for unit in units if unit.stage is not None and unit.stage.source == topic]
+        records, name = f"{count:,} record{'' if count == 1 else 's'}", f"{topic}.dlq"
+        return Condition(
+            f"dead-letters:{topic}",
+            f"{records} of {topic} could not be processed; see the dead-letter topic {name}",
+            f"hw topic tail {name} (shows the errors); hw topic redrive {topic} (retries the records); "
+            f"hw topic empty {name} (discards them)",
+            f"hw topic tail {name}",
+            tuple(stages),
+            cluster_wide=self._context.broker.external,
+            kind=Kind.DEAD_LETTERS,
+            recurred_at=self._grew_at.get(topic, 0.0),
+        )

@@ -1,0 +1,66 @@
+"""Conditions of the cluster: its store, nodes that are down, and the conditions that other nodes report."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from headworks.model.conditions import Condition, Kind
+from headworks.names import split_node
+from headworks.system.nodes.membership import Nodes
+
+NODE = "node:"  # the prefix of IDs
+CLUSTER_STORE = "store:shared"
+COMMAND = "hw node ls"
+
+
+def cluster_conditions(nodes: Nodes) -> Iterator[Condition]:
+    """This node's view of the cluster. While it is cut off from the store, it cannot tell which nodes are down."""
+    if nodes.removed_from:
+        text = f"this node was removed from {nodes.removed_from}; its units keep running, and it can rejoin"
+        yield Condition("store:removed", text, command=COMMAND, kind=Kind.CLUSTER_STORE)
+    if trouble := nodes.store_trouble():
+        is_server = nodes.identity is not None and not nodes.identity.edge  # an edge node has a link of its own
+        yield Condition(CLUSTER_STORE, trouble, command=COMMAND, cluster_wide=is_server, kind=Kind.CLUSTER_STORE)
+    if nodes.trouble:
+        fix = "free the port, or change the address with `hw node address`"
+        yield Condition("listener:nodes", nodes.trouble, fix, COMMAND, kind=Kind.NODE)
+    identity, members = nodes.identity, nodes.members
+    if identity is not None and members is not None and not members.cut_off_at:
+        for name, seen in members.seen.items():
+            if name != identity.name and seen.alive is None and not seen.member.draining:
+                text = f"node {name} is down"
+                yield Condition(NODE + name, text, command=COMMAND, cluster_wide=True, kind=Kind.NODE, failed=True)
+
+
+def node_resolution(nodes: Nodes, id: str) -> str:
+    """Why the alert about a node is over; empty while this node is cut off."""
+    name, members = id.removeprefix(NODE), nodes.members
+    if members is None or name not in members.seen:
+        return f"node {name} is no longer in the cluster"
+    if members.cut_off_at:
+        return ""
+    return f"node {name} {'is up again' if members.is_up(name) else 'was drained'}"
+
+
+def reported_conditions(nodes: Nodes, destinations: frozenset[str]) -> Iterator[Condition]:
+    """The conditions of edge nodes, and of servers that do not notify all of this server's `destinations`."""
+    if nodes.apps is None or nodes.members is None:
+        return
+    for name, check_in in sorted(nodes.apps.check_ins.mirror.values.items()):
+        is_covered = nodes.members.is_edge(name) or not destinations <= set(check_in.notifies)
+        if is_covered and name != nodes.apps.name and is_reporting(nodes, name):
+            yield from (condition.reported_by(name) for condition in check_in.conditions)
+
+
+def is_reporting(nodes: Nodes, name: str) -> bool:
+    """Whether the last check-in of a node is current."""
+    members, apps = nodes.members, nodes.apps
+    if members is None or apps is None or members.cut_off_at:
+        return False
+    return members.is_up(name) and apps.check_ins.mirror.place is not None
+
+
+def is_unknown(nodes: Nodes, id: str) -> bool:
+    """Whether this is a condition of a node that currently cannot report."""
+    node = split_node(id)[1]
+    return nodes.members is not None and node in nodes.members.seen and not is_reporting(nodes, node)

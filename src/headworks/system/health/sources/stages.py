@@ -1,0 +1,91 @@
+"""Conditions of running stages: blocked targets, late backlogs and doubtful results.
+
+A stage's `max_delay` is how long its records may wait before either of the first two counts. Record timestamps may be
+historical or wrong, so a backlog is late only if it has also been observed for that long. A blocked target counts as
+soon as either measure exceeds the limit, because the observation starts again with each system process.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from math import inf
+
+from headworks.durations import span
+from headworks.model.conditions import Condition, Kind
+from headworks.model.stages import TargetState
+from headworks.model.state import Now, State
+from headworks.names import short, unit_of
+
+BLOCKED, LATE, DOUBTFUL = "stage", "stage-delay", "stage-warning"  # prefixes of IDs
+BACKLOG_S = 900.0  # the default `max_delay` of a stage that is not blocked
+StageTargets = Mapping[str, list[TargetState]]
+
+
+class StageConditions:
+    """Tracks for how long each target has been blocked or behind."""
+
+    def __init__(self) -> None:
+        self.due_at = inf  # when a tolerated delay ends (steady)
+        self._since: dict[tuple[str, str, str], float] = {}
+        self._reporting: set[str] = set()
+
+    def examine(self, state: State, targets: StageTargets, now: Now) -> list[Condition]:
+        """Return the conditions for the stages' latest reports."""
+        previous, self._since, self._reporting, self.due_at = self._since, {}, set(targets), inf
+        conditions: list[Condition] = []
+        for instance, reports in targets.items():
+            spec = state.unit(unit_of(instance))
+            limit_s = spec.stage.max_delay_s if spec is not None and spec.stage is not None else 0.0
+            lines: dict[str, list[str]] = {BLOCKED: [], LATE: []}
+            for report in reports:
+                if report.problem or report.waiting:
+                    prefix = BLOCKED if report.problem else LATE
+                    key = (prefix, instance, report.target)
+                    self._since[key] = previous.get(key, now.steady)
+                    if (left_s := _tolerated_s(report, limit_s, now.steady - self._since[key], now.wall)) > 0:
+                        self.due_at = min(self.due_at, now.steady + left_s)
+                    else:
+                        lines[prefix].append(_describe(instance, report, now.wall))
+            warnings = dict.fromkeys(report.warning for report in reports if report.warning)
+            lines[DOUBTFUL] = [f"{instance} warns: {warning}" for warning in warnings]
+            conditions += _conditions(instance, lines)
+        return conditions
+
+    def resolution(self, state: State, id: str) -> str:
+        """Why a stage's alert is over; empty until a restarted stage has reported."""
+        prefix, _, name = id.partition(":")
+        instance = state.instances.get(name)
+        if instance is None:
+            return f"{name} is no longer in the configuration"
+        if name not in self._reporting:
+            return "" if instance.up and not instance.held else f"{name} was stopped"
+        return f"{name} no longer warns" if prefix == DOUBTFUL else f"{name} is delivering records again"
+
+
+def _tolerated_s(report: TargetState, limit_s: float, observed_s: float, now: float) -> float:
+    """For how much longer a delay is normal."""
+    age_s = now - report.since - report.batch_s if report.waiting and report.since else 0.0
+    if report.problem:
+        return limit_s - max(observed_s, age_s)
+    return (limit_s or BACKLOG_S) - min(observed_s - report.batch_s, age_s)
+
+
+def _describe(instance: str, report: TargetState, now: float) -> str:
+    lag = f" (lag {report.waiting:,})" if report.waiting else ""
+    if report.problem:
+        return f"{instance} cannot deliver to {report.target}{lag}: {report.problem}"
+    return f"{instance} is {span(now - report.since)} behind on {report.target}{lag}"
+
+
+def _conditions(instance: str, lines: Mapping[str, list[str]]) -> Iterator[Condition]:
+    for prefix, details in lines.items():
+        if details:
+            yield Condition(
+                f"{prefix}:{instance}",
+                "; ".join(details),
+                fix="speed up the stage or its target, or raise its `max_delay`" if prefix == LATE else "",
+                command=f"hw why {short(instance)}",
+                affects=(unit_of(instance),),
+                kind=Kind.STAGE if prefix == BLOCKED else Kind.STAGE_WARNING,
+                details=tuple(details),
+            )

@@ -1,0 +1,176 @@
+"""The survey keeps the list of conditions current for problems that no component reports by itself.
+
+Sources that need only the system process's memory run after every relevant change. Those that read files or query the
+broker run once a minute, and before each response that shows conditions. Only the machine's thresholds depend on
+`health:`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from math import inf
+from pathlib import Path
+
+from headworks.host.damage_list import Damage
+from headworks.host.service_data import data_conditions
+from headworks.model.conditions import Condition, Kind
+from headworks.model.notifications import destination_ids
+from headworks.model.stages import TargetState
+from headworks.model.state import State
+from headworks.system.api.snapshot import Snapshot
+from headworks.system.context import SystemContext
+from headworks.system.health.monitor import HealthMonitor
+from headworks.system.health.platform import BOOT
+from headworks.system.health.sources import nodes, stages
+from headworks.system.health.sources.certificates import certificate_conditions
+from headworks.system.health.sources.dead_letters import DeadLetterConditions
+from headworks.system.health.sources.rollbacks import rollback_conditions
+from headworks.system.health.sources.units import UnitConditions
+from headworks.system.journals.damage_scan import DamageScan
+
+EVERY_S = 60.0
+FIRST_AFTER_S = 3.0  # leaves the first seconds to the start itself
+REST_S = 2.0  # between surveys that a change requests
+INLINE_MAX = 500  # instances; more are examined in a thread
+SUBJECTS_MAX = 100_000  # conditions of units, stages or nodes, whose number the configuration bounds
+
+
+class ConditionSurvey:
+    """Runs the sources in `sources/`, and writes their results to the registry."""
+
+    def __init__(self, context: SystemContext, health: HealthMonitor, damage: DamageScan) -> None:
+        self._context, self._health, self._damage = context, health, damage
+        self._registry = context.controller.conditions
+        self.units = UnitConditions(context.controller.state)
+        self._stages = stages.StageConditions()
+        self._dead_letters = DeadLetterConditions(context)
+        self._updating, self._polling = asyncio.Lock(), asyncio.Lock()
+        self._polls = 0  # begun so far
+        self._requested = asyncio.Event()
+        self.is_complete = False  # every source has run at least once
+
+    async def current(self) -> list[Condition]:
+        """Run every source, and return all conditions."""
+        return (await self.inspect())[1]
+
+    async def inspect(self) -> tuple[Snapshot, list[Condition]]:
+        """The same, with the state that the conditions of units describe."""
+        await self.poll()
+        await self._health.measure()
+        return await self.update(all_units=True), self._registry.all()
+
+    async def follow(self) -> None:
+        """Survey once a minute, and soon after `request`. Runs until it is cancelled."""
+        await self._health.restore()
+        await asyncio.sleep(FIRST_AFTER_S)
+        while True:
+            self._requested.clear()
+            await self.current()
+            if not self.is_complete:
+                self.is_complete = True
+                self._registry.notify()
+            try:
+                async with asyncio.timeout(EVERY_S):
+                    await self._requested.wait()
+                await asyncio.sleep(REST_S)
+            except TimeoutError:
+                pass
+
+    def request(self) -> None:
+        """Survey soon, because a polled source has probably changed."""
+        self._requested.set()
+
+    def on_stage_report(self, before: list[TargetState], after: list[TargetState]) -> None:
+        """React to a stage's report, unless only its counters have advanced."""
+        if [(item.problem, item.warning) for item in before] != [(item.problem, item.warning) for item in after]:
+            self._registry.notify()
+        if not any(item.dead for item in before) and any(item.dead for item in after):
+            self.request()
+
+    async def update(self, *, all_units: bool = False) -> Snapshot:
+        """Run the sources that do not block, and return the state that they examined."""
+        context, registry = self._context, self._registry
+        async with self._updating:
+            snapshot = await self._health.snapshot()
+            state = snapshot.state
+            due = self.units.take_due()
+            names = state.instances.keys() if all_units else due
+            if len(names) > INLINE_MAX:
+                of_units = await asyncio.to_thread(self.units.examine, snapshot, names)
+            else:
+                of_units = self.units.examine(snapshot, names)
+            registry.set("units", of_units, limit=SUBJECTS_MAX)
+        of_stages = self._stages.examine(state, context.unit_data.stage_targets(), snapshot.now)
+        registry.set("stage targets", of_stages, limit=SUBJECTS_MAX)
+        registry.set("own processes", _own_conditions(snapshot))
+        registry.set("nodes", nodes.cluster_conditions(context.nodes), limit=SUBJECTS_MAX)
+        destinations = frozenset(destination_ids(state.spec.alerts) if state.spec is not None else ())
+        registry.set("other nodes", nodes.reported_conditions(context.nodes, destinations), limit=SUBJECTS_MAX)
+        return snapshot
+
+    def next_update_s(self) -> float | None:
+        """After how long `update` will find a condition although nothing else changes."""
+        due_at = self._stages.due_at
+        return None if due_at == inf else max(0.0, due_at - self._context.clock.now().steady)
+
+    async def poll(self) -> None:
+        """Run the sources that block. Concurrent callers share a run that starts after their call."""
+        called_after = self._polls
+        async with self._polling:
+            if self._polls > called_after:
+                return
+            self._polls += 1
+            try:
+                polled, damages = await asyncio.gather(
+                    asyncio.to_thread(self._read, self._context.controller.state), self._damage.known()
+                )
+            except asyncio.CancelledError:
+                self._polls -= 1
+                raise
+            for component, conditions in polled.items():
+                self._registry.set(component, conditions)
+            self._registry.set("damage", _damage_conditions(damages))
+
+    def _read(self, state: State) -> dict[str, list[Condition]]:
+        context, spec = self._context, state.spec
+        home, now = Path(context.home), context.clock.now().wall
+        units = [unit for unit in spec.units.values() if unit.data or unit.provides] if spec is not None else []
+        return {
+            "topics": list(context.topics.conditions()),
+            "dead letters": self._dead_letters.examine(state),
+            "data": list(data_conditions(home, units, now)),
+            "certificates": list(certificate_conditions(home, spec, now)) if spec is not None else [],
+            "rollbacks": list(rollback_conditions(context.home, state)),
+        }
+
+    def resolution(self, state: State, id: str, text: str) -> str:
+        """Why the alert for a condition that is no longer listed is over; empty while that is uncertain."""
+        prefix = id.partition(":")[0]
+        if self._registry.is_stale(id) or nodes.is_unknown(self._context.nodes, id):
+            return ""
+        if ":" not in id and "/" in id and "@" not in id:
+            return self.units.resolution(state, id)
+        if id.startswith(nodes.NODE):
+            return nodes.node_resolution(self._context.nodes, id)
+        if prefix in (stages.BLOCKED, stages.LATE, stages.DOUBTFUL) and "@" not in id:
+            return self._stages.resolution(state, id)
+        if not self.is_complete:
+            return ""
+        if (recovery := self._health.recovery_of(id)) is not None:
+            return recovery
+        return f"resolved: {text or id}"
+
+
+def _damage_conditions(damages: list[Damage]) -> Iterator[Condition]:
+    for number, damage in enumerate(damages, 1):
+        yield Condition(f"store:damage:{number}".removesuffix(":1"), damage.text, damage.fix, kind=Kind.DAMAGE)
+
+
+def _own_conditions(snapshot: Snapshot) -> Iterator[Condition]:
+    if not snapshot.boot_up:
+        text = "the boot process is not responding, so units cannot be started or stopped"
+        yield Condition(BOOT, text, kind=Kind.HEALTH, failed=True, halts=True)
+    if trouble := snapshot.trouble:
+        text = f"the platform cannot persist its state: {trouble}"
+        yield Condition("store:writes", text, "free disk space", kind=Kind.STORE, failed=True, halts=True)

@@ -1,0 +1,227 @@
+"""Delivers alerts to the destinations of `alerts.to`, with one worker for each, so that none delays another.
+
+The outboxes are kept in memory and saved to a file when the disk allows it. Servers exclude each other by declaring
+that they are about to send, and backing off if another one has declared the same.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import msgspec
+
+from headworks import files
+from headworks.config.known_secrets import KnownSecrets
+from headworks.core import notifications
+from headworks.durations import backoff_s
+from headworks.errors import Error
+from headworks.home import Layout
+from headworks.model.alerts import Alert, Problem
+from headworks.model.conditions import Condition, Kind
+from headworks.model.notifications import Notice, Outbox, PeerOutbox, destination_id
+from headworks.model.specs import AlertSettings
+from headworks.names import split_node
+from headworks.notifications.delivery import Undelivered
+from headworks.system.context import SystemContext
+from headworks.system.loop.tasks import repeat, start_task
+from headworks.system.nodes.peers import Question, decoded
+from headworks.system.notifications.attempts import attempt
+
+FIRST_RETRY_S, LAST_RETRY_S = 1.0, 60.0
+CONTENDED_S = 2.0  # the longest random backoff while another server is sending
+SAVE_RETRY_S = 5.0
+FAILURES_TOLERATED = 2
+ID_PREFIX = "notification:"
+
+
+@dataclass
+class _Destination:
+    url: str
+    outbox: Outbox
+    wake: asyncio.Event = field(default_factory=asyncio.Event)
+    is_sending: bool = False  # a cluster-wide alert
+    failures: int = 0
+    retry_at: float = 0.0
+    error: Undelivered | None = None
+    batch: list[Notice] = field(default_factory=list)  # of the last attempt
+    reached: set[str] = field(default_factory=set)  # the mail recipients that have that batch
+
+
+class Notifier:
+    """The outboxes of this node."""
+
+    def __init__(self, context: SystemContext, secrets: KnownSecrets) -> None:
+        self._context, self._secrets, self._home = context, secrets, Path(context.home)
+        self._destinations: dict[str, _Destination] = {}
+        self._workers: dict[str, asyncio.Task[None]] = {}
+        self._saved = _load(self._home)
+        self._unsaved = asyncio.Event()
+
+    @property
+    def _settings(self) -> AlertSettings:
+        spec = self._context.controller.state.spec
+        return spec.alerts if spec is not None else AlertSettings()
+
+    def update(self, alerts: Mapping[str, Alert], resolution: Callable[[Alert], str]) -> None:
+        """Queue the notices for the open alerts. `resolution` explains why an alert is no longer among them."""
+        self._configure()
+        for id, destination in self._destinations.items():
+            own = {subject: alert for subject, alert in alerts.items() if self._is_responsible(id, alert.problem)}
+            if notifications.enqueue(destination.outbox, own, resolution, time.time()):
+                self._unsaved.set()
+                destination.wake.set()
+
+    def _configure(self) -> None:
+        urls = {destination_id(url): url for url in self._settings.to}
+        for id in self._destinations.keys() - urls.keys():
+            self._workers.pop(id).cancel()
+            del self._destinations[id]
+            self._unsaved.set()
+        for id in urls.keys() - self._destinations.keys():
+            destination = self._destinations[id] = _Destination(urls[id], self._saved.pop(id, Outbox()))
+            self._workers[id] = start_task(self._work(id, destination))
+        self._report()
+
+    def _is_responsible(self, destination: str, problem: Problem) -> bool:
+        """A node that notifies a destination itself is left to do so, and servers speak for the cluster."""
+        nodes, node = self._context.nodes, split_node(problem.about)[1]
+        if problem.about == ID_PREFIX + destination:
+            return False
+        if nodes.identity is None or nodes.apps is None or not problem.shared:
+            return True
+        check_in = nodes.apps.check_ins.mirror.values.get(node)
+        return not nodes.identity.edge and (check_in is None or destination not in check_in.notifies)
+
+    async def run(self) -> None:
+        """Save the outboxes after each change. Runs until it is cancelled."""
+        try:
+            while True:
+                await self._unsaved.wait()
+                self._unsaved.clear()
+                try:
+                    await asyncio.to_thread(self._save, self._encoded())
+                except OSError:
+                    self._unsaved.set()
+                    await asyncio.sleep(SAVE_RETRY_S)
+        finally:
+            for worker in self._workers.values():
+                worker.cancel()
+
+    def _encoded(self) -> bytes:
+        return msgspec.json.encode({id: destination.outbox for id, destination in self._destinations.items()})
+
+    def _save(self, content: bytes) -> None:
+        files.replace(self._home / Layout.NOTIFICATIONS, content, durable=True)
+
+    async def _work(self, id: str, destination: _Destination) -> None:
+        await repeat(lambda: self._deliver(id, destination), destination.wake)
+
+    async def _deliver(self, id: str, destination: _Destination) -> float | None:
+        """Send one message, and return the delay before the next one."""
+        outbox = destination.outbox
+        if not outbox.queue:
+            return None
+        if (delay_s := destination.retry_at - time.monotonic()) > 0:
+            return delay_s
+        destination.is_sending = notifications.has_shared(outbox)
+        try:
+            peers = await self._ask_servers(id) if destination.is_sending else []
+            queued, batch = len(outbox.queue), notifications.next_batch(outbox, peers, self._settings.remind_s)
+            if batch:
+                await self._send(destination, batch)
+        finally:
+            destination.is_sending = False
+        if len(outbox.queue) != queued:
+            self._unsaved.set()
+        return 0.0 if batch or not outbox.queue else random.uniform(CONTENDED_S / 10, CONTENDED_S)
+
+    async def _ask_servers(self, id: str) -> list[PeerOutbox]:
+        """Servers that are unreachable or too old to respond cannot be sending."""
+        if self._context.nodes.identity is None:
+            return []
+        peers, outboxes = self._context.nodes.peers, list[PeerOutbox]()
+        responses = await peers.ask_all(dict.fromkeys(peers.names, Question("GET", f"/v1/notifications/{id}")))
+        for name, response in responses.items():
+            with suppress(Error):
+                outboxes += [] if isinstance(response, Error) else [decoded(name, response, PeerOutbox)]
+        return outboxes
+
+    async def _send(self, destination: _Destination, batch: list[Notice]) -> None:
+        if destination.reached:  # finish the mail that some recipients already have
+            batch = destination.batch
+        destination.batch = batch
+        destination.error = error = await self._attempt(destination.url, batch, destination.reached)
+        if error is None or (destination.reached and not error.again):  # a rejected recipient blocks no other
+            notifications.record_delivery(destination.outbox, batch, time.time())
+            destination.failures, destination.reached = 0 if error is None else FAILURES_TOLERATED + 1, set()
+        else:
+            destination.failures += 1
+            delay_s = max(error.wait_s, backoff_s(destination.failures, FIRST_RETRY_S, LAST_RETRY_S))
+            destination.retry_at = time.monotonic() + delay_s
+        self._report()
+
+    async def _attempt(self, url: str, batch: Sequence[Notice], reached: set[str]) -> Undelivered | None:
+        spec = self._context.controller.state.spec
+
+        def work() -> None:
+            from headworks.system.notifications import sender
+
+            message = sender.compose(self._home, spec.name if spec else "", batch, self._secrets.redactor())
+            sender.send(self._home, url, message, reached)
+
+        return await attempt(work)
+
+    async def test(self) -> list[Undelivered | None]:
+        """Send a sample alert to every destination, and return the failures in their order."""
+        now = time.time()
+        problem = Problem("test:notifications", "this is a test of the notifications", command="hw status")
+        sample = [Notice("AlertRaised", Alert(problem, now, now, now, taken_by="test"), problem.text, now)]
+        errors = await asyncio.gather(*(self._attempt(url, sample, set()) for url in self._settings.to))
+        for url, error in zip(self._settings.to, errors, strict=False):
+            if error is None and (destination := self._destinations.get(destination_id(url))):
+                destination.failures, destination.retry_at, destination.error = 0, 0.0, None
+                destination.wake.set()
+        self._report()
+        return errors
+
+    def describe(self, id: str) -> PeerOutbox:
+        """This server's view of a destination, for the other servers."""
+        if (destination := self._destinations.get(id)) is None:
+            return PeerOutbox()
+        return notifications.describe(destination.outbox, is_sending=destination.is_sending)
+
+    def _report(self) -> None:
+        """If no destination can be reached, only the heartbeat can reveal it."""
+        failing = {
+            id: destination.error
+            for id, destination in self._destinations.items()
+            if destination.error is not None and destination.failures > FAILURES_TOLERATED
+        }
+        is_mute = all(id in failing and item.outbox.queue for id, item in self._destinations.items())
+        numbers = {destination_id(url): number for number, url in enumerate(self._settings.to, 1)}
+        conditions = [
+            Condition(
+                ID_PREFIX + id,
+                f"cannot send alerts to destination {numbers.get(id, '?')} of `alerts.to`: {error.message}",
+                error.hint or "check the URL and the receiver; Headworks retries automatically",
+                "hw alert test",
+                kind=Kind.NOTIFICATION,
+                halts=is_mute,
+            )
+            for id, error in failing.items()
+        ]
+        self._context.controller.conditions.set("notifications", conditions)
+
+
+def _load(home: Path) -> dict[str, Outbox]:
+    """Without the file, the open alerts are announced again."""
+    try:
+        return msgspec.json.decode((home / Layout.NOTIFICATIONS).read_bytes(), type=dict[str, Outbox])
+    except (OSError, msgspec.DecodeError):
+        return {}
