@@ -71,6 +71,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
     alerts = AlertWatch(context.controller, context.survey, context.notifier)
     heartbeat = Heartbeat(Path(context.home), context.controller, context.survey.current)
     context.controller.on_commit.append(heartbeat.on_commit)
+    context.broker.process.on_up.append(context.survey.request)
     context.unit_data.on_stage_report = context.survey.on_stage_report
 
     def members_changed() -> None:

@@ -1,0 +1,57 @@
+"""A cluster sends each alert once, and speaks for its edge nodes."""
+
+from __future__ import annotations
+
+import json
+
+from support.machines import machines
+from support.receivers import http_server
+from support.tunnels import with_openssh
+from support.waiting import wait_for
+
+RAISED, SOLVED = "AlertRaised", "AlertSolved"
+FLAKY = 'services: {pump: {command: [sh, -c, "test -e repaired && exec sleep 86400; exit 1"], ready: spawned}}\n'
+
+
+def test_each_alert_is_sent_once_also_after_the_loss_of_a_server() -> None:
+    with with_openssh(), http_server() as hook, machines("a", "b", "c", "box", edges=["box"]) as (a, b, c, box):
+
+        def kinds(subject: str) -> list[str]:
+            return [kind for kind, about in hook.alerts() if about == subject]
+
+        def has_alert(server, subject: str) -> bool:
+            return any(alert["about"] == subject for alert in server.hw("alert", "ls", "--json").json["alerts"])
+
+        for server in (a, b, c):
+            server.up(f"alerts: {{after: 2s, to: '{hook.url}/'}}")
+        box.write(FLAKY)
+        box.hw("up", str(box.folder), "-d").good()
+        for server in (a, b, c):
+            wait_for(lambda server=server: has_alert(server, "main/pump@box"), "the edge node's alert")
+        (listed,) = json.loads(b.hw("status", "--json").out)["conditions"]
+        assert (listed["id"], listed["node"]) == ("main/pump@box", "box")
+
+        c.hw("down").good()
+        for server in (a, b):
+            wait_for(lambda server=server: has_alert(server, "node:c"), "the alert for the lost server")
+        (box.folder / "repaired").touch()
+        box.hw("restart", "pump")
+        wait_for(lambda: SOLVED in kinds("main/pump@box"), "the edge node's recovery")
+        c.hw("up", "-d").good()  # it still has the edge node's alert
+        wait_for(lambda: SOLVED in kinds("node:c") and not has_alert(c, "main/pump@box"), "the server's return")
+
+        a.hw("down").good()  # with the cluster store
+        for server in (b, c):
+            wait_for(lambda server=server: has_alert(server, "store:shared"), "the alert for the lost store")
+        a.hw("up", "-d").good()
+        for server in (b, c):
+            wait_for(lambda server=server: not has_alert(server, "store:shared"), "the store's return")
+        for server in (a, b, c):
+            wait_for(lambda server=server: is_drained(server), "an empty outbox")
+        for subject in ("main/pump@box", "node:c", "store:shared"):
+            assert kinds(subject) == [RAISED, SOLVED], hook.alerts()
+
+
+def is_drained(server) -> bool:
+    outboxes = json.loads((server.home / "runtime/system/notifications.json").read_text()).values()
+    return not any(outbox["queue"] or outbox["announced"] for outbox in outboxes)

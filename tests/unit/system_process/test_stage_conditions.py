@@ -1,0 +1,37 @@
+"""When a stage's delay becomes a condition."""
+
+from __future__ import annotations
+
+import pytest
+
+from headworks.model.stages import TargetState
+from headworks.model.state import Now, State
+from headworks.system.health.sources.stages import StageConditions
+from support.config import loaded_from
+
+WALL, HOUR = 1e9, 3600.0
+BLOCKED, BEHIND = {"problem": "connection refused"}, {"waiting": 5}
+
+
+@pytest.mark.parametrize(
+    ("max_delay", "report", "age_s", "observed_s", "expected"),
+    [
+        ("", BLOCKED, 0, 0, ["stage:main/up"]),
+        ("12h", BLOCKED, 0, 11 * HOUR, []),
+        ("12h", BLOCKED, 0, 13 * HOUR, ["stage:main/up"]),
+        ("12h", BLOCKED | BEHIND, 13 * HOUR, 0, ["stage:main/up"]),  # the node has restarted meanwhile
+        ("", BEHIND, 1000 * HOUR, 60, []),  # historical timestamps
+        ("", BEHIND, 1, 5 * HOUR, []),  # always busy, but current
+        ("", BEHIND, HOUR, HOUR, ["stage-delay:main/up"]),
+        ("", BEHIND | {"batch_s": HOUR}, HOUR, HOUR, []),
+        ("12h", BEHIND, HOUR, HOUR, []),
+        ("12h", {"warning": "rows may be missing"}, 0, 0, ["stage-warning:main/up"]),
+    ],
+)
+def test_normal_delay(tmp_path, max_delay, report, age_s, observed_s, expected) -> None:
+    setting = f", max_delay: {max_delay}" if max_delay else ""
+    text = f"version: 1\nplatform: test\ntopics: {{a: {{}}, b: {{}}}}\nstages: {{up: {{from: a, to: b{setting}}}}}"
+    state, source = State(spec=loaded_from(tmp_path, text).spec), StageConditions()
+    targets = {"main/up": [TargetState("b", since=WALL - age_s if age_s else 0.0, **report)]}
+    source.examine(state, targets, Now(0.0, WALL - observed_s))
+    assert [condition.id for condition in source.examine(state, targets, Now(observed_s, WALL))] == expected
