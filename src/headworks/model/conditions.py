@@ -173,6 +173,7 @@ def merge_conditions(by_node: Mapping[str, Iterable[Condition]], here: str) -> l
     for node, conditions in by_node.items():
         for condition in conditions:
             if condition.node not in by_node:
-                listed = condition if node == here or condition.cluster_wide else condition.on(node)
+                is_named = node == here or condition.cluster_wide or condition.node
+                listed = condition if is_named else condition.on(node)
                 merged.setdefault(listed.id, listed)
     return list(merged.values())

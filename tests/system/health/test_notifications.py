@@ -7,7 +7,7 @@ import socket
 import time
 
 from support.cli import Site, site
-from support.disks import fill, mounted
+from support.disks import mounted, unwritable_store
 from support.ports import free_port
 from support.receivers import http_server, mail_server
 from support.waiting import wait_for
@@ -87,15 +87,9 @@ def test_a_full_disk_is_notified_and_stops_the_heartbeat() -> None:
         tick = "tasks: {tick: {command: ['true'], trigger: {every: 1s}}}\n"
         here.up(tick + f"alerts: {{after: 1s, to: '{hook.url}/', heartbeat: '{hook.url}', heartbeat_every: 1s}}")
         assert_heartbeat_continues(hook)
-
-        def is_notified() -> bool:
-            fill(here.home / f"filler-{time.monotonic()}")  # also takes the reserve once it is released
-            return (RAISED, "store:writes") in hook.alerts()
-
-        wait_for(is_notified, "the alert")
-        assert_heartbeat_stops(hook)
-        for filler in here.home.glob("filler-*"):
-            filler.unlink()
+        with unwritable_store(here.home):
+            wait_for(lambda: (RAISED, "store:writes") in hook.alerts(), "the alert")
+            assert_heartbeat_stops(hook)
         wait_for(lambda: (SOLVED, "store:writes") in hook.alerts(), "the recovery")
         assert hook.alerts().count((RAISED, "store:writes")) == 1
         assert_heartbeat_continues(hook)

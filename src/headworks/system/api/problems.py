@@ -104,8 +104,8 @@ class Problems(MergedResponse, frozen=True):
             for problem in answer.platform:
                 if problem.node in answers:  # that node's own response is more recent
                     continue
-                if node == here or problem.cluster_wide:
-                    platform.setdefault(problem.fault or problem.id or problem.text, problem)
+                if node == here or problem.cluster_wide or problem.node:
+                    platform.setdefault(problem.id or problem.fault or problem.text, problem)
                 else:
                     text, command = on_the_node(problem.text, node, here), f"hw health --node {node}"
                     id = problem.id and on_node(problem.id, node)
