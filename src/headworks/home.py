@@ -79,6 +79,7 @@ class Layout:
     STAGE_INCIDENTS = "runtime/system/stage-incidents.json"  # unacknowledged incidents of stages and other readers
     READER_LOSSES = "runtime/system/reader-losses.json"  # the missed records that were already reported as incidents
     STAGE_MEMORY = "runtime/system/stage-memory.json"  # the MQTT sessions of stages, and which have had a position
+    LOGGED_INCIDENTS = "runtime/system/logged-incidents.json"  # the last log lines that were reported as incidents
     NOTIFICATIONS = "runtime/system/notifications.json"  # the alerts that each destination has or awaits
     STAGE_HISTORY = "runtime/system/stages.json"  # the epochs by which stages recognize this home
     SYSTEM_CLOCK = "runtime/system/clock"  # the clock that all durations are measured on

@@ -167,8 +167,6 @@ def _as_first_stored(unit: UnitSpec) -> dict[str, Any]:
         del fields["upgrade"]["first"]
     if unit.stage is not None and not unit.stage.fields:
         del fields["stage"]["fields"]
-    if unit.stage is not None and not unit.stage.max_delay_s:
-        del fields["stage"]["max_delay_s"]
     stop = fields["stop"]
     if stop["to"] == "all":
         del stop["to"]

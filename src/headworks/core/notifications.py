@@ -9,7 +9,7 @@ what any of them has delivered. This needs neither the cluster store nor a leade
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 
 from headworks.core.alerts import raised_text, reminder_text, solved_text
 from headworks.model.alerts import Alert
@@ -50,8 +50,11 @@ def has_shared(outbox: Outbox) -> bool:
     return any(notice.alert.problem.shared for notice in outbox.queue)
 
 
-def next_batch(outbox: Outbox, peers: Sequence[PeerOutbox], remind_s: float) -> list[Notice]:
-    """Drop the notices that another server has delivered, and return those to send now, at most one per alert."""
+def next_batch(outbox: Outbox, peers: Sequence[PeerOutbox], remind_s: float, listed: Container[str]) -> list[Notice]:
+    """Drop the notices that another server has delivered, and return those to send now, at most one per alert.
+
+    `listed`: the IDs of the current conditions. An alert stays open for a while after its condition has ended.
+    """
     for peer in peers:
         for id, receipt in peer.receipts.items():
             outbox.receipts[id] = max(receipt, outbox.receipts.get(id, receipt))
@@ -62,7 +65,7 @@ def next_batch(outbox: Outbox, peers: Sequence[PeerOutbox], remind_s: float) -> 
     for notice in outbox.queue:
         is_shared = notice.alert.problem.shared and bool(peers or outbox.receipts)
         is_first = notice.id not in seen
-        if is_first and is_shared and not is_contended and _is_delivered(notice, outbox, peers, remind_s):
+        if is_first and is_shared and not is_contended and _is_delivered(notice, outbox, peers, remind_s, listed):
             continue
         seen.add(notice.id)
         remaining.append(notice)
@@ -74,7 +77,9 @@ def next_batch(outbox: Outbox, peers: Sequence[PeerOutbox], remind_s: float) -> 
     return batch
 
 
-def _is_delivered(notice: Notice, outbox: Outbox, peers: Sequence[PeerOutbox], remind_s: float) -> bool:
+def _is_delivered(
+    notice: Notice, outbox: Outbox, peers: Sequence[PeerOutbox], remind_s: float, listed: Container[str]
+) -> bool:
     receipt, id = outbox.receipts.get(notice.id), notice.id
     if receipt is None:
         return False
@@ -82,11 +87,12 @@ def _is_delivered(notice: Notice, outbox: Outbox, peers: Sequence[PeerOutbox], r
         return not receipt.is_open or (id in outbox.announced and any(id in peer.open for peer in peers))
     if notice.kind == "AlertRepeated":
         is_recent = 0 <= notice.at - receipt.at + SKEW_S < remind_s / 2 + SKEW_S
-        return receipt.is_open and (is_recent or any(id in peer.acknowledged for peer in peers))
+        is_acknowledged = any(id in peer.acknowledged for peer in peers)
+        return (is_recent or is_acknowledged) if receipt.is_open else id not in listed
     if receipt.is_open:  # it may be left over from a server that failed before it could report the recovery
         is_current = any(id in peer.open or id in peer.resolving for peer in peers)
         return is_current or abs(receipt.at - notice.at) <= notice.at - notice.alert.since_at + SKEW_S
-    return id not in outbox.announced and receipt.at >= notice.at
+    return id not in listed and receipt.at >= notice.at
 
 
 def record_delivery(outbox: Outbox, batch: Sequence[Notice], now: float) -> None:
@@ -94,7 +100,8 @@ def record_delivery(outbox: Outbox, batch: Sequence[Notice], now: float) -> None
     outbox.queue = [notice for notice in outbox.queue if all(notice is not sent for sent in batch)]
     for notice in batch:
         if notice.alert.problem.shared:
-            sequence = previous.sequence + 1 if (previous := outbox.receipts.get(notice.id)) else 1
+            previous = outbox.receipts.get(notice.id)
+            sequence = max(int(now * 1000), previous.sequence + 1 if previous else 0)  # a hybrid logical clock
             outbox.receipts[notice.id] = Receipt(sequence, now, notice.kind != "AlertSolved")
     _prune_receipts(outbox)
 

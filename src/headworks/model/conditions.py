@@ -86,7 +86,9 @@ class Condition(msgspec.Struct, frozen=True):
 
     def on(self, node: str) -> Condition:
         """A condition of another node, as this node lists it."""
-        return replace(self, id=on_node(self.id, node), text=on_the_node(self.text, node, ""), node=node)
+        id = on_node(self.id.replace(f"@{node}", ""), node)  # a node's response already marks the names of units
+        text = self.text if f"@{node}" in self.text else on_the_node(self.text, node, "")
+        return replace(self, id=id, text=text, node=node)
 
     def reported_by(self, node: str) -> Condition:
         """The same for a check-in. Its times are dropped, because the node's clock may be wrong."""

@@ -229,6 +229,8 @@ class UnitSpec(msgspec.Struct, frozen=True):
     container: Container | None = None  # with it, `command` starts with `containers.ENTRYPOINT`
     resources: ResourceLimits | None = None  # the cgroup part of `limits:`
     access: UnitAccess | None = None
+    max_delay_s: float = 0.0  # how long the records of a stage may wait before that is a condition; 0: the defaults
+    incident_log: str = ""  # a regular expression; a matching line of output is an incident
 
     @property
     def capabilities(self) -> frozenset[str]:

@@ -47,7 +47,6 @@ class StageSpec(msgspec.Struct, frozen=True):
     plugin: str = ""  # the name of its entry point
     options: dict[str, str] = {}  # for the plugin
     fields: tuple[tuple[str, str], ...] = ()  # names and definitions, for a Modbus source
-    max_delay_s: float = 0.0  # how long records may wait before that is a condition; 0: the defaults
 
     @property
     def target_topics(self) -> list[str]:

@@ -56,7 +56,7 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
         **asdict(context),
         damage=damage,
         health=health,
-        survey=ConditionSurvey(context, health, damage),
+        survey=ConditionSurvey(context, health, damage, secrets),
         notifier=Notifier(context, secrets),
         secrets=secrets,
         disk=disk,

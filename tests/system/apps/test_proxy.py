@@ -7,7 +7,6 @@ import os
 import signal
 import socket
 import ssl
-import subprocess
 import sys
 import threading
 from collections import Counter
@@ -20,6 +19,7 @@ from pathlib import Path
 import pytest
 
 from headworks.home import Layout
+from support.certificates import self_signed
 from support.cli import SLEEPER, Done, Site, site
 from support.conda import channel
 from support.debian_programs import unpacked
@@ -217,9 +217,8 @@ def test_a_renewed_certificate_is_loaded_and_a_corrupt_one_is_reported(here: Sit
     port, pem = free_port(), here.home / "secrets/shop.test.pem"
     pem.parent.mkdir(parents=True, mode=0o700)
 
-    def issue() -> str:
-        command = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=shop.test -keyout -"
-        pem.write_text(subprocess.run(command.split(), capture_output=True, text=True, check=True).stdout)
+    def issue(name: str = "shop.test", days: tuple[int, int] = (-1, 30)) -> str:
+        pem.write_text(self_signed(name, *days))
         return pem.read_text()
 
     def served() -> str:
@@ -235,6 +234,14 @@ def test_a_renewed_certificate_is_loaded_and_a_corrupt_one_is_reported(here: Sit
     pem.write_text("truncated")
     wait_for(lambda: "cannot use the certificate" in here.hw("status").out, "the fault")
     assert served() in first
+    for replacement, problem in (
+        ({"days": (-30, -1)}, "it expired"),
+        ({"name": "other.test"}, "issued for other.test"),
+    ):
+        issue(**replacement)
+        wait_for(lambda problem=problem: problem in " ".join(here.hw("status").out.split()), "the rejection")
+        assert served() in first
+    assert here.hw("secret", "rm", "shop.test.pem").code and pem.exists()
     second = issue()
     wait_for(lambda: served() in second and here.hw("status").code == 0, "the renewed certificate")
 

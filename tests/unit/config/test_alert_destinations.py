@@ -48,7 +48,7 @@ def test_valid_urls(url, expected) -> None:
 def test_invalid_settings_are_rejected(tmp_path, alerts: str, message: str) -> None:
     with pytest.raises(Error) as caught:
         loaded_from(tmp_path, f"version: 1\nplatform: test\nalerts: {alerts}\n")
-    assert message in str(caught.value.diagnostics)
+    assert message in caught.value.render()
 
 
 def test_a_secret_holds_a_whole_url_or_is_quoted_into_one(tmp_path) -> None:

@@ -20,6 +20,7 @@ REMIND_S = 7200.0
 class Server:
     def __init__(self, received: list[str], *, shared: bool = True) -> None:
         self.outbox, self.alerts, self._received, self._shared = Outbox(), {}, received, shared
+        self.ended: set[str] = set()  # conditions whose alerts are still open
 
     def set(self, at: float, *ids: str) -> None:
         self.alerts = {
@@ -34,7 +35,7 @@ class Server:
     def send(self, at: float, *others: Server, contended: bool = False) -> None:
         while True:
             peers = [notifications.describe(other.outbox, is_sending=contended) for other in others]
-            if not (batch := notifications.next_batch(self.outbox, peers, REMIND_S)):
+            if not (batch := notifications.next_batch(self.outbox, peers, REMIND_S, self.alerts.keys() - self.ended)):
                 return
             assert len({notice.id for notice in batch}) == len(batch) <= notifications.BATCH_MAX
             self._received += [f"{notice.kind.removeprefix('Alert')} {notice.id}" for notice in batch]
@@ -73,6 +74,19 @@ def test_the_survivor_does_not_repeat_an_alert_and_reports_its_recovery() -> Non
     b.send(500)
     a.set(900)  # back from an outage
     a.send(900, b)
+    assert received == ["Raised x", "Solved x"]
+
+
+def test_a_returning_server_does_not_announce_an_alert_that_ended_meanwhile() -> None:
+    a, b = Server(received := []), Server(received)
+    a.set(100, "x")  # it fails before it can send
+    for at, ids in ((100, ["x"]), (200, [])):
+        b.set(at, *ids)
+        b.send(at)
+    a.ended = {"x"}
+    a.send(300, b)
+    a.set(330)
+    a.send(330, b)
     assert received == ["Raised x", "Solved x"]
 
 

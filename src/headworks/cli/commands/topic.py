@@ -330,7 +330,7 @@ def limits(cli: CliContext) -> None:
 @answer_options
 @click.pass_obj
 def acknowledge(cli: CliContext, name: str) -> None:
-    """Clear the incidents about missed records.
+    """Clear the incidents about missed or dropped records.
 
     NAME is the unit or topic that `hw status` shows with the incident. Run this on the node that reports it.
     """

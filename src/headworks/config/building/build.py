@@ -22,6 +22,7 @@ from headworks.config.building.limits import build_resource_limits, build_rlimit
 from headworks.config.building.placement import build_placement
 from headworks.config.building.policies import (
     build_health,
+    build_incident_log,
     build_ready,
     build_restart,
     build_upgrade,
@@ -77,6 +78,8 @@ def build_unit(declared: Declared) -> UnitSpec:
         peer_ports=tuple(publish.peers) if publish else (),
         on_apply=any(trigger.on_apply for trigger in settings.trigger or ()),
         data=build_data(declared),
+        incident_log=build_incident_log(declared),
+        max_delay_s=(settings.max_delay or 0.0) if isinstance(settings, Stage) else 0.0,
         watch=build_watch(declared),
         proxy=build_proxy(declared),
         upgrade=build_upgrade(declared),

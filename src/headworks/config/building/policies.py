@@ -139,7 +139,9 @@ def _pattern(declared: Declared, text: str, path: tuple[str | int, ...]) -> str:
     """The regular expression for lines of output, which are bytes."""
     pattern = declared.text(text, *path)
     if not pattern:
-        hint = "match part of the expected log line, or use `ready: spawned`"
+        hint = "match part of the expected log line" + (
+            "" if path == ("incident_log",) else ", or use `ready: spawned`"
+        )
         declared.refuse(path, "an empty pattern matches every line", hint)
     try:
         re.compile(pattern.encode())
@@ -147,6 +149,12 @@ def _pattern(declared: Declared, text: str, path: tuple[str | int, ...]) -> str:
         hint = "escape special characters with `\\`"
         declared.refuse(path, f"invalid regular expression: {getattr(error, 'msg', error)}", hint)
     return pattern
+
+
+def build_incident_log(declared: Declared) -> str:
+    """The pattern of `incident_log`; empty without one."""
+    text = declared.settings.incident_log
+    return "" if text is None else _pattern(declared, text, ("incident_log",))
 
 
 def build_health(declared: Declared) -> Probe | None:

@@ -74,7 +74,6 @@ def build_stage(declared: Declared) -> StageSpec | None:
         plugin="" if settings.bypass else settings.plugin or "",
         options={name: declared.text(text, "options", name, secrets=True) for name, text in settings.options.items()},
         fields=_fields(declared, settings, source),
-        max_delay_s=settings.max_delay or 0.0,
     )
 
 

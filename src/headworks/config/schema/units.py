@@ -341,6 +341,11 @@ class Unit(Section):
         description="`fifo` connects stdin to the named pipe `runtime/units/APP/UNIT/NUMBER/stdio/stdin` in the home, "
         "so that other programs can write to it.",
     )
+    incident_log: Text | None = Field(
+        default=None,
+        description="A regular expression. A matching line of output is recorded as an incident, which raises an alert "
+        "and lasts until it is acknowledged. Use it for programs that report lost data only in their log.",
+    )
     stderr: Annotated[Literal["own", "merge"], one_of] = Field(
         default="own", description="`merge` redirects stderr to stdout."
     )

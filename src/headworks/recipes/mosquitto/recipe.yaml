@@ -28,6 +28,7 @@ service:
   health: {exec: *check, timeout: 10s, failures: 6}
   stop: {to: main, grace: 2m}
   reload: HUP
+  incident_log: Outgoing messages are being dropped for client
   data:
     dump: [sh, "${recipe_dir}/server.sh", dump]
     load_at_start: true

@@ -108,7 +108,7 @@ class Problems(MergedResponse, frozen=True):
                     platform.setdefault(problem.id or problem.fault or problem.text, problem)
                 else:
                     text, command = on_the_node(problem.text, node, here), f"hw health --node {node}"
-                    id = problem.id and on_node(problem.id, node)
+                    id = problem.id and on_node(problem.id.replace(f"@{node}", ""), node)
                     platform[text] = msgspec.structs.replace(problem, text=text, try_=command, id=id, node=node)
         return cls(
             list(platform.values()),

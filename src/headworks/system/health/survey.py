@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from math import inf
 from pathlib import Path
 
+from headworks.config.known_secrets import KnownSecrets
 from headworks.host.damage_list import Damage
 from headworks.host.service_data import data_conditions
 from headworks.model.conditions import Condition, Kind
@@ -25,6 +26,7 @@ from headworks.system.health.platform import BOOT
 from headworks.system.health.sources import nodes, stages
 from headworks.system.health.sources.certificates import certificate_conditions
 from headworks.system.health.sources.dead_letters import DeadLetterConditions
+from headworks.system.health.sources.logged_incidents import LoggedIncidents
 from headworks.system.health.sources.rollbacks import rollback_conditions
 from headworks.system.health.sources.units import UnitConditions
 from headworks.system.journals.damage_scan import DamageScan
@@ -39,12 +41,15 @@ SUBJECTS_MAX = 100_000  # conditions of units, stages or nodes, whose number the
 class ConditionSurvey:
     """Runs the sources in `sources/`, and writes their results to the registry."""
 
-    def __init__(self, context: SystemContext, health: HealthMonitor, damage: DamageScan) -> None:
+    def __init__(
+        self, context: SystemContext, health: HealthMonitor, damage: DamageScan, secrets: KnownSecrets
+    ) -> None:
         self._context, self._health, self._damage = context, health, damage
         self._registry = context.controller.conditions
         self.units = UnitConditions(context.controller.state)
         self._stages = stages.StageConditions()
         self._dead_letters = DeadLetterConditions(context)
+        self._logged = LoggedIncidents(context, secrets)
         self._updating, self._polling = asyncio.Lock(), asyncio.Lock()
         self._polls = 0  # begun so far
         self._requested = asyncio.Event()
@@ -122,8 +127,10 @@ class ConditionSurvey:
                 return
             self._polls += 1
             try:
-                polled, damages = await asyncio.gather(
-                    asyncio.to_thread(self._read, self._context.controller.state), self._damage.known()
+                polled, damages, _ = await asyncio.gather(
+                    asyncio.to_thread(self._read, self._context.controller.state),
+                    self._damage.known(),
+                    self._logged.search(),
                 )
             except asyncio.CancelledError:
                 self._polls -= 1

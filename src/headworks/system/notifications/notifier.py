@@ -35,6 +35,7 @@ from headworks.system.notifications.attempts import attempt
 
 FIRST_RETRY_S, LAST_RETRY_S = 1.0, 60.0
 CONTENDED_S = 2.0  # the longest random backoff while another server is sending
+CONNECT_S = 15.0
 SAVE_RETRY_S = 5.0
 FAILURES_TOLERATED = 2
 ID_PREFIX = "notification:"
@@ -62,6 +63,7 @@ class Notifier:
         self._workers: dict[str, asyncio.Task[None]] = {}
         self._saved = _load(self._home)
         self._unsaved = asyncio.Event()
+        self._started_at = time.monotonic()
 
     @property
     def _settings(self) -> AlertSettings:
@@ -129,10 +131,13 @@ class Notifier:
             return None
         if (delay_s := destination.retry_at - time.monotonic()) > 0:
             return delay_s
+        if notifications.has_shared(outbox) and self._is_connecting():
+            return FIRST_RETRY_S
         destination.is_sending = notifications.has_shared(outbox)
         try:
             peers = await self._ask_servers(id) if destination.is_sending else []
-            queued, batch = len(outbox.queue), notifications.next_batch(outbox, peers, self._settings.remind_s)
+            listed = {condition.id for condition in self._context.controller.conditions.all()}
+            queued, batch = len(outbox.queue), notifications.next_batch(outbox, peers, self._settings.remind_s, listed)
             if batch:
                 await self._send(destination, batch)
         finally:
@@ -140,6 +145,13 @@ class Notifier:
         if len(outbox.queue) != queued:
             self._unsaved.set()
         return 0.0 if batch or not outbox.queue else random.uniform(CONTENDED_S / 10, CONTENDED_S)
+
+    def _is_connecting(self) -> bool:
+        """Whether this process has just started, and does not know yet which servers are up."""
+        members = self._context.nodes.members
+        if time.monotonic() > self._started_at + CONNECT_S or not (self._home / Layout.NODE_IDENTITY).exists():
+            return False
+        return members is None or members.connected_s() < FIRST_RETRY_S
 
     async def _ask_servers(self, id: str) -> list[PeerOutbox]:
         """Servers that are unreachable or too old to respond cannot be sending."""

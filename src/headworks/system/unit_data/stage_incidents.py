@@ -90,8 +90,9 @@ def _fault(stage: str, incident: StageIncident) -> Condition:
         f"stage:{stage}:{zlib.crc32(incident.key.encode()):08x}",
         f"{incident.about} {name} at {when}: {incident.text}",
         fix=f"check the data, then run {acknowledge} on the {incident.about}'s node",
-        command=f"hw logs {name}" if is_stage else "hw topic lag",
+        command=f"hw logs {name}" if is_stage or incident.key == "log" else "hw topic lag",
         affects=(stage,),
         final=True,
         kind=Kind.INCIDENT,
+        recurred_at=incident.at,
     )

@@ -35,7 +35,7 @@ class StageConditions:
         conditions: list[Condition] = []
         for instance, reports in targets.items():
             spec = state.unit(unit_of(instance))
-            limit_s = spec.stage.max_delay_s if spec is not None and spec.stage is not None else 0.0
+            limit_s = spec.max_delay_s if spec is not None else 0.0
             lines: dict[str, list[str]] = {BLOCKED: [], LATE: []}
             for report in reports:
                 if report.problem or report.waiting:

@@ -1,0 +1,84 @@
+"""Records an incident when a unit logs a line that matches its `incident_log`.
+
+Some servers reveal a loss only in their log, as Mosquitto does when a queue overflows. The log is searched rather than
+followed, so that lines written while the system process was down count too. The last reported line of each instance is
+stored, or an acknowledged incident would return.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from headworks import files
+from headworks.config.known_secrets import KnownSecrets
+from headworks.control_characters import one_line, without_controls
+from headworks.errors import Error
+from headworks.home import Layout
+from headworks.host.output.lines import Line
+from headworks.host.output.reader import LogQuery, read_logs
+from headworks.model.report_limits import DETAIL_MAX
+from headworks.model.specs import UnitSpec
+from headworks.names import unit_of
+from headworks.system.context import SystemContext
+from headworks.system.unit_data.stage_incidents import StageIncident
+
+OVERLAP_S = 120.0  # lines reach the journal some time after they were stamped
+
+
+class LoggedIncidents:
+    """Searches the output that is new since the previous search."""
+
+    def __init__(self, context: SystemContext, secrets: KnownSecrets) -> None:
+        self._context, self._secrets, self._home = context, secrets, Path(context.home)
+        self._searched_at: float | None = None
+        self._reported: dict[str, str] | None = None  # by instance: the run and journal offset of the line
+
+    async def search(self) -> None:
+        """Add the new incidents. If the disk is full, the next search finds them again."""
+        spec, now = self._context.controller.state.spec, self._context.clock.now().wall
+        units = [unit for unit in spec.units.values() if unit.incident_log] if spec is not None else []
+        if not units:
+            return
+        since = None if self._searched_at is None else min(self._searched_at, now) - OVERLAP_S
+        with suppress(Error, OSError):
+            for line, text in await asyncio.to_thread(lambda: list(self._new_matches(units, since))):
+                incident = StageIncident("log", f"it logged: {text}", line.at, "unit")
+                await self._context.unit_data.incidents.add(unit_of(line.instance), incident)
+                await asyncio.to_thread(self._remember, line)
+            self._searched_at = now
+
+    def _new_matches(self, units: list[UnitSpec], since: float | None) -> Iterator[tuple[Line, str]]:
+        for unit in units:
+            query = LogQuery(since=since, tail=1, grep=re.compile(unit.incident_log.encode()))
+            for instance in unit.instance_names():
+                with suppress(Error):  # it has no log yet
+                    for line in read_logs(self._home, [instance], query):
+                        if self._load().get(instance) != _position(line):
+                            yield (
+                                line,
+                                one_line(without_controls(self._secrets.redactor().excerpt(line.data, DETAIL_MAX))),
+                            )
+
+    def _load(self) -> dict[str, str]:
+        if self._reported is None:
+            self._reported = {}
+            with suppress(OSError, msgspec.DecodeError):
+                content = (self._home / Layout.LOGGED_INCIDENTS).read_bytes()
+                self._reported = msgspec.json.decode(content, type=dict[str, str])
+        return self._reported
+
+    def _remember(self, line: Line) -> None:
+        instances = self._context.controller.state.instances
+        self._reported = {name: position for name, position in self._load().items() if name in instances}
+        self._reported[line.instance] = _position(line)
+        files.replace(self._home / Layout.LOGGED_INCIDENTS, msgspec.json.encode(self._reported), durable=True)
+
+
+def _position(line: Line) -> str:
+    return f"{line.run} {line.offset}"
