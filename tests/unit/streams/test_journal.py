@@ -14,7 +14,7 @@ from headworks.streams.log.reader import Reader
 from headworks.streams.log.record_batch import Record, pack, seal
 from headworks.streams.log.recovery.recovery_point import decode_point
 from headworks.streams.log.segment import base_offsets, path_of, size_of
-from headworks.timeline import Moment
+from headworks.timeline import Moment, Sample, advance
 
 SMALL = Keep(segment_bytes_max=20_000)
 
@@ -114,6 +114,14 @@ def test_retention_by_size_removes_the_oldest_first(tmp_path: Path) -> None:
         with pytest.raises(NotFound) as gone:
             journal.read(0)
         assert gone.value.detail["first"] == journal.first_offset
+
+
+def test_a_clock_step_expires_no_segment(tmp_path: Path) -> None:
+    filled(tmp_path)
+    stepped = advance(advance(None, Sample("boot", 0.0, 2.0)), Sample("boot", 0.0, 1e9))
+    with Journal.open(tmp_path, Keep(segment_bytes_max=20_000, ms_max=60_000)) as journal:
+        assert journal.retain(stepped) == 0
+        assert journal.retain(advance(stepped, Sample("boot", 100.0, 1e9 + 100))) > 0
 
 
 def test_retention_by_time_keeps_the_newest_segment(tmp_path: Path) -> None:
