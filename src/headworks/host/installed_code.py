@@ -23,6 +23,7 @@ from headworks import files
 BROKER = (
     "addresses.py",
     "disk_space.py",
+    "durations.py",
     "errors.py",
     "files.py",
     "home.py",

@@ -8,6 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from headworks.streams.client.connect import connect
+from headworks.streams.log.record_batch import Record
 from headworks.timeline import SETTLE_S
 from support.cli import Site
 from support.fake_clock import DAY, HOUR, YEAR
@@ -96,6 +98,29 @@ def test_a_step_expires_no_files_but_passing_time_does(box: Machine) -> None:
     assert box.run("ls", volume["path"]).good().out.split() == ["new"]
 
 
+def test_records_expire_at_their_true_age(box: Machine) -> None:
+    def produce(topic: str, at: float) -> None:
+        with connect(bootstrap) as client:
+            client.producer().append(topic, [Record(None, b"1", (), int(at * 1000))])
+
+    box.up("topics: {sound: {retention: 1d}, ahead: {retention: 1d}, unset: {retention: 1d}, brief: {retention: 1m}}")
+    bootstrap, kept = box.hw("status", "--json").json["bootstrap"], ("sound", "ahead", "unset")
+    produce("sound", box.clock.now())
+    produce("unset", 60)
+    produce("brief", box.clock.now())
+    box.clock.step(2 * YEAR)
+    produce("ahead", box.clock.now())
+    wait_for(lambda: "jumped" in box.hw("events", "--kind", "ClockSet").good().out, "the step")
+    box.clock.advance(HOUR)
+    wait_for(lambda: not values(bootstrap, "brief"), "a retention check")
+    assert all(values(bootstrap, topic) for topic in kept)
+    box.clock.step(-2 * YEAR)
+    box.clock.advance(2 * DAY)
+    wait_for(lambda: not values(bootstrap, "sound") and not values(bootstrap, "unset"), "the records to expire")
+    box.clock.advance(HOUR)  # the grace period of a segment that began in the future
+    wait_for(lambda: not values(bootstrap, "ahead"), "the record from the future to expire")
+
+
 def test_an_edge_node_with_a_wrong_clock_delivers_and_is_reported(box: Machine) -> None:
     def deliver(count: int) -> None:
         box.hw("topic", "produce", "buffer", str(count)).good()
@@ -112,9 +137,8 @@ def test_an_edge_node_with_a_wrong_clock_delivers_and_is_reported(box: Machine) 
         server.hw("deploy", str(server.root / "field")).good()
         deliver(1)
         wait_for(lambda: "the clock of box is 2 h ahead of that of main" in clock_alerts(server), "the skew")
+        box.clock.set(time.time())
+        wait_for(lambda: "clock:skew" not in clock_alerts(server), "the skew to clear")
         box.clock.set(60)
         deliver(2)
         wait_for(lambda: "behind that of main" in clock_alerts(server), "the skew of 1970")
-        box.clock.set(time.time())
-        deliver(3)
-        wait_for(lambda: "clock:skew" not in clock_alerts(server), "the skew to clear")

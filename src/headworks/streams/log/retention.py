@@ -10,6 +10,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from itertools import islice
 
+from headworks.durations import CLOCK_UNSET_BEFORE
 from headworks.streams.log.partition import Partition
 from headworks.streams.log.producer_state import CONTROL, TRANSACTIONAL
 from headworks.streams.log.segments import ANY
@@ -74,9 +75,11 @@ def apply_retention(partition: Partition, now_ms: int, now: Moment | None = None
 
 
 def segment_age_ms(partition: Partition, base: int, now: Moment) -> float:
-    """The age of a segment's newest record. A record from the future counts from the last write to the segment."""
-    segments = partition.segments
-    return now.age_s(min(segments.newest_ms(base), segments.written_ms(base)) / 1000) * 1000
+    """The age of a segment's newest record. Timestamps from the future or from an unset clock count from the last write
+    to the segment.
+    """
+    newest_s, written_s = partition.segments.newest_ms(base) / 1000, partition.segments.written_ms(base) / 1000
+    return now.age_s(newest_s if CLOCK_UNSET_BEFORE <= newest_s < written_s else written_s) * 1000
 
 
 def apply_size_limit(partition: Partition, readers: Readers = NO_READERS) -> int:
