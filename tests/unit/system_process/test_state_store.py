@@ -258,7 +258,7 @@ async def _put_away(history: History, home: Path) -> Archives:
 def test_old_segments_are_not_removed_while_they_are_put_away(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     done: list[str] = []
 
-    def retain(journal: Journal, now_ms: int) -> int:
+    def retain(journal: Journal) -> int:
         done.append(f"retained {journal.folder.name}")
         return 0
 
