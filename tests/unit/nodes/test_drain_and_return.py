@@ -10,6 +10,7 @@ import pytest
 from headworks.cli.commands.node import _until_empty
 from headworks.errors import Conflict
 from headworks.model.assignments import NodeReport
+from headworks.model.conditions import ConditionRegistry
 from headworks.system.nodes.check_ins import CheckIns
 from headworks.system.nodes.leader import PATIENCE_S, Leader
 from headworks.system.nodes.members import Alive, Member, Seen
@@ -28,7 +29,7 @@ def test_the_wait_for_a_drain_ends_with_the_drain(then: list[Any]) -> None:
 def test_a_leader_keeps_its_instances_when_its_lease_from_before_ends(connected_s: float, gone: set[str]) -> None:
     members = SimpleNamespace(seen={}, connected_s=lambda: connected_s)
     node: Any = SimpleNamespace(
-        name="first", store=None, members=members, controller=SimpleNamespace(now=None, conditions=None)
+        name="first", store=None, members=members, controller=SimpleNamespace(now=None, conditions=ConditionRegistry())
     )
     registry: Any = SimpleNamespace(mirror=SimpleNamespace(on_change=[]))
     leader = Leader(node, registry, CheckIns(node, registry, NodeReport))
