@@ -292,8 +292,8 @@ def _by_key(topic: TopicSpec) -> dict[str, Any]:
     if schema is not None:
         more |= {"violation": schema.violation, **{f"convert.{name}": sql for name, sql in schema.convert.items()}}
     fields["retention_s"] = "forever" if topic.retention_s is None else duration_text(topic.retention_s)
-    if topic.has_default_retention:
-        fields["retention_s"] = "default"
+    if topic.fixed_retention:
+        fields["retention_s"] += " (explicit)"
     fields["retention_bytes"] = None if topic.retention_bytes is None else size_text(topic.retention_bytes)
     fields["backoff_s"] = duration_text(topic.backoff_s)
     named = {_TOPIC_WORDS.get(name, name): value for name, value in fields.items()}

@@ -27,7 +27,6 @@ for batch in topics.transactions(sys.argv[1], group=sys.argv[3]):
         batch.write(sys.argv[2], message.json())
 """
 WEEKS = f"""
-alerts: {{after: 1s}}
 topics:
   orders: {{retention: forever}}
   invoices: {{retention: forever}}
@@ -44,7 +43,6 @@ tasks:
   alarm: {{command: ["true"], trigger: {{data: {{topic: short}}}}}}
 """
 SMALL_DISK = """
-alerts: {after: 1s}
 topics:
   buffer: {}
   fixed: {retention: 30d}
@@ -71,7 +69,7 @@ def start_of(bootstrap: str, topic: str) -> int:
 
 
 def reported(box: Machine) -> str:
-    return json.dumps(box.hw("status", "--json").json["faults"]) + box.hw("alert", "ls").out
+    return json.dumps(box.hw("status", "--json").json["conditions"])
 
 
 def wait_for_status(box: Machine, *texts: str) -> None:

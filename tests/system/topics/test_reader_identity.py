@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 import time
 from collections.abc import Callable
@@ -39,15 +40,15 @@ READ_ONE = "from headworks.unit import topics; next(topics.read('orders'))"
 
 
 def conditions(place: Site) -> str:
-    return json.dumps(place.hw("status", "--json").json["faults"]) + place.hw("alert", "ls").out
+    return json.dumps(place.hw("status", "--json").json["conditions"])
 
 
 def delete_group(client: EmbeddedClient, group: str) -> int:
     return int(client.ask(DeleteGroups, DeleteGroups.Request(groups=[group])).groups[0].error)
 
 
-def started(place: Site) -> str:
-    place.up(PLATFORM)
+def started(place: Site, settings: str = "") -> str:
+    place.up(settings + PLATFORM)
     address = str(place.hw("status", "--json").json["bootstrap"])
     place.hw("topic", "produce", "orders", "1", "2").good()
     wait_for(lambda: values(address, "billed") == [1, 2], "the delivery")
@@ -78,7 +79,7 @@ def test_a_position_cannot_be_deleted_and_its_loss_is_an_incident() -> None:
         for segment in place.home.glob("data/__transaction_state-*/*"):
             segment.unlink()
         place.up(PLATFORM)
-        wait_for(lambda: "has vanished" in json.dumps(place.hw("status", "--json").json["faults"]), "the incident")
+        wait_for(lambda: "has vanished" in conditions(place), "the incident")
         assert place.hw("status").code == 3
 
 
@@ -87,7 +88,6 @@ def test_a_program_reports_what_it_missed_in_an_external_cluster(tmp_path: Path)
     command = json.dumps([sys.executable, "-c", READ_ONE])
     with running(tmp_path) as broker, site() as place, EmbeddedClient(broker.address, 30.0) as client:
         platform = f"""
-alerts: {{after: 1s}}
 engines: {{streams: "kafka://{broker.address}"}}
 topics: {{orders: {{retention: 1h}}}}
 tasks: {{report: {{command: {command}}}}}
@@ -104,7 +104,7 @@ tasks: {{report: {{command: {command}}}}}
         assert "2 records were deleted from orders before the consumer group main.report" in conditions(place)
         place.hw("stage", "acknowledge", "report").good()
         place.hw("run", "report").good()
-        assert place.hw("status", "--json").json["faults"] == []
+        assert "deleted" not in conditions(place)
 
 
 def outcome(work: Callable[[], Any]) -> str:
@@ -146,6 +146,20 @@ def test_another_user_reads_and_writes_but_administers_nothing() -> None:
         assert {result["outcomes"][name] for name in allowed} == {"done"}
         assert (result["groups"], result["deletion"]) == (["theirs"], error_codes.GROUP_AUTHORIZATION_FAILED)
         wait_for(lambda: values(address, "billed") == [1, 2, 3], "each record once")
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="needs root: becoming another user")
+def test_another_user_is_kept_out_of_a_new_platform() -> None:
+    with site() as place:
+        place.hw("init", str(place.root / "new")).good()
+        (line,) = re.findall(r"^shared_topics:.*", (place.root / "new/platform.yaml").read_text(), re.MULTILINE)
+        address = started(place, line)
+
+        def visible() -> list[list[str]]:
+            with EmbeddedClient(address, 5.0) as client:
+                return [list(client.topics()), client.list_groups()]
+
+        assert as_nobody(visible) == [[], []]
 
 
 def test_an_mqtt_stage_keeps_its_queue_when_its_target_changes() -> None:

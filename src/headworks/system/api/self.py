@@ -8,11 +8,14 @@ Each answer comes when what it says is written down. The same as messages: `chan
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
+from typing import Annotated
 
 import msgspec
 from msgspec.structs import replace
 
+from headworks import names
 from headworks.connectors.table import parse_address
 from headworks.core.releases.deployed_apps import release_of
 from headworks.errors import NotFound, Unavailable
@@ -20,12 +23,13 @@ from headworks.model.specs import UnitSpec
 from headworks.model.stage_home import StageHome
 from headworks.model.stages import group_of, is_topic
 from headworks.model.state import State
-from headworks.system import stage_history
+from headworks.system import stage_history, stage_memory
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, content, unit_of
 
 READY_S_MAX = 30.0
+MEMORY_BYTES_MAX = 64 * 1024  # of one request
 NODE_START_S = 30.0  # the API is served before this node connects to its cluster
 
 
@@ -103,6 +107,50 @@ def _stage_home(context: ApiContext, unit: UnitSpec) -> StageHome:
         trouble = members.trouble if members else ""
         return replace(home, shared_problem=trouble or "checking whether a copy of this node is running")
     return home
+
+
+class StageMemory(msgspec.Struct, frozen=True):
+    """Body and response of /v1/self/stage/memory."""
+
+    entries: dict[str, str]
+
+
+@endpoint("GET", "/v1/self/stage/memory")
+async def recall(context: ApiContext, http: Http) -> StageMemory:
+    """Get the facts that the calling stage keeps in the home."""
+    name = _position_name(context, http)
+    return StageMemory((await asyncio.to_thread(stage_memory.load, Path(context.home))).get(name, {}))
+
+
+@endpoint("POST", "/v1/self/stage/memory", body=StageMemory)
+async def remember(context: ApiContext, http: Http) -> Done:
+    """Store facts of the calling stage in the home."""
+    name, body = _position_name(context, http), await body_of(http, StageMemory, MEMORY_BYTES_MAX)
+    units = spec.units.values() if (spec := context.controller.state.spec) is not None else ()
+    declared = {unit.stage.position_name(unit.app, unit.name) for unit in units if unit.stage is not None}
+    await asyncio.to_thread(stage_memory.store, Path(context.home), name, body.entries, declared)
+    return Done()
+
+
+def _position_name(context: ApiContext, http: Http) -> str:
+    unit = context.controller.state.unit(names.unit_of(unit_of(context, http).instance))
+    if unit is None or unit.stage is None:
+        raise NotFound("cannot look up the memory of a stage: this unit is not currently a stage")
+    return unit.stage.position_name(unit.app, unit.name)
+
+
+class ReaderRegistration(msgspec.Struct, frozen=True):
+    """Body of POST /v1/self/readers."""
+
+    group: Annotated[str, msgspec.Meta(min_length=1, max_length=255)]
+
+
+@endpoint("POST", "/v1/self/readers", body=ReaderRegistration)
+async def register_reader(context: ApiContext, http: Http) -> Done:
+    """Declare a consumer group as a reader of the calling unit."""
+    unit = names.unit_of(unit_of(context, http).instance)
+    await context.readers.register(unit, (await body_of(http, ReaderRegistration, 10_000)).group)
+    return Done()
 
 
 def _topic_writers(state: State) -> dict[str, str]:

@@ -5,10 +5,7 @@ Who says it: `stage/__main__.py`, over the units' channel. Who shows it: `hw sta
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator
-from pathlib import Path
-from typing import Annotated
 
 import msgspec
 
@@ -16,7 +13,6 @@ from headworks import names
 from headworks.errors import NotFound
 from headworks.model.report_limits import DETAIL_MAX
 from headworks.model.stages import TargetState
-from headworks.system import stage_memory
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, unit_of
@@ -24,7 +20,6 @@ from headworks.system.api.self import Done
 from headworks.system.health.metrics import Sample
 from headworks.system.unit_data.stage_incidents import StageIncident
 
-MEMORY_BYTES_MAX = 64 * 1024  # of one request
 METRICS = {
     "headworks_stage_up": ("gauge", "1 if the stage can deliver records to the target"),
     "headworks_stage_waiting_records": ("gauge", "Records not yet delivered to the target"),
@@ -86,50 +81,6 @@ async def acknowledge_incidents(context: ApiContext, http: Http) -> Acknowledged
     if not incidents:
         raise NotFound(f"cannot find incidents of `{name}` on this node", hint="list incidents with `hw status`")
     return AcknowledgedIncidents(incidents)
-
-
-class StageMemory(msgspec.Struct, frozen=True):
-    """Body and response of /v1/self/stage/memory."""
-
-    entries: dict[str, str]
-
-
-@endpoint("GET", "/v1/self/stage/memory")
-async def recall(context: ApiContext, http: Http) -> StageMemory:
-    """Get the facts that the calling stage keeps in the home."""
-    name = _position_name(context, http)
-    return StageMemory((await asyncio.to_thread(stage_memory.load, Path(context.home))).get(name, {}))
-
-
-@endpoint("POST", "/v1/self/stage/memory", body=StageMemory)
-async def remember(context: ApiContext, http: Http) -> Done:
-    """Store facts of the calling stage in the home."""
-    name, body = _position_name(context, http), await body_of(http, StageMemory, MEMORY_BYTES_MAX)
-    units = spec.units.values() if (spec := context.controller.state.spec) is not None else ()
-    declared = {unit.stage.position_name(unit.app, unit.name) for unit in units if unit.stage is not None}
-    await asyncio.to_thread(stage_memory.store, Path(context.home), name, body.entries, declared)
-    return Done()
-
-
-def _position_name(context: ApiContext, http: Http) -> str:
-    unit = context.controller.state.unit(names.unit_of(unit_of(context, http).instance))
-    if unit is None or unit.stage is None:
-        raise NotFound("cannot look up the memory of a stage: this unit is not currently a stage")
-    return unit.stage.position_name(unit.app, unit.name)
-
-
-class ReaderRegistration(msgspec.Struct, frozen=True):
-    """Body of POST /v1/self/readers."""
-
-    group: Annotated[str, msgspec.Meta(min_length=1, max_length=255)]
-
-
-@endpoint("POST", "/v1/self/readers", body=ReaderRegistration)
-async def register_reader(context: ApiContext, http: Http) -> Done:
-    """Declare a consumer group as a reader of the calling unit."""
-    unit = names.unit_of(unit_of(context, http).instance)
-    await context.readers.register(unit, (await body_of(http, ReaderRegistration, 10_000)).group)
-    return Done()
 
 
 def samples(context: ApiContext) -> Iterator[Sample]:
