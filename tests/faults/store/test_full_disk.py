@@ -14,7 +14,7 @@ from headworks.errors import Unavailable
 from headworks.store import Delete, Put, Store, open_store
 from headworks.store.errors import DiskFull, QuotaExceeded, Unknown
 from headworks.store.sqlite.engine import Options, Sqlite
-from support.disks import mounted
+from support.disks import filling, mounted
 from support.store import asynchronous, quick_folder
 from support.waiting import wait_for_async
 
@@ -75,6 +75,19 @@ async def test_a_full_disk_loses_nothing_and_is_survived(small_disk: Path) -> No
     again = await open_store(small_disk / "store")
     await is_intact(again, known | more, unknown | unknown_too)
     await again.close()
+
+
+@asynchronous
+async def test_headroom_lasts_while_the_disk_stays_full(small_disk: Path) -> None:
+    store = await open_store(small_disk / "store", headroom_bytes=512 << 10)
+    for number in range(2):
+        await store.put(f"/{number}", b"")
+    with filling(small_disk / "filler"):
+        for number in range(500):  # ten times the size of the disk, with history
+            await store.put("/state", b"%d" % number + VALUE)
+    entry = (await store.get("/state")).entry
+    assert entry is not None and entry.value == b"499" + VALUE
+    await store.close()
 
 
 @asynchronous

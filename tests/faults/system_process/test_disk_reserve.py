@@ -22,7 +22,9 @@ from support.waiting import wait_for
 CONFIGURATION = """
 health: off
 alerts: {after: 1s}
-topics: {kept: {}, emptied: {}, %s}
+topics: {kept: {}, copies: {}, emptied: {}, %s}
+stages:
+  copy: {from: kept, to: copies}
 services:
   sleeper: {command: [sleep, "86400"], ready: spawned}
 tasks:
@@ -39,7 +41,7 @@ def here(request: pytest.FixtureRequest) -> Iterator[Site]:
         try:
             here.up(CONFIGURATION % "buffer: {retention: 7d}, extra: {}")
             wait_for(lambda: not disk_reserve.missing(here.home), "the reserve")
-            here.hw("topic", "produce", "kept", "first").good()
+            here.hw("topic", "produce", "kept", "1").good()
             yield here
         finally:
             here.hw("down", "--force")
@@ -82,7 +84,7 @@ def test_recovery_while_another_program_keeps_the_disk_full(here: Site) -> None:
             await_schedule(here)
             here.until("sleeper", "ready")
             here.hw("down").good()
-        here.hw("up", "--wait").good()
+        here.hw("up", "-d").good()
         here.until("sleeper", "ready")
 
         assert "removed 20 records" in here.hw("topic", "empty", "emptied", "--yes").good().err
@@ -98,8 +100,8 @@ def test_recovery_while_another_program_keeps_the_disk_full(here: Site) -> None:
     (here.home / "filler").unlink()
     wait_for(lambda: not disk_reserve.missing(here.home) and not has_alert(here), "the reserve to be refilled")
     await_schedule(here)
-    here.hw("topic", "produce", "kept", "second").good()
-    assert here.hw("topic", "tail", "kept", "--raw").good().out.split() == ["first", "second"]
+    here.hw("topic", "produce", "kept", "2").good()
+    wait_for(lambda: here.hw("topic", "tail", "copies", "--raw").good().out.split() == ["1", "2"], "the stage")
     here.hw("doctor", "records").good()
     here.hw("backup", str(here.root / "backup.tar.gz")).good()
     with tarfile.open(here.root / "backup.tar.gz") as backup:

@@ -36,6 +36,7 @@ KEPT = {"own": 100, "resources": 60}  # of each kind; `spawn` and `exit` share a
 KEPT_RUNS = 100
 OWN_BYTES_MAX = 4 << 20  # all own reports of an instance together
 REPEATED_RUNS_MAX = 16  # with more living runs, usage is reported only when it has changed: each report is a new file
+WAITING_MAX = 5000  # of the platform's reports, about 3 MB; a unit waits for its own
 GATHER_S = 0.1  # reports that come close together are written together
 
 
@@ -163,8 +164,9 @@ class Reporter:
                 self.add(instance_of(run), [resources(run, *usage, now)])
 
     def add(self, instance: str, reports: list[Report]) -> None:
-        """Have these written soon."""
-        self._writer.put(*((instance, report, None) for report in reports))
+        """Have these written soon. They are dropped while the disk cannot keep up; the history has each run, too."""
+        if len(self._writer) < WAITING_MAX:
+            self._writer.put(*((instance, report, None) for report in reports))
 
     async def write(self, instance: str, report: Report) -> None:
         """Return when this is in the file."""
