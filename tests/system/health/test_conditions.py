@@ -24,6 +24,7 @@ from support.fake_clock import DAY
 from support.machines import machines
 from support.ports import free_port
 from support.power_cuts import machine
+from support.recipes import service_site
 from support.receivers import HttpServer, http_server
 from support.shipped_recipes import declare
 from support.waiting import wait_for
@@ -40,10 +41,10 @@ class Scene:
         self.here: Site
 
     def up(self, text: str = "", *, services: str = "", on: Site | None = None, to: str = "") -> Site:
-        self.here = on or self.enter(site())
+        self.here = on or self.enter(service_site())
         alerts = f"alerts: {{after: 0s, to: [{to}'{self.receiver.url}/']}}\n"
         self.here.write(f"{alerts}services: {{idle: {{{SLEEP}}}, {services}}}\n{text}")
-        self.here.hw("up", str(self.here.folder), "-d")
+        self.here.hw("up", str(self.here.folder), "-d").good()
         self.here.until("idle", "ready")
         return self.here
 
@@ -137,7 +138,7 @@ def crashed_broker(scene: Scene) -> None:
 def failed_deployment(scene: Scene) -> None:
     here = scene.up()
     deploy(here, "shop", f"services: {{web: {{{SLEEP}}}}}").good()
-    assert deploy(here, "shop", "services: {web: {command: ['false'], ready: notify}}", "2").code
+    assert deploy(here, "shop", "services: {web: {command: ['false']}}", "2").code == 6
 
 
 def blocked_stage(scene: Scene) -> None:
@@ -145,9 +146,9 @@ def blocked_stage(scene: Scene) -> None:
     scene.produce("1")
 
 
-def slow_stage(scene: Scene) -> None:
-    scene.up(TOPICS + "stages: {slow: {from: a, to: b, command: [sleep, infinity], max_delay: 1s}}")
-    scene.produce("1")
+def misspelled_field(scene: Scene) -> None:
+    scene.up(TOPICS + "stages: {pick: {from: a, to: b, sql: 'select celcius from records'}}")
+    scene.produce('{"celsius": 20}')
 
 
 def rejected_record(scene: Scene) -> None:
@@ -181,7 +182,7 @@ def expiring_certificate(scene: Scene) -> None:
 
 def overdue_backup(scene: Scene) -> None:
     box = scene.enter(machine(300, fake_clock=True))
-    scene.up(services=f"db: {{{SLEEP}, data: true}}", on=box).until("db", "ready")
+    scene.up(services="db: {command: [sh, -c, 'date > ${data_dir}/rows; exec sleep infinity'], data: true}", on=box).until("db", "ready")
     box.clock.advance(3 * DAY)
 
 
@@ -212,7 +213,7 @@ TABLE = {
     Kind.HEALTH: Row(crashed_broker, "the broker exited unexpectedly", "idle", 0),
     Kind.DEPLOYMENT: Row(failed_deployment, "was rolled back to 1", "shop/web", 0),
     Kind.STAGE: Row(blocked_stage, "store cannot deliver", "store", 0),
-    Kind.STAGE_WARNING: Row(slow_stage, "behind on b", "slow", 0),
+    Kind.STAGE_WARNING: Row(misspelled_field, "no record so far has the field", "pick", 0),
     Kind.DEAD_LETTERS: Row(rejected_record, "1 record of a could not be processed", "parse", 0),
     Kind.RETENTION: Row(expiring_records, "copy ", "copy", 0),
     Kind.DISK: Row(full_disk, "running on its reserve", "idle", 0),
@@ -265,7 +266,7 @@ def test_a_condition_appears_in_every_view(scene: Scene, kind: Kind) -> None:
 
 
 def test_a_healthy_platform_has_no_condition_in_any_view(scene: Scene) -> None:
-    here = scene.up(TOPICS + "stages: {copy: {from: a, to: b}}\nhealth: {disk: 100%}")
+    here = scene.up(TOPICS + "stages: {copy: {from: a, to: b}}\nhealth: {disk: 99%}")
     wait_for(lambda: here.hw("status", "--strict").good().out.count("all healthy"), "a healthy status")
     assert here.hw("status", "--json").json["conditions"] == []
     assert "headworks_conditions 0\n" in here.hw("metrics").good().out
