@@ -115,7 +115,7 @@ nav:
           - reference/backups.md
           - reference/disk-space.md
           - reference/health.md
-          - reference/faults.md
+          - reference/conditions.md
           - reference/events.md
           - reference/metrics.md
           - reference/secrets.md

@@ -1,4 +1,4 @@
-# Alerting rules for Prometheus. They are optional: `hw alert` reports the same problems without Prometheus.
+# Alerting rules for Prometheus. They are optional: `alerts.to` reports the same problems without Prometheus.
 groups:
   - name: headworks
     rules:

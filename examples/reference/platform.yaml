@@ -45,7 +45,8 @@ volumes:                        # named storage, used as ${volume:NAME}
 pools:                          # concurrency limits shared by tasks
   database: 2                   # tasks with `pool: database` have at most two runs at a time
 
-alerts:                         # lasting problems raise alert events, which can trigger notification tasks
+alerts:                         # lasting problems raise alerts
+  to: []                        # webhook or mail URLs, such as "${secret:chat}"
   after: 30s                    # long enough for a planned restart
   failed_after: 0s              # delay for a failed unit, which is not retried
   remind: 2h                    # repeats until the alert is resolved or acknowledged

@@ -18,14 +18,15 @@ from headworks.host.damage_list import keep_entry
 from headworks.model.conditions import Kind
 from support.certificates import self_signed
 from support.cli import Site, site
+from support.debian_programs import unpacked
 from support.disks import fill, mounted, unwritable_store
 from support.edge_nodes import deploy
 from support.fake_clock import DAY
 from support.machines import machines
 from support.ports import free_port
 from support.power_cuts import machine
-from support.recipes import service_site
 from support.receivers import HttpServer, http_server
+from support.recipes import service_site
 from support.shipped_recipes import declare
 from support.waiting import wait_for
 
@@ -99,7 +100,9 @@ def ancient_client(scene: Scene) -> None:
     scene.enter(socket.create_connection((host, int(port)))).sendall(struct.pack(">i", len(fetch_v0)) + fetch_v0)
 
 
-def missing_certificate(scene: Scene) -> None:
+def corrupt_certificate(scene: Scene) -> None:
+    patch = scene.enter(pytest.MonkeyPatch.context())
+    patch.setenv("PATH", f"{unpacked('nginx')}/usr/sbin:{os.environ['PATH']}")
     here = scene.enter(site())
     (pem := here.home / "secrets/shop.test.pem").parent.mkdir(parents=True, mode=0o700)
     pem.write_text(self_signed("shop.test", -1, 90))
@@ -182,7 +185,9 @@ def expiring_certificate(scene: Scene) -> None:
 
 def overdue_backup(scene: Scene) -> None:
     box = scene.enter(machine(300, fake_clock=True))
-    scene.up(services="db: {command: [sh, -c, 'date > ${data_dir}/rows; exec sleep infinity'], data: true}", on=box).until("db", "ready")
+    scene.up(
+        services="db: {command: [sh, -c, 'date > ${data_dir}/rows; exec sleep infinity'], data: true}", on=box
+    ).until("db", "ready")
     box.clock.advance(3 * DAY)
 
 
@@ -206,7 +211,7 @@ TABLE = {
     Kind.CLUSTER_STORE: Row(lost_cluster_store, "has been unavailable", "idle", 3),
     Kind.TOPICS: Row(occupied_broker_port, "in use", "idle", 3),
     Kind.TOPICS_WARNING: Row(ancient_client, "the broker disconnected", "idle", 0),
-    Kind.FAULT: Row(missing_certificate, "cannot use the certificate", "web", 3),
+    Kind.FAULT: Row(corrupt_certificate, "cannot use the certificate", "web", 3),
     Kind.INCIDENT: Row(overflowing_mosquitto, "being dropped for client reader", "server", 3),
     Kind.DAMAGE: Row(damaged_entry, "settings", "idle", 0),
     Kind.MACHINE: Row(disk_above_threshold, "100 % full", "idle", 0),

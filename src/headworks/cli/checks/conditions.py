@@ -8,6 +8,27 @@ from typing import Any
 from headworks.cli.checks import CheckedPlatform, Problem
 from headworks.names import short, short_names
 
+OF_BROKER = ("topics:broker", "topics:listener")
+
+
+def broker(place: CheckedPlatform) -> Iterator[Problem]:
+    """The embedded broker starts"""
+    yield from _problems(item for item in _of_topics(place) if item["id"] == "topics:broker" and item["halts"])
+
+
+def broker_limits(place: CheckedPlatform) -> Iterator[Problem]:
+    """The embedded broker has enough resources"""
+    yield from _problems(item for item in _of_topics(place) if item["id"] in OF_BROKER and not item["halts"])
+
+
+def topics(place: CheckedPlatform) -> Iterator[Problem]:
+    """Topics match their declarations"""
+    yield from _problems(item for item in _of_topics(place) if item["id"] not in OF_BROKER)
+
+
+def _of_topics(place: CheckedPlatform) -> list[dict[str, Any]]:
+    return [condition for condition in place.conditions if condition["kind"] == "topics"]
+
 
 def dead_letters(place: CheckedPlatform) -> Iterator[Problem]:
     """No dead letters are pending"""
@@ -40,4 +61,4 @@ def _problems(conditions: Iterable[dict[str, Any]]) -> Iterator[Problem]:
         yield Problem(short_names(condition["text"]), condition["fix"] or command or "see `hw status`")
 
 
-CHECKS = (dead_letters, certificates, conditions)
+CHECKS = (broker, broker_limits, topics, dead_letters, certificates, conditions)

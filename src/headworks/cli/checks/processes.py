@@ -17,10 +17,6 @@ from headworks.home import Layout
 from headworks.host.platform_service import outside, service_of
 from headworks.host.processes import all_pids, environment
 
-AWAY_FIX = (
-    "start the Kafka cluster, or correct its address, credentials or certificates in `engines: {streams: …}`; "
-    "producers block until then"
-)
 SETTLED_S = 10.0  # the time allowed for a start of the system process
 
 
@@ -109,45 +105,6 @@ def system_answers(place: CheckedPlatform) -> Iterator[Problem]:
             )
 
 
-def broker(place: CheckedPlatform) -> Iterator[Problem]:
-    """The embedded broker starts"""
-    if trouble := place.topics.get("trouble"):
-        other = (
-            "stop the program that uses the port, or choose another port: `engines: "
-            "{streams: 'embedded://127.0.0.1:9092'}`"
-        )
-        look = "hw node ls" if place.topics.get("node") else f"tail {place.home}/{Layout.BROKER_LOG}"
-        yield Problem(trouble, other if "in use" in trouble else look)
-
-
-def broker_limits(place: CheckedPlatform) -> Iterator[Problem]:
-    """The embedded broker has enough resources"""
-    from headworks.streams.broker.problem_reports import listener_problems, shortages
-
-    if place.topics.get("broker") != "up":
-        return
-    for told in listener_problems(place.home):
-        yield Problem(
-            f"broker password authentication: {told}",
-            "fix the reported problem, or correct `broker:` in platform.yaml",
-        )
-    for told in shortages(place.home):
-        yield Problem(
-            f"the broker is low on resources: {told}",
-            "raise the open file limit (`ulimit -n`, or LimitNOFILE under systemd), then hw down; hw up",
-        )
-
-
-def topics(place: CheckedPlatform) -> Iterator[Problem]:
-    """Topics match their declarations"""
-    if away := place.topics.get("away"):
-        yield Problem(away, AWAY_FIX)
-        return
-    for name, fault in sorted(place.topics.get("faults", {}).items()):
-        fix = f"correct the declaration; `hw topic describe {name}` shows the actual settings"
-        yield Problem(f"topic {name} does not match its declaration: {fault}", fix)
-
-
 def nodes(place: CheckedPlatform) -> Iterator[Problem]:
     """All nodes are reachable"""
     if warning := place.nodes.get("warning"):
@@ -188,6 +145,5 @@ def left_behind(home: Path) -> dict[int, str]:
 
 
 CHECKS = (
-    boot, boot_left, boot_version, under_service, system, older_code, system_answers, broker, broker_limits,
-    topics, nodes, store_version, strangers,
+    boot, boot_left, boot_version, under_service, system, older_code, system_answers, nodes, store_version, strangers,
 )  # fmt: skip

@@ -1,1 +1,1 @@
-"""Formats alert notifications and delivers them by email or webhook. Start with `message.py`."""
+"""The input and the options of `hw alert mail` and `hw alert webhook`. `headworks.notifications` sends the message."""

@@ -1,6 +1,6 @@
 """Builds an alert from the records that the trigger passed to the current task in `HEADWORKS_RECORDS`.
 
-`system/runs/run_input.py` writes the records, and `message.py` formats them.
+`system/runs/run_input.py` writes the records, and `notifications/message.py` formats them.
 """
 
 from __future__ import annotations

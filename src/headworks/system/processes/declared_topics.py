@@ -47,6 +47,15 @@ LOOK_S, ASK_S = 2.0, 5.0  # how often we look whether declared topics are still 
 LATE_NS = 100_000_000  # a folder that was changed so recently may change again without another time
 ROUNDS_MAX = 3
 CHECK_RECORDS = "run `hw doctor records` for a full check and repair advice"
+AWAY_FIX = (
+    "start the Kafka cluster, or correct its address, credentials or certificates in `engines: {streams: …}`; "
+    "producers block until then"
+)
+PORT_FIX = (
+    "stop the program that uses the port, or choose another port: `engines: {streams: 'embedded://127.0.0.1:9092'}`"
+)
+SHORTAGE_FIX = "raise the open file limit (`ulimit -n`, or LimitNOFILE under systemd), then hw down; hw up"
+LISTENER_FIX = "fix the reported problem, or correct `broker:` in platform.yaml"
 REMOVED = "the topic was deleted and is being recreated"
 
 
@@ -300,10 +309,11 @@ class DeclaredTopics:
     def _failures(self) -> Iterator[Condition]:
         failure = partial(Condition, command="hw topic ls", kind=Kind.TOPICS)
         if self.away:
-            yield failure("topics:cluster", self.away, cluster_wide=True, failed=True, halts=True)
+            yield failure("topics:cluster", self.away, AWAY_FIX, cluster_wide=True, failed=True, halts=True)
             return
         if trouble := self._broker.trouble():
-            yield failure("topics:broker", trouble, failed=True, halts=True)
+            logs = "hw node ls" if self._broker.is_elsewhere else f"tail {self._home}/{Layout.BROKER_LOG}"
+            yield failure("topics:broker", trouble, PORT_FIX if "in use" in trouble else logs, failed=True, halts=True)
             return
         damage = {} if self._broker.is_remote else damages(self._home)
         for name, fault in self.faults_now().items():
@@ -314,10 +324,10 @@ class DeclaredTopics:
             yield failure(f"topics:{partition}", f"{partition} is corrupt: {cause}", CHECK_RECORDS)
         if self._broker.state == "up" and (lines := shortages(self._home)):
             details = tuple(f"the broker is low on resources: {line}" for line in lines)
-            yield failure("topics:broker", "; ".join(details), details=details)
+            yield failure("topics:broker", "; ".join(details), SHORTAGE_FIX, details=details)
         if self._broker.state == "up" and (lines := listener_problems(self._home)):
             details = tuple(f"broker password authentication: {line}" for line in lines)
-            yield failure("topics:listener", "; ".join(details), details=details)
+            yield failure("topics:listener", "; ".join(details), LISTENER_FIX, details=details)
 
     def warning(self) -> str:
         """What may go wrong with the topics of a cluster; empty when there is nothing to tell."""
