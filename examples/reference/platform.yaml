@@ -47,6 +47,8 @@ pools:                          # concurrency limits shared by tasks
 
 alerts:                         # lasting problems raise alerts
   to: []                        # webhook or mail URLs, such as "${secret:chat}"
+  heartbeat:                    # a URL that is requested while the platform can work
+  heartbeat_every: 1m
   after: 30s                    # long enough for a planned restart
   failed_after: 0s              # delay for a failed unit, which is not retried
   remind: 2h                    # repeats until the alert is resolved or acknowledged
@@ -164,6 +166,7 @@ stages:                         # services that move records; they also accept a
     to: [warm, "kafka://central:9092/plant-7.warm", "sqlite:plant.db?table=warm"]   # each has its own position
     start: oldest               # where a new stage begins: oldest, newest
     bypass: false               # true: records pass unchanged
+    max_delay: 1h               # records may wait this long before that raises an alert
     formerly: hot               # original name of a renamed stage, so that it keeps its position
   hourly:
     from: warm
@@ -222,6 +225,7 @@ services:                       # long-running units
     stdin: "null"               # fifo: a named pipe that other programs can write to
     tty: false                  # true: run in a pseudo-terminal
     uses_topics: true           # false: no broker address, and no restart when engines.streams changes
+    incident_log: rows lost     # a matching line of output raises an alert
     stderr: merge               # own: keep stderr separate from stdout
     success_exit: [143]         # exit statuses other than 0 that count as success
     labels: {team: plant}       # custom labels for selecting units
