@@ -8,11 +8,12 @@ broker run once a minute, and before each response that shows conditions. Only t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from math import inf
 from pathlib import Path
 
 from headworks.config.known_secrets import KnownSecrets
+from headworks.errors import Error
 from headworks.host.damage_list import Damage
 from headworks.host.service_data import data_conditions
 from headworks.model.conditions import Condition, Kind
@@ -143,13 +144,14 @@ class ConditionSurvey:
         context, spec = self._context, state.spec
         home, now = Path(context.home), context.clock.now().wall
         units = [unit for unit in spec.units.values() if unit.data or unit.provides] if spec is not None else []
-        return {
-            "topics": list(context.topics.conditions()),
-            "dead letters": self._dead_letters.examine(state),
-            "data": list(data_conditions(home, units, now)),
-            "certificates": list(certificate_conditions(home, spec, now)) if spec is not None else [],
-            "rollbacks": list(rollback_conditions(context.home, state)),
+        sources: dict[str, Callable[[], Iterable[Condition]]] = {
+            "topics": context.topics.conditions,
+            "dead-letters": lambda: self._dead_letters.examine(state),
+            "backups": lambda: data_conditions(home, units, now),
+            "certificates": lambda: certificate_conditions(home, spec, now) if spec is not None else (),
+            "rollbacks": lambda: rollback_conditions(context.home, state),
         }
+        return {name: _polled(name, source) for name, source in sources.items()}
 
     def resolution(self, state: State, id: str, text: str) -> str:
         """Why the alert for a condition that is no longer listed is over; empty while that is uncertain."""
@@ -167,6 +169,14 @@ class ConditionSurvey:
         if (recovery := self._health.recovery_of(id)) is not None:
             return recovery
         return f"resolved: {text or id}"
+
+
+def _polled(name: str, source: Callable[[], Iterable[Condition]]) -> list[Condition]:
+    """A source that fails must neither stop the system process nor look healthy."""
+    try:
+        return list(source())
+    except (Error, OSError) as error:
+        return [Condition(f"check:{name}", f"cannot check the {name.replace('-', ' ')}: {error}")]
 
 
 def _damage_conditions(damages: list[Damage]) -> Iterator[Condition]:

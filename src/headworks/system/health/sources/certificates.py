@@ -11,12 +11,14 @@ from headworks.config.cluster_connection import connection_of
 from headworks.connectors.table import parse_address
 from headworks.durations import span
 from headworks.errors import Error
+from headworks.file_timeouts import each_in_time
 from headworks.home import Layout
-from headworks.host.certificates import read_certificate
+from headworks.host.certificates import Certificate, read_certificate
 from headworks.model.conditions import Condition, Kind
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.names import short
 
+READ_S = 2.0  # a file may be on a hung network mount
 WARNING_S = 14 * 86_400.0
 WARNING_SHARE = 0.25  # of the lifetime, if that is shorter: short-lived certificates are renewed late
 
@@ -31,8 +33,9 @@ class _Use(NamedTuple):
 
 def certificate_conditions(home: Path, spec: PlatformSpec, now: float) -> Iterator[Condition]:
     """Report certificates that clients reject, or soon will. Reads files."""
-    for use in {use.id: use for use in _uses(home, spec)}.values():
-        if (certificate := read_certificate(use.file)) is None:
+    uses = list({use.id: use for use in _uses(home, spec)}.values())
+    for use, certificate in zip(uses, each_in_time(read_certificate, [use.file for use in uses], READ_S), strict=True):
+        if not isinstance(certificate, Certificate):
             continue  # the component that loads it reports an unreadable file
         left_s, lifetime_s = certificate.not_after - now, certificate.not_after - certificate.not_before
         problem = certificate.problem(use.host, now)
