@@ -157,13 +157,21 @@ def describe_topic(cluster: KafkaClient, about: Answer, name: str) -> Answer:
             for start, end in [ranges.get(place, (None, None))]
         ],
         "replicas": copies_of(cluster.topics([name])[name]),
-        "settings": cluster.topic_configs(name),
+        "settings": _settings(cluster, name, about["topics"].get(name)),
         "groups": [
             {"group": group, "lag": count, "members": cluster.count_members(group)} for group, count in readers.items()
         ],
         "declared": about["topics"].get(name),
         "fault": _faults(about, name, damaged, _troubles(cluster)),
     }
+
+
+def _settings(cluster: KafkaClient, name: str, declared: Answer | None) -> dict[str, str]:
+    """A declared topic always shows its time limit, even if the broker leaves it unset as the default."""
+    settings = dict(cluster.topic_configs(name))
+    if declared and declared.get("retention_s") is not None and cluster.home is not None:
+        settings.setdefault("retention.ms", str(round(declared["retention_s"] * 1000)))
+    return settings
 
 
 def topic_view(answer: Answer, display: Display) -> list[str]:
