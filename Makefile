@@ -1,7 +1,7 @@
 # For developers: see CONTRIBUTING.md.
 python := .venv/bin/python
 
-.PHONY: help environment check test fix bench sim nightly docs jmx clean
+.PHONY: help environment check test fix bench sim endurance nightly docs jmx clean
 
 help:  ## list the targets
 	@grep -E '^[a-z]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/'
@@ -24,6 +24,9 @@ bench: environment  ## regenerate the tables in docs/benchmarks.md (about 30 min
 
 sim: environment  ## run the simulation with ten times as many seeds
 	@SIMULATION_SEEDS=20000 $(python) scripts/stages.py --patience 10 simulation
+
+endurance: environment  ## run the endurance test with SEEDS seeds (default: 10), beginning at SEED (default: 1)
+	@TEST_SEED=$(or $(SEED),1) ENDURANCE_SEEDS=$(or $(SEEDS),10) ./test --patience $(or $(SEEDS),10) endurance -- -rP -k endures
 
 nightly: environment  ## run every test at full size with new seeds (hours; 90 minutes with SMALL=1)
 	@failed=; \

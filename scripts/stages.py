@@ -59,6 +59,7 @@ STAGES = (
     Stage("clients", 20, 215, processes=6, whole_files=True),
     Stage("docs", 10, 34, processes=4),
     Stage("system", 45, 679, processes=4, whole_files=True),
+    Stage("endurance", 15, 21, processes=2),
 )
 JOURNEYS = Stage("journeys", 8, processes=4, whole_files=True)  # a subset of the other stages
 VM = Stage("vm", 90)  # needs an emulated machine, so it runs only when named
@@ -72,6 +73,7 @@ NIGHTLY = {
     "LOG_KILLS": "2000",
     "COMPACTED_KILLS": "300",
     "POWER_CUTS": "40",
+    "ENDURANCE_SEEDS": "10",
     "BROKER_KILLS": "2000",
     "CHANNEL_KILLS": "1000",
     "ETCD_KILLS": "300",

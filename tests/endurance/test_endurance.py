@@ -1,0 +1,21 @@
+"""A platform runs unattended through weeks of faults; see `support/endurance/` and CONTRIBUTING.md."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from support.endurance.driver import run_seed
+from support.sizes import seeds, size
+
+DAYS_MIN = 37  # ten seeds cover a year
+ONLY = [name.strip() for name in os.environ.get("ENDURANCE_ONLY", "").split(",") if name.strip()]
+
+
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("seed", seeds(size("ENDURANCE_SEEDS", 1)))
+def test_a_platform_endures(seed: int, tmp_path: Path) -> None:
+    days = run_seed(seed, tmp_path, ONLY)
+    assert ONLY or days >= DAYS_MIN

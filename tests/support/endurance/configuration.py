@@ -1,0 +1,127 @@
+"""The platform of the endurance test and its two apps.
+
+    webhook ─ hooks ─┬─ orders ─┬─ ledger ─┬─ table orders
+    proxy ─ shop/web ┘          │          └─ notices (2 days) ─ notify ─ HTTP target
+                                ├─ counts (window) ─ table windows
+                                ├─ shop/mailer ─ file
+                                └─ billing (monthly) ─ invoices
+    MQTT ─ field/sensors ─ buffer ─ field/uplink ─ readings ─ archive ─ table readings
+
+The app `field` runs on the edge node. Every scheduled run appends its scheduled time to a file outside the disks.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from support.ports import free_port
+
+PROGRAMS = Path(__file__).with_name("programs")
+SERVER, EDGE = "hub", "box"
+ALERT_AFTER_S, TICK_S = 3, 5
+LOG_RUN = 'echo "$HEADWORKS_APP/$HEADWORKS_UNIT $HEADWORKS_NOMINAL_AT" >> {}'
+MANUAL = "manual"  # the argument with which the operator runs a task, so that the run is not logged
+
+Yaml = dict[str, Any]
+
+
+@dataclass
+class Settings:
+    """The addresses of the test's servers, and the values that operations change."""
+
+    outside: Path  # a directory that neither power cuts nor full disks affect
+    receiver_url: str
+    mqtt_url: str
+    webhook_port: int = field(default_factory=free_port)
+    shop_port: int = field(default_factory=free_port)
+    database_port: int = field(default_factory=free_port)
+    edits: int = 0
+    renames: int = 0
+
+    @property
+    def run_log(self) -> Path:
+        return self.outside / "runs"
+
+    @property
+    def mail_log(self) -> Path:
+        return self.outside / "mails"
+
+
+def edge_platform() -> Yaml:
+    """The load of the test's host is no condition of the machines."""
+    return {"version": 1, "platform": "endurance", "health": {"patience": "3650d"}}
+
+
+def platform(settings: Settings) -> Yaml:
+    receiver = settings.receiver_url
+    edited = f"select id, {settings.edits} as edit from records"
+    ledger: Yaml = {"from": "orders", "sql": edited, "to": ["service:db?table=orders", "notices"]}
+    ledger_name = f"ledger-{settings.renames}" if settings.renames else "ledger"
+    return edge_platform() | {
+        "alerts": {
+            "after": f"{ALERT_AFTER_S}s",
+            "to": [f"{receiver}/alerts"],
+            "heartbeat": f"{receiver}/heartbeat",
+            "heartbeat_every": "2s",
+        },
+        "topics": {
+            "orders": {},
+            "readings": {},
+            "notices": {"retention": "2d"},
+            "invoices": {"retention": "forever"},
+        },
+        "services": {"db": {"use": "postgresql", "vars": {"port": settings.database_port, "shared_buffers": "16MB"}}},
+        "stages": {
+            "hooks": {
+                "from": "webhook:/orders",
+                "listen": {"http": f"tcp://127.0.0.1:{settings.webhook_port}"},
+                "to": "orders",
+            },
+            ledger_name: ledger | ({"formerly": "ledger"} if settings.renames else {}),
+            "notify": {"from": "notices", "to": f"{receiver}/notices#batch=100"},
+            "counts": {
+                "from": "orders",
+                "window": "2s",
+                "sql": f"select group_concat(id, ' ') as ids, {settings.edits} as edit from records",
+                "to": "service:db?table=windows",
+            },
+            "archive": {"from": "readings", "to": "service:db?table=readings"},
+        },
+        "tasks": {
+            "tick": _task(settings, {"every": f"{TICK_S}s"}),
+            "daily": _task(settings, {"cron": "0 0 * * *", "missed": "all"}),
+            "billing": _task(settings, {"cron": "0 0 1 * *"}, "exec python billing.py"),
+        },
+    }
+
+
+def shop(settings: Settings, release: str) -> Yaml:
+    web = {"command": ["python", "web.py"], "proxy": settings.shop_port, "upgrade": {"healthy_for": "1s"}}
+    mailer = {"command": ["python", "mailer.py", str(settings.mail_log)], "upgrade": {"healthy_for": "1s"}}
+    return {"version": 1, "app": "shop", "env": {"SHOP_RELEASE": release}, "services": {"web": web, "mailer": mailer}}
+
+
+def field_app(settings: Settings, release: str) -> Yaml:
+    """`copy` tells the duplicates that MQTT may cause from those that the exactly-once stages after it must not."""
+    on_edge = {"node": EDGE, "env": {"FIELD_RELEASE": release}, "upgrade": {"healthy_for": "1s"}}
+    stamp = "select id, cast(time as text) as copy from records"
+    return {
+        "version": 1,
+        "app": "field",
+        "topics": {"buffer": {}},
+        "stages": {
+            "sensors": {"from": f"{settings.mqtt_url}/sensors", "sql": stamp, "to": "buffer", **on_edge},
+            "uplink": {"from": "buffer", "to": "shared:readings", **on_edge},
+        },
+        "tasks": {
+            "tick": _task(settings, {"every": f"{TICK_S}s"}) | {"node": EDGE},
+            "daily": _task(settings, {"cron": "0 0 * * *"}) | {"node": EDGE},
+        },
+    }
+
+
+def _task(settings: Settings, trigger: Yaml, work: str = "true") -> Yaml:
+    script = f'[ "$1" = {MANUAL} ] || {LOG_RUN.format(settings.run_log)}; {work}'
+    return {"command": ["sh", "-c", script], "trigger": trigger}

@@ -1,0 +1,226 @@
+"""The operations of the endurance test. Every seed applies each row of the two tables at least once.
+
+A fault lasts until the driver repairs it, and must raise an alert. An action is over when it returns; it may happen
+during faults.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import dataclass
+from http import HTTPStatus
+from random import Random
+
+from support import disks
+from support.endurance.configuration import EDGE, SERVER, TICK_S
+from support.endurance.world import World
+from support.fake_clock import DAY, HOUR, MINUTE, YEAR
+from support.waiting import wait_for
+
+NODES = (SERVER, EDGE)
+EDGE_TIMEOUT_S = 6 * MINUTE  # servers report a silent edge node after five minutes
+CLOCK_DOUBT_S = 6 * MINUTE  # a step remains a condition for five minutes
+WEEKS_DAYS = (19, 24)  # two operations let weeks pass, so a seed covers at least 38 days
+UNITS = {
+    SERVER: ("db", "hooks", "notify", "counts", "archive", "shop/web", "shop/mailer"),
+    EDGE: ("field/sensors", "field/uplink"),
+}
+
+
+@dataclass(frozen=True)
+class Fault:
+    """`apply` is a context manager whose exit repairs the fault. It yields a pattern that an alert must match.
+
+    Overlapping faults start in the order of the table, because the later ones can hide the earlier ones.
+    """
+
+    apply: Callable[[World, Random, str], AbstractContextManager[str]]
+    nodes: tuple[str, ...] = (SERVER,)  # the seed chooses one
+    group: str = ""  # faults of one group never overlap
+
+
+@dataclass(frozen=True)
+class Action:
+    apply: Callable[[World, Random, str], None]
+    nodes: tuple[str, ...] = (SERVER,)
+    not_during: tuple[str, ...] = ()  # the faults during which it may fail
+
+
+@contextmanager
+def target_outage(world: World, random: Random, node: str) -> Iterator[str]:
+    world.receiver.notice_status = HTTPStatus.SERVICE_UNAVAILABLE
+    yield "^stage:main/notify .*503"
+    world.receiver.notice_status = HTTPStatus.OK
+
+
+@contextmanager
+def target_rejects(world: World, random: Random, node: str) -> Iterator[str]:
+    world.receiver.notice_status = HTTPStatus.UNPROCESSABLE_ENTITY
+    yield "^dead-letters:notices "
+    world.receiver.notice_status = HTTPStatus.OK
+
+
+@contextmanager
+def database_outage(world: World, random: Random, node: str) -> Iterator[str]:
+    def administer(query: str) -> None:
+        wait_for(lambda: world.sql(query, "postgres"), "the database")
+
+    administer("alter database app_main allow_connections false")
+    administer("select count(pg_terminate_backend(pid)) from pg_stat_activity where datname = 'app_main'")
+    yield "^stage:main/(ledger|counts|archive).* cannot deliver to postgresql.*app_main: "
+    administer("alter database app_main allow_connections true")
+
+
+def _correct_clock(world: World, node: str) -> None:
+    world.set_clock(node, None)
+    time.sleep(TICK_S + 1)  # for retention and the schedules to act on the step
+    world.advance(CLOCK_DOUBT_S)
+
+
+@contextmanager
+def clock_forward(world: World, random: Random, node: str) -> Iterator[str]:
+    world.set_clock(node, world.now() + random.choice((2 * HOUR, 10 * DAY, 2 * YEAR)))
+    yield "^clock:"
+    _correct_clock(world, node)
+
+
+@contextmanager
+def clock_back(world: World, random: Random, node: str) -> Iterator[str]:
+    world.set_clock(node, world.now() - random.choice((2 * HOUR, 10 * DAY, 2 * YEAR)))
+    yield "^clock:"
+    _correct_clock(world, node)
+
+
+@contextmanager
+def stale_boot(world: World, random: Random, node: str) -> Iterator[str]:
+    """A machine without a battery for its clock starts in 1970, or at the time of its shutdown."""
+    stale_at = random.choice((MINUTE, world.now()))
+    world.machines[node].cut(journal=random.random() < 0.5)
+    world.advance(90 * MINUTE if stale_at == MINUTE else 8 * DAY)
+    world.set_clock(node, stale_at)
+    world.boot(node)
+    yield "^clock:"
+    _correct_clock(world, node)
+
+
+@contextmanager
+def full_disk(world: World, random: Random, node: str) -> Iterator[str]:
+    """Another program takes all the free space."""
+    box = world.machines[node]
+    bulk, rest = box.disk / "bulk", box.disk / "rest"
+    with bulk.open("wb") as file, suppress(OSError):
+        space = os.statvfs(box.disk)
+        os.posix_fallocate(file.fileno(), 0, space.f_bfree * space.f_frsize)
+    disks.fill(rest)
+    box.sync()
+    world.disk_fills += 1
+    yield "^(disk|storage)[^@ ]*" + (" " if node == SERVER else f"@{node} ")
+    bulk.unlink()
+    rest.unlink()
+    box.sync()
+
+
+@contextmanager
+def uplink_outage(world: World, random: Random, node: str) -> Iterator[str]:
+    world.uplink.cut(silently=random.random() < 0.5)
+    time.sleep(2)  # for the last bytes in transit
+    world.advance(EDGE_TIMEOUT_S)
+    yield f"^node:{EDGE} "
+    world.uplink.mend()
+
+
+FAULTS = {
+    "target outage": Fault(target_outage, group="target"),
+    "target rejects": Fault(target_rejects, group="target"),
+    "database outage": Fault(database_outage),
+    "stale boot": Fault(stale_boot, NODES, group="clock"),
+    "clock forward": Fault(clock_forward, NODES, group="clock"),
+    "clock back": Fault(clock_back, NODES, group="clock"),
+    "full disk": Fault(full_disk, NODES),
+    "uplink outage": Fault(uplink_outage, (EDGE,)),
+}
+
+
+def edit(world: World, random: Random, node: str) -> None:
+    world.settings.edits += 1
+    world.write_platform()
+    world.hw(node, "apply").good()
+
+
+def rename(world: World, random: Random, node: str) -> None:
+    world.settings.renames += 1
+    world.write_platform()
+    world.hw(node, "apply").good()
+
+
+def deploy_shop(world: World, random: Random, node: str) -> None:
+    world.deploy("shop")
+
+
+def deploy_field(world: World, random: Random, node: str) -> None:
+    world.deploy("field")
+
+
+def roll_back(world: World, random: Random, node: str) -> None:
+    if len(world.shop_releases) == 1:
+        world.deploy("shop")
+    world.hw(node, "rollback", "shop").good()
+    world.shop_releases.pop()
+
+
+def restart(world: World, random: Random, node: str) -> None:
+    """Restart a unit, and then the platform."""
+    world.hw(node, "restart", random.choice(UNITS[node])).good()
+    world.hw(node, "down").good()
+    world.hw(node, "up", "-d").good()
+
+
+def kill(world: World, random: Random, node: str) -> None:
+    """Kill two units and one process of the platform."""
+    box = world.machines[node]
+    pids = {f"{unit['app']}/{unit['name']}".removeprefix("main/"): unit["pid"] for unit in world.units(node)}
+    for name in random.sample(UNITS[node], 2):
+        if pids[name] is not None:
+            world.trace(f"  {node}: kill -9 {name}")
+            box.run("kill", "-9", str(pids[name]))
+    process = random.choice(("system", "broker"))
+    world.trace(f"  {node}: kill -9 {process}")
+    wait_for(lambda: box.run("kill", "-9", str(box.pid(process))).good(), f"the {process} process")
+
+
+def power_cut(world: World, random: Random, node: str) -> None:
+    world.machines[node].cut(journal=random.random() < 0.5)
+    world.boot(node)
+
+
+def weeks_running(world: World, random: Random, node: str) -> None:
+    days = random.uniform(*WEEKS_DAYS)
+    for part in (0.1, 0.5, 0.4):
+        world.advance(days * part * DAY)
+        time.sleep(3)  # the platform works in between
+
+
+def weeks_off(world: World, random: Random, node: str) -> None:
+    if random.random() < 0.5:
+        world.hw(node, "down").good()
+    world.machines[node].cut()
+    world.advance(random.uniform(*WEEKS_DAYS) * DAY)
+    time.sleep(3)  # the other node works alone
+    world.boot(node)
+
+
+ACTIONS = {
+    "edit": Action(edit, not_during=("full disk",)),
+    "rename": Action(rename, not_during=("full disk",)),
+    "deploy": Action(deploy_shop, not_during=("full disk",)),
+    "deploy to the edge": Action(deploy_field, not_during=("full disk",)),
+    "roll back": Action(roll_back, not_during=("full disk",)),
+    "restart": Action(restart, NODES, not_during=("full disk",)),
+    "kill": Action(kill, NODES),
+    "power cut": Action(power_cut, NODES),
+    "weeks running": Action(weeks_running),
+    "weeks off": Action(weeks_off, NODES),
+}
