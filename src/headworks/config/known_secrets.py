@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from threading import Lock
+from urllib.parse import urlsplit
 
 from headworks.config import secret_rules
 from headworks.config.cluster_connection import connection_of
@@ -59,6 +60,12 @@ class KnownSecrets:
         """Add the configured secrets to the history, for runs that an older version started without recording them."""
         with suppress(OSError):  # on a full disk, current values are still redacted
             self._history.record("", _configured(str(self._home), list(self._units())))
+
+    def record_urls(self, urls: Iterable[str]) -> None:
+        """Redact literal webhook URLs from now on: the path of such a URL is usually its only credential."""
+        literal = (url.partition("#")[0] for url in urls if url.startswith("http"))
+        with suppress(OSError):
+            self._history.record("alerts", (url for url in literal if "${" not in url and urlsplit(url).path[1:]))
 
 
 def load_redactor(home: Path, units: Iterable[UnitSpec] = (), *, all_variables: bool = False) -> Redactor:

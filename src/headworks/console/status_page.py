@@ -74,7 +74,9 @@ class StatusPage:
         ]
         units, wrong = sum(platform["counts"].values()), found["unmet"] if found["count"] else 0
         name = f"{platform['platform'] or 'Headworks'} on {platform['host']}"
-        if not wrong and not own:
+        is_deploying = found["unmet"] and not wrong  # which supersedes the failure of an earlier deployment
+        superseded = sum(problem.get("kind") == "deployment" for problem in found["platform"]) if is_deploying else 0
+        if not wrong and len(own) == superseded:
             if found["unmet"]:
                 return self._page("Deployment in progress", [], name)
             return self._page(f"All {units} units are healthy" if units else "No units yet", [], name)

@@ -1,7 +1,7 @@
 """Parses the URLs of `alerts.to` and `alerts.heartbeat`. Errors never quote a URL, because it may hold a credential.
 
-https://[USER:PASSWORD@]HOST/PATH[#format=slack&token=TOKEN]
-smtp://[USER:PASSWORD@]HOST[:PORT]?to=ADDRESS,ADDRESS[&from=ADDRESS&starttls=false]
+https://[USER:PASSWORD@]HOST/PATH[#format=slack&token=TOKEN&ca=FILE]
+smtp://[USER:PASSWORD@]HOST[:PORT]?to=ADDRESS,ADDRESS[&from=ADDRESS&starttls=false&ca=FILE]
 smtps://…
 """
 
@@ -36,6 +36,7 @@ class MailServer(msgspec.Struct, frozen=True):
     encryption: Encryption = "none"
     user: str = ""
     password: str = ""
+    ca: str = ""
 
 
 class MailDestination(NamedTuple):
@@ -52,6 +53,7 @@ class WebDestination(NamedTuple):
     url: str
     headers: dict[str, str]
     format: str
+    ca: str = ""
 
 
 def parse_destination(url: str) -> MailDestination | WebDestination:
@@ -79,7 +81,7 @@ def format_for(url: str) -> str:
 
 
 def _web(parts: SplitResult) -> WebDestination:
-    options, headers = _options(parts.fragment, ("format", "token"), "#"), {}
+    options, headers = _options(parts.fragment, ("format", "token", "ca"), "#"), {}
     url = parts._replace(netloc=parts.netloc.rpartition("@")[2], fragment="").geturl()
     if "token" in options:
         if not re.fullmatch(r"[\x21-\x7e]+", options["token"]):
@@ -90,13 +92,13 @@ def _web(parts: SplitResult) -> WebDestination:
         headers["Authorization"] = f"Basic {base64.b64encode(login.encode()).decode()}"
     if (form := options.get("format") or format_for(url)) not in FORMAT_NAMES:
         raise Refused("the URL has an unknown `format`", hint=f"allowed: {', '.join(FORMAT_NAMES)}")
-    return WebDestination(url, headers, form)
+    return WebDestination(url, headers, form, options.get("ca", ""))
 
 
 def _mail(parts: SplitResult) -> MailDestination:
     if parts.path.strip("/") or parts.fragment:
         raise Refused("a mail URL takes no path or fragment", hint=SYNTAX)
-    options = _options(parts.query, ("to", "from", "starttls"), "?")
+    options = _options(parts.query, ("to", "from", "starttls", "ca"), "?")
     host, user, password = parts.hostname or "", unquote(parts.username or ""), unquote(parts.password or "")
     recipients, sender = tuple(dict.fromkeys(options.get("to", "").split(","))), options.get("from")
     if not all(MAIL_ADDRESS.fullmatch(address) and address.isprintable() for address in (*recipients, sender or "-")):
@@ -111,7 +113,7 @@ def _mail(parts: SplitResult) -> MailDestination:
         raise Refused("a mail login needs a user name and a password", hint="write smtp://USER:${secret:NAME}@HOST")
     if user and encryption == "none" and not is_loopback(host):
         raise Refused(f"the password would be sent to {host} unencrypted", hint="remove `starttls=false`")
-    server = MailServer(host, parts.port or MAIL_PORTS[encryption], encryption, user, password)
+    server = MailServer(host, parts.port or MAIL_PORTS[encryption], encryption, user, password, options.get("ca", ""))
     return MailDestination(server, sender, recipients)
 
 
@@ -123,4 +125,6 @@ def _options(text: str, allowed: Collection[str], mark: str) -> dict[str, str]:
         raise Refused(
             f"the URL has an unknown or repeated option after `{mark}`", hint=f"allowed: {', '.join(allowed)}"
         )
+    if not options.get("ca", "/").startswith("/") or "\0" in options.get("ca", ""):
+        raise Refused("`ca` must be an absolute path", hint="write ca=/etc/plant/ca.pem")
     return options

@@ -19,6 +19,7 @@ from headworks.errors import Refused
 from headworks.notifications.delivery import Undelivered
 from headworks.notifications.destinations import MAIL_ADDRESS, MailServer
 from headworks.notifications.message import Alert, text_of
+from headworks.notifications.trust import client_context, untrusted
 
 AUTH_CONTINUE, AUTH_SUCCEEDED = 334, 235
 
@@ -61,10 +62,7 @@ class Mail:
                     _log_in(connection, server.user, server.password)
                 refused = connection.send_message(self._message, self._sender, self.pending)
         except ssl.SSLCertVerificationError as error:
-            hint = "check that the host name matches the certificate; for a private CA, set SSL_CERT_FILE"
-            raise Undelivered(
-                f"cannot verify the certificate of {server.host}: {error.verify_message}", hint=hint
-            ) from None
+            raise untrusted(server.host, error) from None
         except smtplib.SMTPRecipientsRefused as error:
             self._refuse(error.recipients)
         except smtplib.SMTPNotSupportedError as error:
@@ -91,13 +89,13 @@ class Mail:
     def _connected(self, timeout_s: float) -> Iterator[smtplib.SMTP]:
         server = self._server
         connection = (
-            smtplib.SMTP_SSL(server.host, server.port, timeout=timeout_s, context=ssl.create_default_context())
+            smtplib.SMTP_SSL(server.host, server.port, timeout=timeout_s, context=client_context(server.ca))
             if server.encryption == "tls"
             else smtplib.SMTP(server.host, server.port, timeout=timeout_s)
         )
         with closing(connection):
             if server.encryption == "starttls":
-                connection.starttls(context=ssl.create_default_context())
+                connection.starttls(context=client_context(server.ca))
             try:
                 yield connection
             finally:

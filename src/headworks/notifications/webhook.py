@@ -12,12 +12,13 @@ from http.client import HTTPException
 from typing import Any, NamedTuple
 from urllib.error import HTTPError, URLError
 from urllib.parse import urlsplit
-from urllib.request import HTTPRedirectHandler, Request, build_opener
+from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request, build_opener
 
 import msgspec
 
 from headworks.notifications.delivery import Undelivered
 from headworks.notifications.message import Alert, details, short_forms, text_of
+from headworks.notifications.trust import client_context, untrusted
 
 ANSWER_BYTES_MAX = 300
 TEMPORARY = {408, 425, 429}
@@ -101,11 +102,11 @@ class _NoRedirect(HTTPRedirectHandler):
 class Webhook:
     """One message to one URL. Without an alert, it is the GET request of a heartbeat."""
 
-    def __init__(self, url: str, headers: Mapping[str, str], form: str, alert: Alert | None) -> None:
+    def __init__(self, url: str, headers: Mapping[str, str], form: str, alert: Alert | None, *, ca: str = "") -> None:
         self._host, body = urlsplit(url).netloc, None if alert is None else FORMATS[form].encode(alert)
         content = {} if alert is None else {"Content-Type": FORMATS[form].content_type}
         self._request = Request(url, body, {**content, "User-Agent": "headworks", **headers})
-        self._opener = build_opener(_NoRedirect)
+        self._opener = build_opener(_NoRedirect, *([HTTPSHandler(context=client_context(ca))] if ca else []))
 
     def send(self, timeout_s: float) -> None:
         """One attempt."""
@@ -118,10 +119,7 @@ class Webhook:
         except (OSError, HTTPException) as error:
             reason = error.reason if isinstance(error, URLError) else error
             if isinstance(reason, ssl.SSLCertVerificationError):
-                hint = "for a private CA, set SSL_CERT_FILE"
-                raise Undelivered(
-                    f"cannot verify the certificate of {self._host}: {reason.verify_message}", hint=hint
-                ) from None
+                raise untrusted(self._host, reason) from None
             told = getattr(reason, "strerror", None) or str(reason) or type(reason).__name__
             raise Undelivered(f"cannot reach {self._host}: {told}", again=True) from None
 

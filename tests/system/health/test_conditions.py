@@ -212,7 +212,7 @@ TABLE = {
     Kind.TOPICS: Row(occupied_broker_port, "in use", "idle", 3),
     Kind.TOPICS_WARNING: Row(ancient_client, "the broker disconnected", "idle", 0),
     Kind.FAULT: Row(corrupt_certificate, "cannot use the certificate", "web", 3),
-    Kind.INCIDENT: Row(overflowing_mosquitto, "being dropped for client reader", "server", 3),
+    Kind.INCIDENT: Row(overflowing_mosquitto, "dropped", "server", 3),
     Kind.DAMAGE: Row(damaged_entry, "settings", "idle", 0),
     Kind.MACHINE: Row(disk_above_threshold, "100 % full", "idle", 0),
     Kind.HEALTH: Row(crashed_broker, "the broker exited unexpectedly", "idle", 0),
@@ -298,7 +298,17 @@ def test_an_acknowledged_incident_from_a_log_returns_only_with_a_new_line(scene:
 
     for _ in range(2):
         here.hw("run", "load").good()
-        assert wait_for(incidents, "the incident")[0].endswith("it logged: lost 3 rows")
+        assert wait_for(incidents, "the incident")[0].endswith('its log reports "lost 3 rows"')
         here.hw("topic", "acknowledge", "load").good()
         here.hw("debug", "system", "restart").good()
         assert incidents() == []
+
+
+def test_mosquitto_reports_drops_that_continue_after_an_acknowledgement(scene: Scene) -> None:
+    overflowing_mosquitto(scene)
+    here = scene.here
+    wait_for(lambda: "2 messages were dropped" in here.hw("status").out, "the first drops")
+    wait_for(lambda: here.hw("alert", "ack", "server").good(), "the alert")
+    here.hw("topic", "acknowledge", "server").good()
+    here.hw("service", "exec", "server", "--", "mosquitto_pub", "-q", "1", "-t", "plant", "-m", "1").good()
+    wait_for(lambda: "3 messages were dropped" in here.hw("status").out, "the further drop")

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import socket
+import ssl
 import time
 
+from support.certificates import self_signed
 from support.cli import Site, site
 from support.disks import mounted, unwritable_store
 from support.ports import free_port
@@ -80,6 +83,26 @@ def test_an_alert_outlasts_an_unreachable_receiver_and_a_restart_of_the_platform
             wait_for(lambda: len(hook.alerts()) >= 2, "the queued notices")
             assert hook.alerts() == [(RAISED, "main/web"), (SOLVED, "main/web")]
             assert_heartbeat_continues(monitor)
+
+
+def test_a_private_ca_is_trusted_and_a_literal_url_stays_out_of_bundles() -> None:
+    with site() as here, http_server() as hook:
+        (pem := here.folder / "ca.pem").write_text(self_signed("localhost", -1, 30))
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(pem)
+        hook.socket = context.wrap_socket(hook.socket, server_side=True)
+        url = f"https://localhost:{hook.server_address[1]}/"
+        here.up(f"alerts: {{to: ['{url}', '{url}hidden-path#ca={pem}']}}")
+        result = here.hw("alert", "test").out
+        assert "1: cannot verify the certificate" in result and "2: sent" in result
+
+        def is_redacted() -> bool:
+            (bundle := here.root / "bundle.tar.gz").unlink(missing_ok=True)
+            here.hw("bundle", str(bundle)).good()
+            content = gzip.decompress(bundle.read_bytes())
+            return b"ca.pem" in content and b"hidden-path" not in content
+
+        wait_for(is_redacted, "a bundle without the URL")
 
 
 def test_a_full_disk_is_notified_and_stops_the_heartbeat() -> None:

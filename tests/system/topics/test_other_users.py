@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 from collections.abc import Iterable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -78,6 +79,18 @@ def test_the_configuration_says_what_is_shared(here: Site) -> None:
 
     wait_for(changed, "the broker to have heard of it")
     assert seen(address)["orders"] == "read"
+
+
+def test_a_unit_without_topics_gives_its_user_no_access() -> None:
+    unit = "services: {{hub: {{command: [sleep, infinity], directory: /, user: nobody, uses_topics: {}}}}}"
+    with site() as here:
+        here.root.chmod(0o711)
+        for uses_topics, outcome in (("true", "read"), ("false", "Denied")):
+            here.up(f"shared_topics: []\ntopics: {{orders: {{}}}}\n{unit.format(uses_topics)}")
+            here.hw("topic", "produce", "orders", "1").good()
+            address = here.hw("status", "--json").json["bootstrap"]
+            look = partial(as_nobody, partial(seen, address, ["orders"]))
+            wait_for(lambda look=look, outcome=outcome: look()["orders"] == outcome, outcome)
 
 
 def test_other_users_log_in_if_the_configuration_says_so(here: Site) -> None:

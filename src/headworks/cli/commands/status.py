@@ -28,7 +28,7 @@ POOLS_MAX, SKIPPED_MAX, TARGETS_MAX = 3, 3, 3
 NODES_MAX = 10  # named with their instances
 UNMET_MAX, REASON_LINES, WORDS = 5, 2, 2  # so that all fits on a screen of 24 lines
 UNHEALTHY = ("topics_trouble", "without_node", "faults", "store_unreachable")  # exit status 3
-WARNINGS = ("conditions", "stale", "unreachable", "damages", "machine", "stage_problems", "stage_warnings")
+WARNINGS = ("conditions", "stale", "damages", "machine", "stage_problems", "stage_warnings")
 # These kinds of condition are printed from fields of their own, which older system processes also return.
 KINDS_WITH_FIELDS = frozenset(
     {"unit", "store", "cluster-store", "topics", "topics-warning", "fault", "incident", "damage", "machine", "backup"}

@@ -24,11 +24,11 @@ service:
       autosave_interval ${autosave_interval}
       max_queued_messages ${max_queued_messages}
       ${config}
-  ready: {exec: &check [sh, "${recipe_dir}/server.sh", check], timeout: 10s, within: 1h}
-  health: {exec: *check, timeout: 10s, failures: 6}
+  ready: {exec: [sh, "${recipe_dir}/server.sh", check], timeout: 10s, within: 1h}
+  health: {exec: [sh, "${recipe_dir}/server.sh", health], timeout: 10s, failures: 6}
   stop: {to: main, grace: 2m}
   reload: HUP
-  incident_log: Outgoing messages are being dropped for client
+  incident_log: messages (are being|were) dropped
   data:
     dump: [sh, "${recipe_dir}/server.sh", dump]
     load_at_start: true

@@ -53,12 +53,23 @@ log_type notice
 $CONFIG
 CONF
     echo $$ >mosquitto.pid
+    rm -f dropped
     unset ADMIN_PASSWORD EXTRA_ACCOUNTS
     PATH=$(dirname "$(command -v mosquitto_passwd)")/../sbin:$PATH # its location in a conda environment
     exec mosquitto -c mosquitto.conf
 }
 
 check() { [ -s clients/mosquitto_sub ] && mosquitto_sub -E -t '$SYS/broker/version' >/dev/null; }
+
+# Mosquitto logs only the first drop for each client, so the health check logs that drops continue.
+health() {
+    check
+    dropped=$(mosquitto_sub -C 1 -W 2 -t '$SYS/broker/publish/messages/dropped' 2>/dev/null) || return 0
+    [ "$dropped" != "$(cat dropped 2>/dev/null || echo 0)" ] || return 0
+    [ "$dropped" = 0 ] || echo "$dropped messages were dropped since the start because a client's queue is full" \
+        >>"/proc/$(cat mosquitto.pid)/fd/2" || return 0
+    echo "$dropped" >dropped || :
+}
 
 # Reloads only after a change: a reload can crash Mosquitto 2.0 while MQTT 5 clients are offline, as after a restart.
 accounts() {

@@ -60,7 +60,8 @@ class Acknowledgement(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 async def alerts(context: ApiContext, http: Http) -> Alerts:
     """List open alerts."""
     known = sorted(context.controller.state.alerts.values(), key=lambda one: one.since_at)
-    found = [shape(one) for one in known]
+    texts = {condition.id: condition.text for condition in context.controller.conditions.all() if not condition.pending}
+    found = [msgspec.structs.replace(item, text=texts.get(item.about, item.text)) for item in map(shape, known)]
     for number, one in list(enumerate(known))[-EXPLAINED_MAX:]:
         if one.problem.run:
             output = await run_output(http, context.home, one.problem.run)
@@ -119,9 +120,14 @@ def _meant(state: State, name: str) -> str:
         unit = unit_of(names.resolve(name, state.instances)[0])
     except Error:
         raise _not_found(name) from None
-    if unit not in state.alerts:
+    if unit in state.alerts:
+        return unit
+    related = [about for about in state.alerts if unit in map(unit_of, about.split(":"))]
+    if len(related) > 1:
+        raise Refused(f"cannot choose among the alerts for {short(unit)}", hint=f"name one of: {', '.join(related)}")
+    if not related:
         raise _not_found(unit)
-    return unit
+    return related[0]
 
 
 def _not_found(about: str) -> NotFound:

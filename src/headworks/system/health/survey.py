@@ -35,6 +35,7 @@ from headworks.system.journals.damage_scan import DamageScan
 EVERY_S = 60.0
 FIRST_AFTER_S = 3.0  # leaves the first seconds to the start itself
 REST_S = 2.0  # between surveys that a change requests
+OUTCOMES = {"retention:": "the records were read or have expired", "faults:stage:": "acknowledged"}  # not repaired
 INLINE_MAX = 500  # instances; more are examined in a thread
 SUBJECTS_MAX = 100_000  # conditions of units, stages or nodes, whose number the configuration bounds
 
@@ -168,7 +169,8 @@ class ConditionSurvey:
             return ""
         if (recovery := self._health.recovery_of(id)) is not None:
             return recovery
-        return f"resolved: {text or id}"
+        outcomes = (outcome for start, outcome in OUTCOMES.items() if id.startswith(start))
+        return f"{next(outcomes, 'resolved')}: {text or id}"
 
 
 def _polled(name: str, source: Callable[[], Iterable[Condition]]) -> list[Condition]:

@@ -63,6 +63,9 @@ class Notifier:
         self._workers: dict[str, asyncio.Task[None]] = {}
         self._saved = _load(self._home)
         self._unsaved = asyncio.Event()
+        self._jobs: set[asyncio.Task[None]] = set()
+        self._untested: set[str] = set()  # destinations that had failed before a restart, until an attempt succeeds
+        self._recorded: AlertSettings | None = None
         self._started_at = time.monotonic()
 
     @property
@@ -84,10 +87,18 @@ class Notifier:
         for id in self._destinations.keys() - urls.keys():
             self._workers.pop(id).cancel()
             del self._destinations[id]
+            self._untested.discard(id)
             self._unsaved.set()
         for id in urls.keys() - self._destinations.keys():
             destination = self._destinations[id] = _Destination(urls[id], self._saved.pop(id, Outbox()))
             self._workers[id] = start_task(self._work(id, destination))
+            if ID_PREFIX + id in self._context.controller.state.alerts:
+                self._untested.add(id)
+        if self._recorded != self._settings:
+            self._recorded = self._settings
+            start_task(
+                asyncio.to_thread(self._secrets.record_urls, (*urls.values(), self._settings.heartbeat)), self._jobs
+            )
         self._report()
 
     def _is_responsible(self, destination: str, problem: Problem) -> bool:
@@ -187,7 +198,9 @@ class Notifier:
             message = sender.compose(self._home, spec.name if spec else "", batch, self._secrets.redactor())
             sender.send(self._home, url, message, reached)
 
-        return await attempt(work)
+        if (error := await attempt(work)) is None:
+            self._untested.discard(destination_id(url))
+        return error
 
     async def test(self) -> list[Undelivered | None]:
         """Send a sample alert to every destination, and return the failures in their order."""
@@ -228,7 +241,9 @@ class Notifier:
             )
             for id, error in failing.items()
         ]
+        untested = [Condition(ID_PREFIX + id, "", kind=Kind.NOTIFICATION) for id in self._untested]
         self._context.controller.conditions.set("notifications", conditions)
+        self._context.controller.conditions.set("untested notifications", untested, stale=True)
 
 
 def _load(home: Path) -> dict[str, Outbox]:

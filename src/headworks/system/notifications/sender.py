@@ -27,7 +27,8 @@ def compose(home: Path, platform: str, notices: Sequence[Notice], redactor: Reda
     """Build the same message as `hw alert` does for the corresponding events."""
     records = []
     for notice in notices:
-        event = {"kind": notice.kind, "about": notice.id, "text": notice.text, "at": notice.at}
+        at = notice.alert.raised_at if notice.kind == "AlertRaised" else notice.at
+        event = {"kind": notice.kind, "about": notice.id, "text": notice.text, "at": at}
         run = notice.alert.problem.run if notice.kind != "AlertSolved" else ""
         value = redactor.cleaned({**event, "data": event_data(notice.alert)})
         output = last_output(home, notice.id, run, redactor) if run else []
@@ -42,7 +43,7 @@ def send(home: Path, url: str, message: Alert, reached: set[str]) -> None:
     """
     destination = _resolve(home, url)
     if isinstance(destination, WebDestination):
-        Webhook(destination.url, destination.headers, destination.format, message).send(ATTEMPT_S)
+        Webhook(destination.url, destination.headers, destination.format, message, ca=destination.ca).send(ATTEMPT_S)
         return
     mail = Mail(destination.server, destination.sender, destination.recipients, message)
     mail.leave_out(reached)
@@ -58,7 +59,7 @@ def ping(home: Path, url: str) -> None:
     destination = _resolve(home, url)
     if not isinstance(destination, WebDestination):
         raise Undelivered("the URL must begin with http:// or https://")
-    Webhook(destination.url, destination.headers, destination.format, None).send(ATTEMPT_S)
+    Webhook(destination.url, destination.headers, destination.format, None, ca=destination.ca).send(ATTEMPT_S)
 
 
 def _resolve(home: Path, url: str) -> MailDestination | WebDestination:

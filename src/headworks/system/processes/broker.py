@@ -194,9 +194,9 @@ class Broker:
         )
 
     def unit_users(self) -> list[int]:
-        """Who runs units with a `user:`."""
+        """The users of units that have a `user:` and use topics. Recipes often run as `nobody`, which others share."""
         users = []
-        for name in sorted({unit.user for unit in self._platform.units.values() if unit.user}):
+        for name in sorted({unit.user for unit in self._platform.units.values() if unit.user and unit.uses_topics}):
             with suppress(KeyError):  # a unit with an unknown user does not start either
                 users.append(pwd.getpwnam(name).pw_uid)
         return users

@@ -55,7 +55,7 @@ PORT_FIX = (
     "stop the program that uses the port, or choose another port: `engines: {streams: 'embedded://127.0.0.1:9092'}`"
 )
 SHORTAGE_FIX = "raise the open file limit (`ulimit -n`, or LimitNOFILE under systemd), then hw down; hw up"
-LISTENER_FIX = "fix the reported problem, or correct `broker:` in platform.yaml"
+LISTENER_FIX = "resolve the problem, or correct `broker:` in platform.yaml"
 REMOVED = "the topic was deleted and is being recreated"
 
 

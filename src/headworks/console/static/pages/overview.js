@@ -80,7 +80,8 @@ function title({ problems, platform, unmet }, counts) {
     return `${short(one.instance)} ${one.kind === "task" ? "failed" : one.found === "inactive" ? "is stopped" : "is not running"}`;
   }
   if (problems.length) return many(problems.length, "problem");
-  if (platform.length) return many(platform.length, "platform problem");
+  const isSuperseded = unmet > 0 && platform.every((problem) => problem.kind === "deployment"); // by the one in progress
+  if (platform.length && !isSuperseded) return many(platform.length, "platform problem");
   if (unmet) return "Deployment in progress"; // only units that are being deployed are unmet without being a problem
   const offline = offlineNodes();
   if (offline.length) return `${many(counts.ok, "unit is", "units are")} healthy; ${offline.length > 1 ? `${offline.length} edge nodes are` : `${offline[0].name} is`} offline`;

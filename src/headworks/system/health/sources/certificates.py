@@ -1,4 +1,7 @@
-"""Conditions of the TLS certificates that the operator renews: those of services, the broker and stages."""
+"""Conditions of the TLS certificates that the operator renews: those of services and of clients.
+
+The broker reports its own certificate (`streams/broker/problem_reports.py`).
+"""
 
 from __future__ import annotations
 
@@ -63,8 +66,6 @@ def _uses(home: Path, spec: PlatformSpec) -> Iterator[_Use]:
             yield _Use(name, name, secrets / f"{name}.pem", (unit.full_name,), name)
         if unit.stage is not None and unit.here != ():
             yield from _client_certificates(unit)
-    if spec.broker is not None and spec.broker.certificate:
-        yield _Use("broker", "the broker", Path(spec.broker.certificate))
     with suppress(Error):
         cluster = connection_of(home, spec.engines.get("streams", "embedded"))
         if cluster is not None and cluster.certificate:

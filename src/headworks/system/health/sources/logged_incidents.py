@@ -48,7 +48,7 @@ class LoggedIncidents:
         since = None if self._searched_at is None else min(self._searched_at, now) - OVERLAP_S
         with suppress(Error, OSError):
             for line, text in await asyncio.to_thread(lambda: list(self._new_matches(units, since))):
-                incident = StageIncident("log", f"it logged: {text}", line.at, "unit")
+                incident = StageIncident("log", f'its log reports "{text.rstrip(".")}"', line.at, "unit")
                 await self._context.unit_data.incidents.add(unit_of(line.instance), incident)
                 await asyncio.to_thread(self._remember, line)
             self._searched_at = now
