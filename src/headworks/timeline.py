@@ -81,6 +81,7 @@ class Moment(msgspec.Struct, frozen=True):
     unconfirmed: int = 0  # the number of periods since a boot whose downtime does not count yet
     jump: Jump | None = None  # the latest
     stale_until: float | None = None  # after a boot with a stale clock: the reading that it has yet to reach
+    false_gap: tuple[float, float] | None = None  # the readings that a step skipped when it left a synchronised clock
 
     @classmethod
     def at(cls, wall: float) -> Moment:
@@ -163,6 +164,7 @@ def advance(last: Moment | None, sample: Sample) -> Moment:
         uptime_s=sample.uptime_s,
         synchronised=sample.synchronised,
         stale_until=now.stale_until if is_stale else None,
+        false_gap=None if sample.synchronised else now.false_gap,
     )
     if now.unconfirmed and (now.synchronised or now.elapsed - now.stable_since >= DOWNTIME_SETTLE_S):
         return _with_downtime(now)
@@ -176,6 +178,9 @@ def _in_same_boot(last: Moment, sample: Sample) -> Moment:
     if abs(step_s) < STEP_S_MIN:
         return replace(last, periods=periods)
     is_jump = abs(step_s) >= JUMP_S_MIN
+    false_gap = last.false_gap
+    if is_jump:
+        false_gap = (last.wall, sample.wall) if step_s > 0 and last.synchronised else None
     return replace(
         last,
         periods=(*periods, Period(last.elapsed, elapsed, sample.wall - elapsed)),
@@ -183,6 +188,7 @@ def _in_same_boot(last: Moment, sample: Sample) -> Moment:
         unconfirmed=last.unconfirmed and last.unconfirmed + 1,
         jump=Jump(elapsed, step_s) if is_jump else last.jump,
         stale_until=None if is_jump and step_s > 0 else last.stale_until,  # NTP or an operator has set it
+        false_gap=false_gap,
     )
 
 

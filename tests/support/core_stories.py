@@ -19,6 +19,7 @@ commit it.
     tick 1.5s                              let time pass, looking whenever something is due
     sleep 4h                               let time pass without a look, as when the machine was off
     clock -30m [doubted]                   a user sets the wall clock; told times are steady. doubted: for SETTLE_S
+    clock 96h doubted from-synchronised    the clock was synchronised before the step, and is not after it
     boot lost|seen|down|up|lose|remember RUN…                what boot does
 """
 
@@ -60,12 +61,13 @@ class Teller:
         self.asked = 0
         self.ahead_s = 0.0  # the wall clock, as it was set
         self.settles_at = 0.0
+        self.false_gap: tuple[float, float] | None = None
         self.ended: tuple[str, ...] = ()
         self.starts = 1
         self.state = fold(State(), [e.BootSeen(1, {})], self.now())
 
     def now(self) -> Now:
-        return Now(self.at, self.at + self.ahead_s, self.settles_at)
+        return Now(self.at, self.at + self.ahead_s, self.settles_at, false_gap=self.false_gap)
 
     def tell(self, block: list[str]) -> list[str]:
         """What follows from the commands of one block."""
@@ -176,7 +178,9 @@ class Teller:
         return self._turn()
 
     def _clock(self, words: list[str]) -> list[str]:
+        before = self.now().wall
         self.ahead_s += seconds(words[0])
+        self.false_gap = (before, self.now().wall) if "from-synchronised" in words else None
         self.settles_at = self.at + SETTLE_S if "doubted" in words else 0.0
         return self._turn(e.ClockSet(seconds(words[0])))
 

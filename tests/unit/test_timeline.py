@@ -55,6 +55,18 @@ def test_time_passes_when_both_clocks_advance() -> None:
     assert machine.now.settles_in_s == 0
 
 
+@pytest.mark.parametrize("was_synchronised", [False, True])
+def test_a_step_away_from_a_synchronised_clock_leaves_a_false_gap(was_synchronised: bool) -> None:
+    machine = Machine(was_synchronised)
+    machine.sample = machine.sample._replace(synchronised=False)  # as the kernel does when the clock is set
+    wall = machine.step(2 * YEAR)
+    machine.run(DAY)
+    assert machine.now.false_gap == ((START, wall) if was_synchronised else None)
+    assert advance(machine.now, machine.sample._replace(synchronised=True)).false_gap is None
+    machine.step(-2 * YEAR)
+    assert machine.now.false_gap is None
+
+
 @pytest.mark.parametrize("step_s", [8 * DAY, 2 * YEAR, -2 * YEAR, -START])
 def test_a_step_ages_nothing_and_expiry_resumes(step_s: float) -> None:
     machine = Machine()

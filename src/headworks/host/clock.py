@@ -60,6 +60,7 @@ class Clock:
         self._offset_s = self._told_s if offset_s is None else offset_s
         self._timeline, self._assessed_s = timeline, math.inf
         self._settles_at, self._is_stale = 0.0, False
+        self._false_gap: tuple[float, float] | None = None
 
     @classmethod
     def of(cls, home: Path) -> Clock:
@@ -73,7 +74,7 @@ class Clock:
         if abs(wall - monotonic - self._assessed_s) >= STEP_S_MIN:  # the kernel's notice may come too late
             self.assess()
             monotonic, wall = time.monotonic(), time.time()
-        return Now(monotonic + self._offset_s, wall, self._settles_at, self._is_stale)
+        return Now(monotonic + self._offset_s, wall, self._settles_at, self._is_stale, self._false_gap)
 
     def assess(self) -> None:
         """Ask the timeline how far the wall clock can be trusted."""
@@ -81,7 +82,7 @@ class Clock:
         if self._timeline is not None:
             moment = self._timeline.now()
             self._settles_at = moment.settles_in_s and time.monotonic() + self._offset_s + moment.settles_in_s
-            self._is_stale = moment.stale_until is not None
+            self._is_stale, self._false_gap = moment.stale_until is not None, moment.false_gap
         self._assessed_s = wall_offset_s
 
     def keep(self, home: Path) -> None:

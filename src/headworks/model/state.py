@@ -60,6 +60,7 @@ class Now(msgspec.Struct, frozen=True, omit_defaults=True):
     wall: float
     settles_at: float = 0.0  # steady; until then the wall clock is in doubt, because it has jumped
     is_stale: bool = False  # the machine booted with a wall clock that is still behind
+    false_gap: tuple[float, float] | None = None  # wall; a step away from the synchronised time skipped these readings
 
 
 class Exit(msgspec.Struct, frozen=True):

@@ -54,8 +54,8 @@ class ClockMonitor:
         if has_settled or time.monotonic() - self._recorded_at >= RECORD_EVERY_S:
             self._recorded_at = time.monotonic()
             await asyncio.to_thread(self._timeline.record)
+        self._clock.assess()  # NTP may have confirmed a step meanwhile
         if has_settled:
-            self._clock.assess()
             self._controller.report(ClockSet(0.0))
         conditions = list(clock_conditions(now))
         if not is_in_doubt:

@@ -106,7 +106,7 @@ class Driver:
             if not route.job:
                 self._eventually(lambda: self._not_flowing(route, sent), name)  # noqa: B023
         self._eventually(lambda: self._not_firing(recovered_at), "schedules")
-        if world.near_future > world.now():  # such records are pending until their windows end
+        if world.near_future > world.now():  # until then, windows stay open and times that ran early are skipped
             world.advance(world.near_future - world.now())
         for name, route in ROUTES.items():
             check = lambda: self._undelivered(name, acknowledged[name], may_be_pending=bool(route.job))  # noqa: B023, E731

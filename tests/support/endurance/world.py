@@ -31,6 +31,7 @@ from support.tunnels import with_openssh
 from support.waiting import TIMEOUT_S
 
 DISK_MB = {SERVER: 400, EDGE: 100}
+NEAR_S = 14 * DAY
 UNAVAILABLE = 69  # the exit status while the system process restarts
 
 
@@ -50,7 +51,7 @@ class World:
     deployments: int = 0
     passed_s: float = 0.0  # in addition to the real time
     disk_fills: int = 0
-    near_future: float = 0.0  # the latest reading of a clock that was ahead by less than a day
+    near_future: float = 0.0  # the latest reading of a clock that was ahead by less than NEAR_S
     _real_start: float = field(default_factory=time.time)
 
     @property
@@ -75,7 +76,7 @@ class World:
     def set_clock(self, node: str, wall: float | None) -> None:
         """Set a wrong time, or with None, correct the clock as NTP does."""
         clock = self.machines[node].clock
-        if node in self.wrong_clocks and clock.now() < self.now() + DAY:
+        if node in self.wrong_clocks and clock.now() < self.now() + NEAR_S:
             self.near_future = max(self.near_future, clock.now())
         clock.synchronize(wall is None)
         clock.set(self.now() if wall is None else wall)

@@ -120,3 +120,15 @@ def defers_catch_up(trigger: Repeating, cursor: float, now: Now) -> bool:
         return False
     at = next_instant(trigger, cursor)
     return at is not None and awaits_clock(at, now)
+
+
+def end_of_false_gap(trigger: Repeating, cursor: float, now: Now) -> float | None:
+    """Up to where a trigger must not catch up, because its next times have passed only on a wrong clock.
+
+    Running them would silence the schedule after the correction, until the clock had passed them again.
+    """
+    if now.false_gap is None or now.steady < now.settles_at or trigger.missed not in {"all", "earliest"}:
+        return None
+    start, end = now.false_gap
+    at = next_instant(trigger, cursor)
+    return end if at is not None and start < at <= end <= now.wall else None

@@ -53,6 +53,7 @@ INSTANTS_MAX = 1000  # enumerated in one look; the rest is covered by the next
 RECORD_AFTER_S = 60.0  # so late the record of what a calendar suppressed may come
 LATER_ONE = "missed while Headworks was down; only the latest is run (missed: latest)"
 ALREADY_RUN = "already run before the clock was set back"
+FALSE_GAP = "the clock was set ahead of the synchronised time"
 LOOK_AHEAD_S = 400 * 86_400.0
 APPLIED = "configuration applied"  # the cause of a start by `on-apply`
 
@@ -286,6 +287,8 @@ def _timed(state: State, spec: UnitSpec, number: int, trigger_state: TriggerStat
         return
     if trigger_state.paused_until is not None:
         yield from skipped(spec, number, cursor, min(now.wall, trigger_state.paused_until), "paused by an operator")
+    elif (end := clock_steps.end_of_false_gap(trigger, cursor, now)) is not None:
+        yield from skipped(spec, number, cursor, end, FALSE_GAP)
     else:
         edge = max(cursor, now.wall - LATE_S_MAX)
         timely = tuple(islice(firings(trigger, edge, now.wall), INSTANTS_MAX))
