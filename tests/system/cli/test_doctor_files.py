@@ -12,7 +12,6 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import google_crc32c
@@ -25,8 +24,9 @@ from headworks.streams import address
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record
 from support import older_kernel
+from support.certificates import self_signed
 from support.cli import Site, site, troubles
-from support.nodes import Authority, signed_again
+from support.nodes import Authority
 
 
 @pytest.fixture(scope="module")
@@ -106,11 +106,10 @@ def test_certificates(here: Site) -> None:
     settings.write_text(configuration(Ports(node, {"web": Publish(80, file.stem)}, frozenset(), {}, {})))
     found = []
     for days in (30, 10, -2):
-        signed_again(node, authority.own["key"], datetime.now(UTC) + timedelta(days), file)
-        file.write_text(file.read_text() + Path(node.home, "runtime/node/key.pem").read_text())
+        file.write_text(self_signed(file.stem, -60, days))
         found.append("".join(troubles(here, "certificates")))
     file.unlink()
-    assert found[0] == "" and "shop.example.com expires in" in found[1] and "has expired" in found[2]
+    assert found[0] == "" and "shop.example.com expires in" in found[1] and "shop.example.com expired" in found[2]
 
 
 def on_small_disk(here: Site, check: str, options: str, script: str = ":") -> list[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import resource
@@ -176,18 +177,31 @@ def test_broker_limits(here: Site) -> None:
     here.hw("up", str(here.folder), "-d").good()
     here.hw("topic", "produce", "levels", "1").good()
     broker = int((here.home / "runtime/broker/pid").read_text().split()[0])
+    host, _, port = here.hw("status", "--json").json["bootstrap"].rpartition(":")
     before = resource.prlimit(broker, resource.RLIMIT_NOFILE)
     taken = {int(fd) for fd in os.listdir(f"/proc/{broker}/fd")}
     free = next(number for number in range(len(taken) + 1) if number not in taken)
     resource.prlimit(broker, resource.RLIMIT_NOFILE, (free, before[1]))
     try:
-        wait_for(lambda: "open" in troubles(here, "broker-limits")[0], "the shortage to be told")
+        with socket.create_connection((host, int(port))):  # which the broker cannot accept
+            wait_for(lambda: "open" in troubles(here, "broker-limits")[0], "the shortage to be told")
         assert "the broker is low on resources" in here.hw("status").out and "corrupt" not in here.hw("status").out
     finally:
         resource.prlimit(broker, resource.RLIMIT_NOFILE, before)
     wait_for(lambda: troubles(here, "broker-limits") == [], "the shortage to be over")
     here.hw("topic", "produce", "levels", "2").good()
     assert int((here.home / "runtime/broker/pid").read_text().split()[0]) == broker
+
+
+def test_conditions(here: Site) -> None:
+    """It adds what no other check reports, and repeats nothing."""
+    tasks = "tasks: {load: {command: [sh, -c, 'echo lost; exit 1'], incident_log: lost, trigger: on-start}}"
+    here.write(SLEEPER + tasks)
+    here.hw("up", str(here.folder), "-d").good()
+    wait_for(lambda: len(troubles(here, "conditions")) == 2, "the failure and the incident")
+    checks = json.loads(here.hw("doctor", "as-wanted", "conditions", "--json").out)["checks"]
+    assert [len(check["troubles"]) for check in checks] == [1, 1]
+    here.hw("topic", "acknowledge", "load").good()
 
 
 def test_restarts(here: Site) -> None:

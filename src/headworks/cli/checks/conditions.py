@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterable, Iterator
 from typing import Any
 
@@ -37,7 +38,10 @@ def dead_letters(place: CheckedPlatform) -> Iterator[Problem]:
 
 def certificates(place: CheckedPlatform) -> Iterator[Problem]:
     """Certificates are valid and not about to expire"""
-    yield from _problems(condition for condition in place.conditions if condition["kind"] == "certificate")
+    from headworks.config.certificate_conditions import certificate_conditions
+
+    for condition in certificate_conditions(place.home, place.spec, time.time()):  # also for a stopped platform
+        yield Problem(condition.text, condition.fix)
 
 
 def conditions(place: CheckedPlatform) -> Iterator[Problem]:
@@ -49,6 +53,8 @@ def _is_covered(place: CheckedPlatform, condition: dict[str, Any]) -> bool:
     """Whether a condition is expected to pass, or an earlier check has described it."""
     if condition["pending"]:
         return True
+    if condition["kind"] == "certificate" and not condition["node"]:  # its text changes with the time
+        return any(text.startswith("the certificate of ") for text in place.reported)
     if condition["kind"] == "unit" and not condition["node"]:
         subjects = (f"{short(condition['id'])} ", f"{short(condition['id'])}.")
         return any(text.startswith(subjects) for text in place.reported)

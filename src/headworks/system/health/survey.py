@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from math import inf
 from pathlib import Path
 
+from headworks.config.certificate_conditions import certificate_conditions
 from headworks.config.known_secrets import KnownSecrets
 from headworks.errors import Error
 from headworks.host.damage_list import Damage
@@ -25,7 +26,6 @@ from headworks.system.context import SystemContext
 from headworks.system.health.monitor import HealthMonitor
 from headworks.system.health.platform import BOOT
 from headworks.system.health.sources import nodes, stages
-from headworks.system.health.sources.certificates import certificate_conditions
 from headworks.system.health.sources.dead_letters import DeadLetterConditions
 from headworks.system.health.sources.logged_incidents import LoggedIncidents
 from headworks.system.health.sources.rollbacks import rollback_conditions
@@ -149,7 +149,7 @@ class ConditionSurvey:
             "topics": context.topics.conditions,
             "dead-letters": lambda: self._dead_letters.examine(state),
             "backups": lambda: data_conditions(home, units, now),
-            "certificates": lambda: certificate_conditions(home, spec, now) if spec is not None else (),
+            "certificates": lambda: certificate_conditions(home, spec, now),
             "rollbacks": lambda: rollback_conditions(context.home, state),
         }
         return {name: _polled(name, source) for name, source in sources.items()}

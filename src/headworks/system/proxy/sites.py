@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from headworks import files
+from headworks.config.certificates import CERTIFICATE_BYTES_MAX, parse_certificate
 from headworks.home import Layout
-from headworks.host.certificates import CERTIFICATE_BYTES_MAX, parse_certificate
 from headworks.host.port_owners import LISTENING
 from headworks.host.process_sockets import open_sockets
 from headworks.model.proxy import ServiceProxy

@@ -10,13 +10,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from headworks.config.certificates import Certificate, read_certificate
 from headworks.config.cluster_connection import connection_of
 from headworks.connectors.table import parse_address
 from headworks.durations import span
 from headworks.errors import Error
 from headworks.file_timeouts import each_in_time
 from headworks.home import Layout
-from headworks.host.certificates import Certificate, read_certificate
 from headworks.model.conditions import Condition, Kind
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.names import short
@@ -34,7 +34,7 @@ class _Use(NamedTuple):
     host: str = ""  # the name that clients verify
 
 
-def certificate_conditions(home: Path, spec: PlatformSpec, now: float) -> Iterator[Condition]:
+def certificate_conditions(home: Path, spec: PlatformSpec | None, now: float) -> Iterator[Condition]:
     """Report certificates that clients reject, or soon will. Reads files."""
     uses = list({use.id: use for use in _uses(home, spec)}.values())
     for use, certificate in zip(uses, each_in_time(read_certificate, [use.file for use in uses], READ_S), strict=True):
@@ -53,13 +53,15 @@ def certificate_conditions(home: Path, spec: PlatformSpec, now: float) -> Iterat
             )
 
 
-def _uses(home: Path, spec: PlatformSpec) -> Iterator[_Use]:
+def _uses(home: Path, spec: PlatformSpec | None) -> Iterator[_Use]:
     secrets = home / Layout.SECRETS
     with suppress(OSError):  # a server terminates TLS for the published services of all nodes
         settings = (home / Layout.NGINX_FOLDER / "nginx.conf").read_text()
         for file in sorted(secrets.glob("*.pem")):
             if f"server_name {file.stem};" in settings:
                 yield _Use(file.stem, file.stem, file, host=file.stem)
+    if spec is None:
+        return
     for unit in spec.units.values():
         if unit.proxy is not None and unit.proxy.tls and unit.here != ():
             name = unit.proxy.name
