@@ -13,6 +13,7 @@ from headworks.streams.broker.journal_topics import JournalTopics
 from headworks.streams.log.journal import Journal
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record
+from support import disks
 
 
 def test_a_session_may_be_removed_during_the_search_for_journals(
@@ -36,3 +37,18 @@ def test_a_session_may_be_removed_during_the_search_for_journals(
         JournalTopics(log).refresh()
         assert not (runtime / "sessions" / "s1").exists(), "it went while we looked"
         assert list(log.topics) == ["events", "runtime.system.data"]
+
+
+def test_on_a_full_disk_the_logs_of_a_new_instance_appear_later(tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    with disks.mounted(home, "size=8m"), Log.open(tmp_path / "log") as log:
+        log.home = home
+        with Journal.open(home / "runtime/units/main/web/1/log") as journal:
+            journal.append([Record(b"1", b"x")])
+        disks.fill(home / "filler")
+        journals = JournalTopics(log)
+        journals.refresh()
+        assert "logs" not in log.topics
+        (home / "filler").unlink()
+        journals.refresh()
+        assert "logs" in log.topics

@@ -77,8 +77,11 @@ class JournalTopics:
         there = [str(folder.relative_to(runtime)) for folder in runtime.glob("units/*/*/*/log") if _is_journal(folder)]
         new = sorted(set(there) - set(known))
         if new:
-            path.parent.mkdir(parents=True, exist_ok=True)
-            files.replace(path, "".join(f"{name}\n" for name in known + new).encode(), durable=True)
+            try:
+                path.parent.mkdir(parents=True, exist_ok=True)
+                files.replace(path, "".join(f"{name}\n" for name in known + new).encode(), durable=True)
+            except OSError:  # the broker must start on a full disk; the new instances get their partitions later
+                new = []
         return [runtime / name for name in known + new]
 
 
