@@ -22,7 +22,9 @@ A record counts as processed when the next one is requested, so a killed program
 instances of a unit share the partitions. During a rolling update each run uses its own release's declaration, and hands
 over records that only the other release accepts (`handover.py`).
 
-Calls block while the broker is unavailable. Read next: `headworks/streams/client/dead_letters.py`.
+These functions are thread-safe, and block while the broker is unavailable.
+
+Read next: `headworks/streams/client/dead_letters.py`.
 """
 
 from __future__ import annotations
@@ -30,13 +32,14 @@ from __future__ import annotations
 import json
 import logging
 import os
+import threading
 import time
 import uuid
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property, partial
-from typing import Any, NamedTuple
+from functools import cached_property, partial, wraps
+from typing import Any, NamedTuple, TypeVar, cast
 
 import msgspec
 
@@ -79,6 +82,7 @@ REGISTER_S = 5.0  # a reader starts without the system process after this time
 DECLARED = "/v1/self/topics"
 log = logging.getLogger("headworks")  # without any settings of the program it writes to stderr
 Value = bytes | str | int | float | bool | None | Mapping[str, Any] | list[Any]
+Method = TypeVar("Method", bound=Callable[..., Any])
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 DeadLetterWriter = Callable[[str, Record], None]
 
@@ -456,6 +460,39 @@ def _bytes(value: Value) -> bytes | None:
     return _encode(value).encode()
 
 
-_own = Topics()
-write, write_all, read, batches, each = _own.write, _own.write_all, _own.read, _own.batches, _own.each
-transactions, cluster = _own.transactions, _own.cluster
+class _SharedProducer(Topics):
+    """Threads take turns, because a producer per thread would open a connection for each request of a web server."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._lock = threading.RLock()
+
+    def _connect_again(self) -> None:
+        super()._connect_again()
+        self._lock = threading.RLock()  # its holder does not exist in the forked process
+
+    def write_all(
+        self, topic: str, pairs: Iterable[tuple[str | None, Value]], headers: Mapping[str, str] | None = None
+    ) -> None:
+        """Write a batch of (key, value) pairs."""
+        batch = list(pairs)  # a generator may block
+        with self._lock:
+            super().write_all(topic, batch, headers)
+
+
+def _per_thread(method: Method) -> Method:
+    """The same method on an instance that belongs to the calling thread."""
+
+    @wraps(method)
+    def call_in_thread(*arguments: Any, **options: Any) -> Any:
+        if not hasattr(_local, "topics"):
+            _local.topics = Topics()
+        return getattr(_local.topics, method.__name__)(*arguments, **options)
+
+    return cast("Method", call_in_thread)
+
+
+_own, _local = _SharedProducer(), threading.local()
+write, write_all = _own.write, _own.write_all
+read, batches, each = _per_thread(_own.read), _per_thread(_own.batches), _per_thread(_own.each)
+transactions, cluster = _per_thread(_own.transactions), _per_thread(_own.cluster)
