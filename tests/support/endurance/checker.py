@@ -33,6 +33,7 @@ class Condition(NamedTuple):
     text: str
     affects: tuple[str, ...] = ()
     node: str = ""
+    is_consequence: bool = False  # such as a unit that waits for another; it must clear, but raises no alert
 
 
 class Alert(NamedTuple):

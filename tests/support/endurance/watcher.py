@@ -30,7 +30,7 @@ class Watcher:
         """The conditions of all nodes, as in `hw status --json`."""
         status = Client(self._world.server.home, node=EVERY).at_once().call("GET", "/v1/platform")
         return [
-            Condition(each["id"], each["kind"], each["text"], tuple(each["affects"]), each["node"] or "")
+            Condition(each["id"], each["kind"], each["text"], tuple(each["affects"]), each["node"], each["pending"])
             for each in status["conditions"]
         ]
 
@@ -57,7 +57,9 @@ class Watcher:
             if condition.id not in self._since:
                 self._world.trace(f"  + {condition.id} [{condition.kind}, {condition.node}]: {condition.text}")
                 self._since[condition.id], self._alerts_before[condition.id] = now, len(receiver.alerts)
-            if now - self._since[condition.id] > LASTING_S and condition.id not in receiver.open_alerts:
+            if condition.is_consequence:
+                self._since[condition.id] = now
+            elif now - self._since[condition.id] > LASTING_S and condition.id not in receiver.open_alerts:
                 self._unalerted.setdefault(condition, self._alerts_before[condition.id])
 
 
