@@ -248,7 +248,7 @@ def sample_clocks() -> Sample:
     while True:
         uptime_s, wall = time.clock_gettime(time.CLOCK_BOOTTIME), time.time()
         if time.clock_gettime(time.CLOCK_BOOTTIME) - uptime_s < STEP_S_MIN / 4:  # a pause here would look like a step
-            return Sample(boot_id(), uptime_s, wall, is_synchronised())
+            return Sample(_boot_id(), uptime_s, wall, is_synchronised())
 
 
 class Timeline:
@@ -318,4 +318,5 @@ def timeline_above(path: Path) -> Timeline:
     return timeline_of(next((home for home in path.parents if (home / Layout.SYSTEM_FOLDER).is_dir()), path))
 
 
+_boot_id = lru_cache(maxsize=1)(boot_id)  # a process without free file descriptors still needs the time
 _shared = lru_cache(maxsize=16)(Timeline)
