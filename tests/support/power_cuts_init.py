@@ -58,7 +58,8 @@ def main(image: Path, disk: Path, etc: Path | None = None) -> None:
             os.kill(pid, signal.SIGSTOP)  # no process may react to the errors of a dead disk
     if request == "journal\n":  # syncing a new file commits the journal
         os.fsync(os.open(f"commit-{uuid.uuid4()}", os.O_WRONLY | os.O_CREAT, dir_fd=descriptor))
-    canary.write_text("never synced")
+    with suppress(OSError):  # the test may have filled the disk
+        canary.write_text("never synced")
     fcntl.ioctl(descriptor, EXT4_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
 
 
