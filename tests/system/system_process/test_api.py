@@ -249,6 +249,7 @@ def test_the_description_is_true(platform: Platform) -> None:
     with connect(platform.call("POST", "/v1/topics")[1]["bootstrap"]) as client:
         client.create_topic("raw", 1, {})
     values = {"name": "web.1", "id": request, "app": "main", "table": "recipes", "topic": "raw", "group": "readers"}
+    values["destination"] = "unknown"
     queries = {"/v1/logs": "?name=web", "/v1/groups/{group}/offsets": "?topic=raw"}
     of_clusters = ("/v1/nodes/topics", "/v1/nodes/store/", "/v1/replicated/")
     described = 0

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from headworks.client import Client
 from support.cli import SLEEPER, Site, site, troubles
 from support.waiting import wait_for
 
@@ -103,6 +104,6 @@ def test_a_person_can_give_up_what_is_damaged(here: Site) -> None:
         assert f"{name} is intact" in here.hw("topic", "mend", name).good().err
     lines = here.hw("topic", "tail", "old", "--from", "earliest", "--raw").good().out.splitlines()
     assert len(lines) > 1000 and lines[-1].startswith("line 1999 ")
-    wait_for(lambda: "-0 is corrupt" not in here.hw("status").out, "the broker's next look")
+    wait_for(lambda: "-0 is corrupt" not in Client(here.home).platform()["topics_trouble"], "the broker's next look")
     (left,) = troubles(here, "records")
     assert "lost.json" in left
