@@ -92,7 +92,7 @@ class Driver:
                 acknowledged = self._acknowledged(route)
                 self._world.hw(SERVER, "run", route.job, "--", MANUAL).good()
                 self._attend()
-                self._require(self._undelivered(name, acknowledged, may_be_pending=False))
+                self._require(self._undelivered(name, acknowledged, may_be_pending=False), name)
         self._recover()
 
     def _recover(self) -> None:
