@@ -32,6 +32,7 @@ SMALL: dict[str, tuple[str, ...]] = {  # what to run: lines that must be in the 
     ),
     "latency --seconds 4 --partitions 2": ("| producer → stage → handler, 4 s with an upgrade: median |",),
     "mqtt --rounds 1 --messages 5000": ("| stage ÷ paho |",),
+    "whole_platform --seconds 2 --warm-up 1 --settle 1": ("| plant | plain loop |", "| 20 idle stages | Headworks |"),
     "query --rounds 1 --records 5000": ("| hw query ÷ peer |",),
     "stage_throughput --no-quix --rounds 1 --records 2000": ("| window |", "| to Parquet |"),
     "channel_kills --kills 8": ("| all | 8 |",),  # whole rounds of four
@@ -82,6 +83,8 @@ ALONE = (
 )
 def test_it_runs(command: str) -> None:
     name, *options = command.split()
+    if name == "whole_platform" and (os.geteuid() or not os.path.exists("/dev/loop-control")):
+        pytest.skip("a loop device cannot be mounted here")
     env = {**os.environ, "PIP_RETRIES": "1", "PIP_DEFAULT_TIMEOUT": "20"}
     script = ROOT / "benchmarks" / f"{name}.py"
     done = subprocess.run([sys.executable, script, *options], env=env, capture_output=True, text=True, check=False)
