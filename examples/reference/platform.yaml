@@ -34,6 +34,7 @@ health:                         # thresholds for `hw health`; `health: off` disa
 
 apps_directory: apps            # releases and data of deployed apps; default: in the home
 disk_limit: 20GiB               # old logs, releases and history are removed to stay below this total
+commit_interval: 10s            # MQTT, Modbus and polling stages commit this often, to spare flash storage
 
 volumes:                        # named storage, used as ${volume:NAME}
   exports:

@@ -34,7 +34,7 @@ from headworks.config.building.data_triggers import check_topics
 from headworks.config.building.declared import Declared, NamedCalendars
 from headworks.config.building.host_checks import Checks, check_host
 from headworks.config.building.policies import time_zone
-from headworks.config.building.stages import check_stages, with_wiring
+from headworks.config.building.stages import check_stages, with_commit_interval, with_wiring
 from headworks.config.building.topics import build_topics, check_partitions, check_shared_topics
 from headworks.config.building.values import build_values
 from headworks.config.building.volumes import DeclaredVolume, attach_volumes, build_volumes, volume_reference
@@ -183,6 +183,7 @@ class Loading:
         self.health = HealthSettings()
         self.alerts = AlertSettings()
         self.disk_limit: int | None = None
+        self.commit_interval_s: float | None = None
         self.apps_directory = ""
         self.pools: dict[str, int] = {}
         self.pool_names: set[str] = set()  # also those with a mistake
@@ -208,7 +209,7 @@ class Loading:
                 self.shared_topics = tuple(settings.shared_topics)
                 folders = tuple(os.path.join(app.folder, os.path.expanduser(one)) for one in settings.health.folders)
                 self.health = settings.health.to_spec(HealthSettings, folders=folders)
-                self.disk_limit = settings.disk_limit
+                self.disk_limit, self.commit_interval_s = settings.disk_limit, settings.commit_interval
                 if settings.apps_directory:
                     folder = os.path.join(app.folder, os.path.expanduser(settings.apps_directory))
                     self.apps_directory = os.path.normpath(folder)
@@ -235,6 +236,8 @@ class Loading:
     def _loaded(self, engines: dict[str, str]) -> Loaded:
         root = str(self.sources.root)
         units = {name: spec for name, (_, spec) in self.units.items()}
+        if self.commit_interval_s is not None:
+            units |= with_commit_interval(units, self.commit_interval_s)
         units |= with_wiring(units)
         spec = PlatformSpec(
             name=self.platform, units=units, engines=engines, vars=self._variables(), root=root, topics=self.topics

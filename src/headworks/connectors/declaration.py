@@ -10,6 +10,7 @@ from headworks.durations import duration
 from headworks.model.stages import Address
 
 UNRESOLVED = "x"  # replaces each `${…}` while the configuration is validated
+COMMIT_INTERVAL_S = 1.0
 
 
 class Problem(NamedTuple):
@@ -47,6 +48,7 @@ class Connector(NamedTuple):
     single_instance: str = ""  # the reason why `instances` is rejected, if it is
     guarantee: str = "exactly once"  # shown by `hw why`, and listed in docs/reference/connectors.md
     replayable: bool = True  # False for a `stage.live_source.LiveSource`
+    commit_interval_s: float = 0.0  # of a live source, unless the target has `every`; 0 if it must not wait
     transactional: bool = True  # False for a target whose position is stored in the source topic
     more_extras: Callable[[Address], tuple[str, ...]] = lambda _: ()  # extras that only some addresses need
 

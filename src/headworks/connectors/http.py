@@ -7,7 +7,7 @@ from collections.abc import Collection
 from functools import partial
 from urllib.parse import unquote
 
-from headworks.connectors.declaration import Connector, Problem, Scheme, interval, split_path
+from headworks.connectors.declaration import COMMIT_INTERVAL_S, Connector, Problem, Scheme, interval, split_path
 from headworks.connectors.servers import TLS_OPTIONS, server_problem
 from headworks.durations import duration
 from headworks.model.stages import Address
@@ -100,6 +100,7 @@ POLLERS = tuple(
         _validate_poller,
         guarantee="samples; a failed poll leaves a gap",
         replayable=False,
+        commit_interval_s=COMMIT_INTERVAL_S,
     )
     for scheme in _SCHEMES
 )

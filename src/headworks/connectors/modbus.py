@@ -7,7 +7,7 @@ from collections.abc import Collection
 from functools import partial
 from urllib.parse import unquote
 
-from headworks.connectors.declaration import Connector, Problem, Scheme, interval, split_path
+from headworks.connectors.declaration import COMMIT_INTERVAL_S, Connector, Problem, Scheme, interval, split_path
 from headworks.connectors.modbus_fields import ORDERS
 from headworks.connectors.servers import server_problem
 from headworks.durations import duration
@@ -85,5 +85,6 @@ SOURCE = Connector(
     _validate,
     guarantee="samples; a failed poll is recorded as bad",
     replayable=False,
+    commit_interval_s=COMMIT_INTERVAL_S,
     more_extras=lambda address: ("serial",) if is_serial(address) else (),
 )

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from functools import partial
 from urllib.parse import unquote
 
-from headworks.connectors.declaration import Connector, Problem, Scheme, split_path
+from headworks.connectors.declaration import COMMIT_INTERVAL_S, Connector, Problem, Scheme, split_path
 from headworks.connectors.servers import TLS_OPTIONS, server_problem
 from headworks.model.stages import Address
 
@@ -50,6 +50,7 @@ SOURCES = tuple(
         _validate,
         guarantee="at least once for QoS 1 and 2, within the MQTT broker's queue limit",
         replayable=False,
+        commit_interval_s=COMMIT_INTERVAL_S,
     )
     for scheme in ("mqtt", "mqtts")
 )

@@ -47,6 +47,12 @@ def write_interval_s(target: Address) -> float:
     return duration(every) if every and "every" not in _DECLARED_TARGETS[target.kind].options else 0.0
 
 
+def commit_interval_s(source: Address, target: Address) -> float:
+    """The usual time between the commits of a stage with a live source."""
+    default_s, every = SOURCES[source.kind].commit_interval_s, target.options.get("every")
+    return duration(every) if every and default_s else default_s
+
+
 def shown_address(address: str) -> str:
     """The address without credentials. It may be unparsable while a variable stands for several of its parts."""
     try:

@@ -51,7 +51,8 @@ def deliveries_of(spec: StageSpec, number: int, over: threading.Event) -> list[D
         source = source_of(route)
         decoder = source if isinstance(source, LiveSource) else RecordDecoder(route)
         ends = Ends(source, target, _dead_letters_of(route), decoder)
-        ends = ends._replace(every_s=write_interval_s(route.target))
+        if not isinstance(source, LiveSource):  # which implements `every` itself
+            ends = ends._replace(every_s=write_interval_s(route.target))
         ends = ends._replace(responder=responder_of(route, ends.source, target))
         title = route.target.shown if route.target.is_shared else route.target.label
         if spec.window_s:

@@ -21,7 +21,17 @@ from dataclasses import dataclass, replace
 from headworks.durations import backoff_s
 from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.stage import incidents
-from headworks.stage.interface import Acknowledging, Backlog, Batch, Ends, FormerSource, Position, Rewirable, RolledBack
+from headworks.stage.interface import (
+    Acknowledging,
+    Backlog,
+    Batch,
+    Ends,
+    FormerSource,
+    Holding,
+    Position,
+    Rewirable,
+    RolledBack,
+)
 from headworks.stage.transform import Result, Sql, Transform, Unchanged
 from headworks.streams.log.record_batch import Record
 from headworks.unit.storing_node import StoringNode
@@ -73,6 +83,8 @@ class Delivery:
         self._storing_node = StoringNode()
         self.progress = Progress()
         self.delay_s = self._target.delay_s + ends.every_s + USUAL_S  # records that wait longer are notable
+        if isinstance(ends.source, Holding):
+            self.delay_s += ends.source.interval_s
 
     @property
     def doubt(self) -> str:
@@ -94,6 +106,8 @@ class Delivery:
                         self._run_interval(over)
                     else:
                         self._throttle(self._step(), over)
+                if isinstance(self._source, Holding) and self._source.is_holding:
+                    self._step()
             except Error as error:
                 self._busy_since = None
                 failures = 1 if self.progress.delivered > before else failures + 1

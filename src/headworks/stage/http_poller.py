@@ -23,7 +23,7 @@ class HttpPoller(LiveSource):
 
     def __init__(self, route: Route) -> None:
         super().__init__(route)
-        self._endpoint, self._stopping = HttpEndpoint(route.source), route.stopping
+        self._endpoint = HttpEndpoint(route.source)
         self._every_s, self._due_at = duration(route.source.options["every"]), time.monotonic()
 
     def receive(self, wait_s: float) -> list[Record]:

@@ -102,6 +102,17 @@ class Acknowledging(Protocol):
 
 
 @runtime_checkable
+class Holding(Protocol):
+    """Optional for a source that holds records in memory for up to `interval_s`, so that they share a commit."""
+
+    interval_s: float
+
+    @property
+    def is_holding(self) -> bool:
+        """Whether it holds records. Once the stage is stopping, `read` returns them at once."""
+
+
+@runtime_checkable
 class Previewable(Protocol):
     """Optional for a source that is not a topic: support for `hw stage try`."""
 

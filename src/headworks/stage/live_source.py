@@ -2,12 +2,18 @@
 
 The position only counts records. A batch stays in memory until the topic has it, so a failed write neither loses nor
 duplicates it.
+
+Each commit costs several syncs, here and in every later stage. So records are held until the commit interval has passed
+since the previous batch, which delays none after a quiet period. Receiving continues meanwhile.
 """
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Mapping, Sequence
+from math import inf
 
+from headworks.connectors.table import commit_interval_s
 from headworks.errors import Refused
 from headworks.stage.interface import Backlog, Batch, Position
 from headworks.stage.route import Route
@@ -15,6 +21,7 @@ from headworks.stage.topics import OffsetPositions
 from headworks.streams.log.record_batch import Record
 
 MALFORMED = "hw-malformed"
+BATCH_RECORDS_MAX, BATCH_BYTES_MAX = 1000, 1 << 20  # such a batch is committed at once
 
 
 def malformed(record: Record, reason: str) -> Record:
@@ -23,17 +30,30 @@ def malformed(record: Record, reason: str) -> Record:
 
 
 class LiveSource:
-    """`Source`, `Acknowledging` and `Decoder`. Subclasses implement `receive`, and may store a `note` with the
-    position; it must not contain spaces or slashes.
+    """`Source`, `Acknowledging`, `Holding` and `Decoder`. Subclasses implement `receive`, and may store a `note` with
+    the position; it must not contain spaces or slashes.
     """
 
     def __init__(self, route: Route) -> None:
         self.name = route.target.name  # dead letters go to TARGET.dlq
         self.lost, self.doubt, self.note = 0, "", ""
-        self._pending: list[Record] = []
+        self.interval_s = commit_interval_s(route.source, route.target)
+        self._stopping = route.stopping
+        self._pending: list[Record] = []  # passed to the delivery, but not durable yet
+        self._held: list[Record] = []
+        self._held_bytes, self._commit_at = 0, -inf
+
+    @property
+    def is_holding(self) -> bool:
+        """See `Holding`."""
+        return bool(self._held)
+
+    def sender_blocked_at(self) -> float:
+        """The monotonic time from which the sender is presumed to wait for `confirm`."""
+        return inf
 
     def receive(self, wait_s: float) -> list[Record]:
-        """Wait up to `wait_s` for new records. Called only when all earlier ones are durable."""
+        """Wait up to `wait_s` for new records. Not called while a batch is being written."""
         raise NotImplementedError
 
     def confirm(self) -> None:
@@ -46,16 +66,41 @@ class LiveSource:
     def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
         """See `Source`."""
         offset = known[0].offset if known else 0
+        self._commit_at = -inf  # held records must not wait for a sender that has failed
         if self._pending and offset <= self._pending[-1].offset + 1:  # otherwise another process has moved it
             self._pending = [record for record in self._pending if record.offset >= offset]
         return {0: Position(offset, self.note)}
 
     def read(self, places: Mapping[int, Position], wait_s: float) -> list[Batch]:
         """See `Source`."""
-        numbered = enumerate(self._pending or self.receive(wait_s), places[0].offset)
+        numbered = enumerate(self._pending or self._next_batch(wait_s), places[0].offset)
         self._pending = records = [Record(*record[:4], offset) for offset, record in numbered]
         following = Position(places[0].offset + len(records), self.note)
         return [Batch(0, records, OffsetPositions(records, self.note), following)] if following != places[0] else []
+
+    def _next_batch(self, wait_s: float) -> list[Record]:
+        """Receive for up to `wait_s`, and return the held records if they are due."""
+        deadline = time.monotonic() + wait_s
+        while (due_at := self._batch_due_at()) > (now := time.monotonic()):
+            records = self.receive(max(0.0, min(deadline, due_at) - now))
+            if records and not self._held:
+                self._commit_at = max(self._commit_at, time.monotonic())
+            self._held += records
+            self._held_bytes += sum([len(record.value or b"") for record in records])
+            now = time.monotonic()
+            if (now >= deadline or self._stopping.is_set()) and self._batch_due_at() > now:
+                return []
+        on_time = 0 <= now - self._commit_at < self.interval_s / 10  # keeps a poller of the same period in step
+        self._commit_at = (self._commit_at if on_time else now) + self.interval_s
+        batch, self._held, self._held_bytes = self._held, [], 0
+        return batch
+
+    def _batch_due_at(self) -> float:
+        if not self._held:
+            return inf
+        if len(self._held) >= BATCH_RECORDS_MAX or self._held_bytes >= BATCH_BYTES_MAX or self._stopping.is_set():
+            return -inf
+        return min(self._commit_at, self.sender_blocked_at())
 
     def acknowledge(self, places: Mapping[int, Position]) -> None:
         """See `Acknowledging`."""
@@ -69,11 +114,12 @@ class LiveSource:
 
     def behind(self, places: Mapping[int, Position]) -> dict[int, bool]:
         """See `Source`."""
-        return {0: bool(self._pending)}
+        return {0: bool(self._pending or self._held)}
 
     def backlog(self, places: Mapping[int, Position]) -> Backlog:
         """See `Source`. The sender's queue is not visible."""
-        return Backlog(len(self._pending), self._pending[0].timestamp_ms / 1000 if self._pending else 0.0)
+        records = self._pending or self._held
+        return Backlog(len(records), records[0].timestamp_ms / 1000 if records else 0.0)
 
     def keep(self, places: Mapping[int, Position]) -> None:
         """See `Source`. Only the target stores the position."""

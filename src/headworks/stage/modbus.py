@@ -34,7 +34,7 @@ class ModbusSource(LiveSource):
         order = options.get("order", "")
         self._fields = {name: parse_field(name, text, order) for name, text in route.spec.fields}
         self._requests = plan_requests(self._fields, int(options.get("batch", ADDRESSES)))
-        self._device, self._stopping = ModbusDevice(route.source, route.stopping), route.stopping
+        self._device = ModbusDevice(route.source, route.stopping)
         self._shown, self._key = route.source.shown, options.get("name") or route.stage_name
         self._every_s, self._due_at = duration(options.get("every", "1s")), 0.0
         self._skipped, self._log_at = 0, 0.0

@@ -12,6 +12,7 @@ import os
 import time
 from collections.abc import Mapping
 from contextlib import closing
+from math import inf
 from pathlib import Path
 from urllib.parse import parse_qsl, urlencode
 
@@ -26,8 +27,8 @@ from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
 
 PREVIEW_S = 5.0
-LINGER_S = 0.05  # after a small batch, so that the next messages share a commit
-SMALL_RECORDS, SMALL_BYTES = 10, 64 * 1024  # a larger batch may have filled the broker's send window
+LINGER_S = 0.05  # after a small read, so that the next messages share a wake-up
+SMALL_RECORDS, SMALL_BYTES = 10, 64 * 1024  # a larger read may have filled the broker's send window
 log = logging.getLogger("headworks")
 
 
@@ -65,9 +66,16 @@ class MqttSource(LiveSource):
             self._subscribe(self._connection)
         time.sleep(max(0.0, self._linger_until - time.monotonic()))
         records = self._connection.receive(wait_s)
-        if 0 < len(records) < SMALL_RECORDS and sum(len(record.value or b"") for record in records) < SMALL_BYTES:
+        is_small = (
+            0 < len(records) < SMALL_RECORDS and sum(len(record.value or b"") for record in records) < SMALL_BYTES
+        )
+        if is_small and not self._connection.window.is_limiting:
             self._linger_until = time.monotonic() + LINGER_S
         return records
+
+    def sender_blocked_at(self) -> float:
+        """See `LiveSource`."""
+        return inf if self._connection is None else self._connection.window.full_at
 
     def _subscribe(self, connection: MqttConnection) -> None:
         topics, previous = self._address.resource, self._session["filter"]

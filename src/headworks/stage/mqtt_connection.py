@@ -5,8 +5,11 @@ It is never reopened, so a message can only be acknowledged on the connection th
 
 from __future__ import annotations
 
+import os
+import socket
 import ssl
 import time
+from contextlib import closing, suppress
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
@@ -18,18 +21,18 @@ from paho.mqtt.subscribeoptions import SubscribeOptions
 
 from headworks.errors import Unavailable
 from headworks.model.stages import Address
-from headworks.polling import ready
-from headworks.stage.live_source import malformed
+from headworks.polling import is_readable, ready
+from headworks.stage.live_source import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, malformed
+from headworks.stage.mqtt_window import InflightWindow
 from headworks.stage.tls import client_context, unreachable
 from headworks.streams.log.record_batch import Record
 
 KEEPALIVE_S = 30
 RESPONSE_S = 20.0
+CLOSE_S = 2.0
 # Never. If an offline session that can expire fails the password check of a reload, Mosquitto 2.0 adds it to its
 # expiry list twice, and crashes after the client reconnects.
 SESSION_EXPIRY_S = 0xFFFFFFFF
-BATCH_RECORDS_MAX = 1000  # also the number of unacknowledged messages
-BATCH_BYTES_MAX = 1 << 20
 PAYLOAD_BYTES_MAX = 8 << 20
 
 
@@ -53,6 +56,7 @@ class MqttConnection:
         self._records: list[Record] = []
         self._unacknowledged: list[tuple[int, int]] = []
         self._size_bytes = 0
+        self.window = InflightWindow()
         self._cause = "the connection was closed"
         self._hint = "check the port and TLS settings; for an older broker, add the option `version=3.1.1`"
 
@@ -72,7 +76,9 @@ class MqttConnection:
             self._client.connect(url.hostname or "", url.port or (8883 if is_tls else 1883), KEEPALIVE_S, **settings)
         except OSError as error:
             raise unreachable(self._address.shown, error) from error
+        sent_at = time.monotonic()
         flags, reason = self._response()
+        self.window = InflightWindow(time.monotonic() - sent_at)
         if reason.is_failure:
             self._hint = self._hint if "version" in str(reason) else "check the user name, password and `client_id`"
             raise self._error(f"the broker refused the connection: {reason}")
@@ -97,6 +103,7 @@ class MqttConnection:
 
     def receive(self, wait_s: float) -> list[Record]:
         """Wait for one message, and add those that have already arrived."""
+        self.window.reading(time.monotonic())
         self._poll(0.0 if self._records else wait_s)
         count = 0
         while count < len(self._records) < BATCH_RECORDS_MAX and self._size_bytes < BATCH_BYTES_MAX:
@@ -110,12 +117,18 @@ class MqttConnection:
         for packet_id, qos in self._unacknowledged:
             self._client.ack(packet_id, qos)
         self._unacknowledged.clear()
+        self.window.acknowledged(time.monotonic())
 
     def close(self) -> None:
-        """Disconnect."""
-        self._client.disconnect()
-        if (connection := self._client.socket()) is not None:
-            connection.close()
+        """Disconnect. Closing a socket with unread data resets it, which can discard the last acknowledgements."""
+        if (connection := self._client.socket()) is None:
+            return
+        with suppress(OSError), closing(connection), socket.socket(fileno=os.dup(connection.fileno())) as duplicate:
+            self._client.disconnect()
+            deadline = time.monotonic() + CLOSE_S
+            while (left_s := deadline - time.monotonic()) > 0 and is_readable(duplicate, left_s):
+                if not duplicate.recv(BATCH_BYTES_MAX):
+                    break
 
     def _poll(self, wait_s: float) -> None:
         client = self._client
@@ -159,4 +172,6 @@ class MqttConnection:
             record = malformed(record, f"the payload of {size_bytes:,} bytes was truncated to {PAYLOAD_BYTES_MAX:,}")
         self._records.append(record)
         self._unacknowledged.append((message.mid, message.qos))
+        if message.qos:
+            self.window.received(time.monotonic())
         self._size_bytes += len(key) + size_bytes

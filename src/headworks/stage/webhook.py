@@ -47,7 +47,7 @@ class WebhookSource(LiveSource):
 
     def __init__(self, route: Route) -> None:
         super().__init__(route)
-        self._address, self._stopping = route.source, route.stopping
+        self._address = route.source
         has_transform = route.spec.sql or route.spec.program or route.spec.plugin
         self._topic = None if has_transform else Topics().specs.get(route.target.name)
         self._server = threading.Thread(target=lambda: asyncio.run(self._serve()), daemon=True)

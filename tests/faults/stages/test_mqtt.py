@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 import threading
+import time
 import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -26,7 +27,7 @@ from support.routes import source_at
 from support.stages import consume, running_stage, stages_by_hand, values
 from support.waiting import wait_for
 
-Start = Callable[[str], Delivery]
+Start = Callable[..., Delivery]
 
 
 @pytest.fixture(scope="module")
@@ -51,8 +52,8 @@ def start(broker: Running, topic: str, monkeypatch: pytest.MonkeyPatch) -> Itera
     """Starts a run of one stage and subscribes. The test takes the further steps."""
     with stages_by_hand(broker.address, monkeypatch) as create:
 
-        def subscribed(address: str) -> Delivery:
-            delivery = create(StageSpec(address, (topic,)))
+        def subscribed(address: str, options: str = "") -> Delivery:
+            delivery = create(StageSpec(address, (topic + options,)))
             delivery._open()
             delivery._step()
             return delivery
@@ -137,6 +138,75 @@ def test_a_batch_is_stored_once_after_a_write_with_an_unknown_outcome(
     hub.publish("a", [2])
     deliver(delivery, 2)
     assert values(broker.address, topic) == [1, 2]
+
+
+def test_held_messages_are_not_acknowledged(broker: Running, hub: Mosquitto, topic: str, start: Start) -> None:
+    first = start(f"{hub.url}/#", "?every=1h")
+    hub.publish("a", [1], qos=0)
+    deliver(first, 1)
+    hub.publish("a", [2])
+    wait_for(lambda: (first._source.read(first._places, 0.0), first._source.is_holding)[1])
+    first._source.acknowledge(first._target.written)
+    first._close()
+    deliver(start(f"{hub.url}/#"), 1)
+    assert values(broker.address, topic) == [1, 2]
+
+
+def test_a_restart_under_steady_flow_repeats_no_message(
+    broker: Running, hub: Mosquitto, topic: str, tmp_path: Path
+) -> None:
+    done = threading.Event()
+
+    def publish() -> int:
+        count = 0
+        while not done.wait(0.01):
+            hub.publish("a", range(count, count + 5))
+            count += 5
+        return count
+
+    with running_stage(tmp_path, broker.address, StageSpec(f"{hub.url}/#", (topic,))) as stage:
+        wait_for(lambda: "subscribed" in stage.log())
+        with ThreadPoolExecutor() as pool:
+            published = pool.submit(publish)
+            try:
+                for run in (2, 3, 4):
+                    time.sleep(1.5)
+                    assert stage.end() == 0
+                    stage.start()
+                    wait_for(lambda run=run: stage.log().count("subscribed") == run)
+            finally:
+                done.set()
+        wait_for(lambda: published.result() - 1 in values(broker.address, topic))
+    assert values(broker.address, topic) == list(range(published.result()))
+
+
+def test_held_messages_are_committed_when_the_broker_fails(
+    broker: Running, hub: Mosquitto, topic: str, tmp_path: Path
+) -> None:
+    with running_stage(tmp_path, broker.address, StageSpec(f"{hub.url}/#", (f"{topic}?every=1h",))) as stage:
+        wait_for(lambda: "subscribed" in stage.log())
+        hub.publish("a", [1], qos=0)
+        wait_for(lambda: values(broker.address, topic) == [1])
+        hub.publish("a", [2], qos=0)
+        hub.publish("$unrouted", [0])  # a round trip, so the message has been forwarded
+        hub.stop()
+        wait_for(lambda: values(broker.address, topic) == [1, 2])
+
+
+@pytest.mark.parametrize(("version", "window"), [("3.1.1", 1), ("3.1.1", 20), ("5", 1000)])
+def test_a_full_inflight_window_ends_the_pause(
+    broker: Running, topic: str, tmp_path: Path, version: str, window: int
+) -> None:
+    count = min(100 * window, 3000)
+    with mosquitto(tmp_path, f"max_inflight_messages {window}") as hub:
+        spec = StageSpec(f"{hub.url}/#?version={version}", (f"{topic}?every=1h",))
+        with running_stage(tmp_path, broker.address, spec) as stage:
+            wait_for(lambda: "subscribed" in stage.log())
+            hub.publish("a", range(count))
+            wait_for(lambda: len(values(broker.address, topic)) > count - window)  # the rest may not fill it
+            assert stage.end() == 0
+    delivered = values(broker.address, topic)
+    assert delivered == list(range(len(delivered)))
 
 
 def test_a_lost_session_is_reported(hub: Mosquitto, start: Start, caplog: pytest.LogCaptureFixture) -> None:

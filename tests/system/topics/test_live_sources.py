@@ -36,6 +36,7 @@ def test_mqtt_from_a_provisioned_broker_through_a_window() -> None:
         port = free_port()
         (here.folder / "schema.json").write_text(SCHEMA)
         here.up(f"""{declare("mosquitto", port=port)}
+commit_interval: 2s
 topics: {{raw: {{schema: schema.json}}}}
 stages:
   sensors: {{from: "service:server/plant/#", to: raw}}

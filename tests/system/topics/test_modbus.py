@@ -75,6 +75,22 @@ stages:
         assert "Traceback" not in here.hw("logs", "meter").out
 
 
+def test_polls_continue_between_commits_and_a_stop_commits_them() -> None:
+    with site() as here, modbus_server(port := free_port()):
+        source = f"modbus://127.0.0.1:{port}/2?order=CDAB&every=50ms"
+        here.up(f'commit_interval: 1h\nstages:\n  meter: {{from: "{source}", fields: {FIELDS}, to: readings}}\n')
+
+        def stored() -> int:
+            return len(here.hw("topic", "tail", "readings", "--raw", "-n", "10000").out.splitlines())
+
+        await_reading(here, GOOD)
+        polls = set[str]()
+        wait_for(lambda: (polls.add(here.hw("values", "ls", "meter.volts", "--json").out), len(polls) > 3)[1])
+        assert stored() == 1
+        here.hw("stop", "meter").good()
+        wait_for(lambda: stored() > 3)
+
+
 def test_devices_share_a_serial_line(tmp_path: Path) -> None:
     def poll(unit: int) -> None:
         with device(f"modbus:{tmp_path}/tty?unit={unit}&timeout=60s&framing=ascii") as meter:

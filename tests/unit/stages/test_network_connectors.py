@@ -5,14 +5,16 @@ from __future__ import annotations
 import json
 import random
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
 from headworks import extras
-from headworks.connectors.table import SOURCES, TARGETS, parse_address
+from headworks.connectors.table import SOURCES, TARGETS, commit_interval_s, parse_address
 from headworks.errors import Refused
 from headworks.stage.http_endpoint import retry_after_s
 from headworks.stage.json_bodies import records_in
+from support.config import loaded_from
 from support.tidy import ROOT
 
 
@@ -21,6 +23,25 @@ def test_every_guarantee_is_documented_and_every_extra_can_be_checked() -> None:
     for connector in (*SOURCES.values(), *TARGETS.values()):
         assert connector.guarantee in reference
         assert connector.scheme.extra in ("", *extras.MODULES)
+
+
+@pytest.mark.parametrize(("setting", "default_s"), [("", 1.0), ("commit_interval: 10s", 10.0)])
+def test_the_commit_interval_applies_to_sources_that_can_wait(tmp_path: Path, setting: str, default_s: float) -> None:
+    text = f"""version: 1
+platform: p
+{setting}
+stages:
+  sensors: {{from: "mqtt://hub/#", to: "a?compression=zstd"}}
+  meter: {{from: "modbus://plc/1?every=5s", fields: {{pump: coil 3}}, to: b}}
+  weather: {{from: "http://station/#every=1m", to: "c?every=0s"}}
+  hooks: {{from: "webhook:/in", listen: {{http: "tcp://127.0.0.1:8080"}}, to: d}}
+  copy: {{from: a, to: e}}
+"""
+    stages = [unit.stage for unit in loaded_from(tmp_path, text).spec.units.values()]
+    intervals = [commit_interval_s(parse_address(stage.source), parse_address(stage.targets[0])) for stage in stages]
+    assert intervals == [default_s, default_s, 0.0, 0.0, 0.0]
+    assert [stage.targets for stage in stages[3:]] == [("d",), ("e",)]
+    assert setting or stages[1].targets == ("b",), "the digest of an existing stage has changed"
 
 
 @pytest.mark.parametrize(

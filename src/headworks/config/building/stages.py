@@ -23,6 +23,7 @@ from headworks.connectors.declaration import UNRESOLVED
 from headworks.connectors.http import WEBHOOK, listen_problem
 from headworks.connectors.modbus_fields import FIELDS_MAX, intended_address, parse_field
 from headworks.connectors.table import SOURCES, TARGETS, parse_address
+from headworks.durations import duration_text
 from headworks.errors import Error
 from headworks.model.limits import NAME
 from headworks.model.specs import TopicSpec, UnitSpec
@@ -153,8 +154,9 @@ def _check_live_source(declared: Declared, settings: Stage, source: str, targets
         hint = "write to one topic, and add a second stage that reads it"
         if len(targets) > 1 or any(known(target).kind != "topic" for target in targets):
             declared.refuse(("to",), f"{reason}, so the target must be a single topic of the platform", hint)
-        elif any("every" in known(target).options for target in targets):
-            declared.refuse(("to",), f"{reason}, so the target cannot have `every`", hint)
+        elif not connector.commit_interval_s and any("every" in known(target).options for target in targets):
+            message = f"`{connector.scheme.name}:` responds after the commit, so the target cannot have `every`"
+            declared.refuse(("to",), message, "remove `every`")
         for key, is_set in (("window", settings.window is not None), ("instances", (settings.instances or 1) > 1)):
             if is_set:
                 declared.refuse((key,), f"{reason}, so the stage cannot have `{key}`", hint, key=True)
@@ -287,6 +289,19 @@ def with_wiring(units: Mapping[str, UnitSpec]) -> dict[str, UnitSpec]:
         name: msgspec.structs.replace(unit, stage=msgspec.structs.replace(stage, wiring=by_source[stage.source]))
         for name, (unit, stage) in stages.items()
     }
+
+
+def with_commit_interval(units: Mapping[str, UnitSpec], interval_s: float) -> dict[str, UnitSpec]:
+    """The stages whose live source takes `every` but has none, each with the platform's `commit_interval`."""
+    changed = {}
+    for name, unit in units.items():
+        if unit.stage is None or not SOURCES[known(unit.stage.source).kind].commit_interval_s:
+            continue
+        (target,) = unit.stage.targets
+        if "every" not in known(target).options:
+            target += f"{'&' if '?' in target else '?'}every={duration_text(interval_s)}"
+            changed[name] = msgspec.structs.replace(unit, stage=msgspec.structs.replace(unit.stage, targets=(target,)))
+    return changed
 
 
 def _check_columns(declared: Declared, sql: str, schema: str) -> None:

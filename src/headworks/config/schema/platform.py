@@ -197,6 +197,11 @@ class Platform(ConfigFile):
         description="Directory for the releases and data of deployed apps, such as `/srv/apps`. Default: `modules` in "
         "the platform's home.",
     )
+    commit_interval: Duration | None = Field(
+        default=None,
+        description="Time between the commits of stages that read MQTT or Modbus or poll a URL, unless their target "
+        "has `every`. Use `10s` on flash storage. Does not apply to deployed apps. Default: `1s`.",
+    )
     disk_limit: Size | None = Field(
         default=None,
         description="Maximum disk space for the platform and its apps. Old releases, logs and history are removed as "
