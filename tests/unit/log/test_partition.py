@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,8 +13,9 @@ from headworks.errors import Conflict, NotFound, Refused
 from headworks.streams.log.isolation import COMMITTED
 from headworks.streams.log.log import Log
 from headworks.streams.log.partition import Partition
+from headworks.streams.log.partition_state import CHECKPOINT_BATCHES, PartitionState
 from headworks.streams.log.record_batch import HEADER_SIZE, Record, pack, read_header, seal
-from headworks.streams.log.recovery.inventory import POINT_NAME
+from headworks.streams.log.recovery.inventory import POINT_NAME, Inventory
 from headworks.streams.log.recovery.recovery_point import RecoveryPoint
 from headworks.streams.log.topic_metadata import mark_deleted
 from support.log_batches import NOW_MS, resealed, sent_by, values
@@ -264,3 +266,41 @@ def test_a_power_cut_that_leaves_a_later_segment_leaves_no_hole(tmp_path: Path) 
         assert (partition.end, partition.segments.bases) == (1, [0])
         done = partition.append(sent_by((7, 0), 1, values("a")), now_ms=NOW_MS)  # its producer sends it again
         assert (done.base_offset, done.duplicate) == (1, False)
+
+
+def saved_offset(partition: Partition) -> int:
+    state = Inventory(partition.folder).state
+    return state["offset"] if state else 0
+
+
+def test_recovery_replays_only_the_batches_after_the_last_checkpoint(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    count, replayed, replay = 2 * CHECKPOINT_BATCHES + 10, [], PartitionState._replay
+    with Log.open(tmp_path / "running") as log:
+        partition = new(log)
+        for number in range(count):
+            partition.append(sent_by((7, 0), number, values("a")), now_ms=NOW_MS)
+            if number % 512 == 511:
+                partition.flush()
+        partition.flush()
+        shutil.copytree(tmp_path / "running", tmp_path / "crashed")
+    monkeypatch.setattr(PartitionState, "_replay", lambda *arguments: replayed.append(replay(*arguments)))
+    with Log.open(tmp_path / "crashed") as log:
+        partition = log.partition("t")  # type: ignore[assignment]
+        assert (len(replayed), partition.count(), partition.damage) == (10, count, {})
+        assert partition.append(sent_by((7, 0), count - 1, values("a")), now_ms=NOW_MS).duplicate
+
+
+def test_a_checkpoint_waits_for_the_sync_of_its_records(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("headworks.streams.log.partition_state.CHECKPOINT_BATCHES", 10)
+    partition = new(log, durability="none")  # the high watermark is ahead of the disk
+    synced = partition.sync()
+    for _ in range(10):
+        partition.write(values("a"), now_ms=NOW_MS)
+    partition.advance(synced)
+    partition.drop_unused_segments()
+    assert saved_offset(partition) == 0
+    partition.write(values("a"), now_ms=NOW_MS)
+    partition.flush()
+    assert saved_offset(partition) == 10

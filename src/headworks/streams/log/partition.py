@@ -346,6 +346,8 @@ class Partition:
         if (written.end, written.place) > self._hw:
             self._show(written)
         self.state.save(written.end)
+        if not self.broken:
+            self.state.checkpoint(self.segments, self.damage, written.end)
         self._waiting_for_disk.reached(written.end)
 
     def _show(self, written: LogEnd) -> None:

@@ -4,7 +4,7 @@ Everything but the start is a view that follows from the headers in the log. `st
 them all: it holds the view at one offset, and the rest is replayed. It is written when the log is on the disk up to
 that offset, never earlier, because a view of records that a power failure took away would be wrong. Without it, or when
 it is damaged, all headers are read. It also lists the segments, so that a missing one is noticed:
-`recovery/inventory.py`.
+`recovery/inventory.py`. A checkpoint every few thousand batches keeps the replay short, however old the segment is.
 
 The start of the log moves when a client deletes records, or when retention does. It cannot be derived, so it is written
 to `log-start` before files are removed. That file is allocated with the first record, so that deletion needs no space.
@@ -28,6 +28,9 @@ from headworks.streams.log.recovery.inventory import SCHEMA, START_NAME, STATE_N
 from headworks.streams.log.segments import ANY, LogSegments
 from headworks.streams.log.transaction_marker import read_end_marker
 
+CHECKPOINT_BATCHES = 4096
+BATCHES_PER_ENTRY = 4  # a state with many producers, aborted transactions or segments is saved less often
+
 
 class PartitionState:
     """Updated after each batch that is written."""
@@ -40,6 +43,8 @@ class PartitionState:
         self.cleaned_to = 0  # up to where compaction has come; 0 after a replay, which only means more work
         self.replayed = False  # the last snapshot did not know everything
         self._snapshot: tuple[int, dict[str, Any]] | None = None  # not yet saved
+        self._checkpoint: tuple[int, dict[str, Any]] | None = None  # likewise, and newer than that
+        self._batches = 0  # since either was taken
 
     @classmethod
     def load(cls, folder: Path, segments: LogSegments, inventory: Inventory) -> PartitionState:
@@ -82,12 +87,14 @@ class PartitionState:
 
     def add(self, header: BatchHeader, place: LogPosition, now_ms: int) -> None:
         """A batch of records was written at `place`."""
+        self._batches += 1
         self.counts[place.base] = self.counts.get(place.base, 0) + header.records
         if header.producer_id >= 0:
             self.producers.add(header, place, now_ms)
 
     def end(self, header: BatchHeader, *, commit: bool, coordinator_epoch: int, now_ms: int) -> None:
         """A marker was written."""
+        self._batches += 1
         self.producers.end(header, commit=commit, coordinator_epoch=coordinator_epoch, now_ms=now_ms)
 
     def count(self, segments: LogSegments, log_start: int) -> int:
@@ -103,6 +110,21 @@ class PartitionState:
 
     def snapshot(self, segments: LogSegments, damaged: Iterable[int] = ()) -> None:
         """Keep the view at the end of the log until `save` may write it."""
+        self._snapshot, self._checkpoint = self._view(segments, damaged), None
+
+    def checkpoint(self, segments: LogSegments, damaged: Iterable[int], synced: int) -> None:
+        """Save the view periodically. Unlike in `save`, `synced` must come from a sync: the high watermark can be
+        ahead of the disk, and after a power cut the file would list records that do not exist.
+        """
+        entries = len(self.producers.known) + len(self.producers.aborted) + len(self.counts)
+        if self._checkpoint is None and self._batches >= max(CHECKPOINT_BATCHES, BATCHES_PER_ENTRY * entries):
+            self._checkpoint = self._view(segments, damaged)
+        if self._checkpoint and self._checkpoint[0] <= synced:
+            self._snapshot, self._checkpoint = self._checkpoint, None
+            self.save(synced)
+
+    def _view(self, segments: LogSegments, damaged: Iterable[int]) -> tuple[int, dict[str, Any]]:
+        self._batches = 0
         offset = segments.active.next_offset
         counts = {str(base): count for base, count in self.counts.items()}
         sizes = {str(base): segments.must_have(base) for base in segments.bases}
@@ -114,7 +136,7 @@ class PartitionState:
             "damaged": sorted(damaged),
             "cleaned_to": self.cleaned_to,
         }
-        self._snapshot = (offset, {**facts, **self.producers.encode()})
+        return offset, {**facts, **self.producers.encode()}
 
     def save(self, synced: int) -> None:
         """Write the snapshot if the log is on the disk up to there."""
