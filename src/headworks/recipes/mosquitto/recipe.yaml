@@ -9,7 +9,7 @@ programs:
 users: [mosquitto]
 ports: {port: 1883}
 vars:
-  autosave_interval: 5
+  autosave_interval: 300
   max_queued_messages: 100000
   config: ""
 service:
