@@ -56,6 +56,7 @@ class FileSystem(msgspec.Struct, frozen=True):
     operations: int = 0  # of its device, since the machine's start; 0: unknown
     operations_s: float = 0.0  # how long these took together
     error: str = ""
+    written_bytes: int = 0  # to its device, since the machine's start
 
 
 class NetworkInterface(msgspec.Struct, frozen=True):

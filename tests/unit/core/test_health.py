@@ -139,6 +139,16 @@ def test_a_file_system_that_does_not_answer() -> None:
     assert judged(disk(silent_s=7))["storage"].reason == "file system /data has not responded for 7 s"
 
 
+def test_the_write_rate_of_the_home_is_an_average() -> None:
+    id = "storage:/data:write-rate"
+    readings = [disk(at, needed=True, operations=1, written_bytes=GB + at // 30 * 3_000_000) for at in range(0, 61, 10)]
+    found = judged(disk(-10, silent_s=1), *readings)[id]
+    assert (found.state, found.values["written_bytes_per_second"]) == (HealthState.OK, 100_000)
+    assert found.reason == "the device of /data writes 8.6 GB a day (average over 1 min)"
+    assert not judged(*readings[:2])[id].values
+    assert id not in judged(disk(operations=1)) and id not in judged(disk(needed=True))
+
+
 def test_a_slow_disk() -> None:
     slow = [disk(at, operations=100 + at * 10, operations_s=at * 8.0) for at in range(0, 100, 10)]
     found = judged(*slow)["storage:/data:latency"]

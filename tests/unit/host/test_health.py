@@ -136,9 +136,9 @@ def test_a_mount_that_another_covers_does_not_count() -> None:
 
 
 def test_disk_statistics_of_all_kernels() -> None:
-    numbers = "5 0 0 1000 7 0 0 500 0 0 0"
+    numbers = "5 0 0 1000 7 0 8 500 0 0 0"
     table = f"8 0 sda {numbers}\n8 1 sda1 1 2 3 4\n\n\0\0\0\n8 2 sda2 {numbers} 0 0 0 0\n8 3 sda3 {numbers} 0 0 0 0 0 0"
-    assert storage.operations_in(table) == dict.fromkeys(("8:0", "8:2", "8:3"), (12, 1.5))
+    assert storage.operations_in(table) == dict.fromkeys(("8:0", "8:2", "8:3"), (12, 1.5, 4096))
 
 
 def test_processors_that_a_container_numbers_itself() -> None:

@@ -1,4 +1,4 @@
-"""Judges file systems: space, files, whether they take writes, and how long their device takes. Pure."""
+"""Judges file systems: space, files, whether they take writes, and their device's latency and write rate. Pure."""
 
 from __future__ import annotations
 
@@ -16,6 +16,8 @@ DEGRADED_BYTES, FAILED_BYTES = 20 * 10**9, 2 * 10**9
 FILES_MAX = 0.9
 LATENCY_S_MAX = 0.5  # of one read or write, on average over `patience`
 OPERATIONS_MIN = 1.0  # per second: a disk that does nothing is not slow
+WRITE_RATE_S_MIN = 30.0  # the kernel writes cached data in bursts
+DAY_S = 86400
 
 
 def storage(course: ReadingHistory) -> HealthPart:
@@ -34,6 +36,7 @@ def _file_system(course: ReadingHistory, found: FileSystem) -> HealthPart:
         reason = f"cannot read file system {found.path}: {found.error}" if found.error else reason
         return part(STORAGE, found.path, HealthState.FAILED, reason)
     parts = [_space(course, found), _files(course, found), _writes(course, found), _latency(course, found)]
+    parts.append(_write_rate(course, found))
     whole = {"used_ratio": round(_used(found), 6), "free_bytes": float(found.free_bytes)}
     return group(STORAGE, found.path, [one for one in parts if one is not None], _fullness(found), **whole)
 
@@ -97,6 +100,23 @@ def _writes(course: ReadingHistory, found: FileSystem) -> HealthPart:
     else:
         return part(above, "writes", HealthState.OK, f"{found.path} was mounted read-only", read_only=read_only)
     return part(above, "writes", HealthState.FAILED, reason, read_only=read_only)
+
+
+def _write_rate(course: ReadingHistory, found: FileSystem) -> HealthPart | None:
+    """The average over all kept readings. It has no threshold, because a disk's endurance is unknown."""
+    if not (found.needed and found.operations):
+        return None
+    above = f"{STORAGE}:{found.path}"
+    counters = ((reading.at_s, system) for reading in course.readings for system in reading.file_systems)
+    first_at_s, first = next(
+        (at_s, system) for at_s, system in counters if system.path == found.path and system.operations
+    )
+    period_s = course.now.at_s - first_at_s
+    if period_s < WRITE_RATE_S_MIN:
+        return part(above, "write-rate", HealthState.OK, f"the write rate of {found.path} is still being measured")
+    rate = max(0, found.written_bytes - first.written_bytes) / period_s
+    reason = f"the device of {found.path} writes {size(round(rate * DAY_S))} a day (average over {span(period_s)})"
+    return part(above, "write-rate", HealthState.OK, reason, written_bytes_per_second=rate)
 
 
 def _latency(course: ReadingHistory, found: FileSystem) -> HealthPart | None:

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Generic, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 from headworks.model.readings import FileSystem
 from headworks.procfs import Mount, mount_of, mounts
@@ -22,6 +22,15 @@ T = TypeVar("T")
 ANSWER_S = 1.0  # for all that are asked at the same time
 FILE_SYSTEMS_MAX = 100  # those of the home come first
 LOCAL = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs", "tmpfs", "overlay", "squashfs", "vfat"})
+SECTOR_BYTES = 512  # in `diskstats`, whatever the device uses
+
+
+class DiskCounters(NamedTuple):
+    """The completed reads and writes of a device, their total duration, and the bytes written."""
+
+    operations: int = 0
+    operations_s: float = 0.0
+    written_bytes: int = 0
 
 
 class Question(Generic[T]):
@@ -83,9 +92,7 @@ class FileSystems:
             self._paths = Question(lambda: [os.path.realpath(folder) for folder in folders])
         return (self._paths.answer or folders) if self._paths.is_over(until_s) else folders
 
-    def _one(
-        self, mount: Mount, until_s: float, counters: Mapping[str, tuple[int, float]], *, needed: bool
-    ) -> FileSystem:
+    def _one(self, mount: Mount, until_s: float, counters: Mapping[str, DiskCounters], *, needed: bool) -> FileSystem:
         question = self._open[mount.path]
         path = os.fsencode(mount.path).decode(errors="backslashreplace")  # answers and metrics are UTF-8
         if not question.is_over(until_s):
@@ -94,7 +101,7 @@ class FileSystems:
         found = question.answer
         if found is None:
             return FileSystem(path, needed=needed, error=question.error)
-        count, taken_s = counters.get(_device(mount), (0, 0.0))
+        device = counters.get(_device(mount), DiskCounters())
         return FileSystem(
             path,
             size_bytes=(found.f_blocks - found.f_bfree + found.f_bavail) * found.f_frsize,
@@ -103,8 +110,9 @@ class FileSystems:
             free_files=found.f_favail,
             read_only=bool(found.f_flag & os.ST_RDONLY) or "ro" in mount.super_options,
             needed=needed,
-            operations=count,
-            operations_s=taken_s,
+            operations=device.operations,
+            operations_s=device.operations_s,
+            written_bytes=device.written_bytes,
         )
 
 
@@ -119,16 +127,21 @@ def _device(mount: Mount) -> str:
     return mount.device
 
 
-def _operations() -> dict[str, tuple[int, float]]:
-    """By device: how many reads and writes it has completed, and how long they took together."""
+def _operations() -> dict[str, DiskCounters]:
+    """The counters by device number."""
     try:
         return operations_in(Path("/proc/diskstats").read_text(errors="replace"))
     except OSError:
         return {}
 
 
-def operations_in(table: str) -> dict[str, tuple[int, float]]:
+def operations_in(table: str) -> dict[str, DiskCounters]:
     """The same from `diskstats`. Newer kernels add fields; containers imitate the file, and some write broken lines."""
     rows = (line.split()[:11] for line in table.splitlines())
     fields = [one for one in rows if len(one) == 11 and all(field.isdecimal() for field in one[3:])]
-    return {f"{one[0]}:{one[1]}": (int(one[3]) + int(one[7]), (int(one[6]) + int(one[10])) / 1000) for one in fields}
+    return {
+        f"{one[0]}:{one[1]}": DiskCounters(
+            int(one[3]) + int(one[7]), (int(one[6]) + int(one[10])) / 1000, int(one[9]) * SECTOR_BYTES
+        )
+        for one in fields
+    }

@@ -34,6 +34,7 @@ METRICS = {
     "headworks_filesystem_read_only": ("gauge", "1 if the file system is read-only"),
     "headworks_filesystem_operations_total": ("counter", "Reads and writes completed by the file system's device"),
     "headworks_filesystem_operation_seconds_total": ("counter", "Total time spent on reads and writes"),
+    "headworks_filesystem_written_bytes_total": ("counter", "Bytes written to the file system's device"),
     "headworks_network_up": ("gauge", "1 while a network interface is connected"),
     "headworks_network_packets_total": ("counter", "Packets received and sent, including lost packets"),
     "headworks_network_errors_total": ("counter", "Packets with errors"),
@@ -95,6 +96,7 @@ def _file_system(found: FileSystem) -> Iterator[Sample]:
     if found.operations:
         yield "headworks_filesystem_operations_total", {"mountpoint": found.path}, found.operations
         yield "headworks_filesystem_operation_seconds_total", {"mountpoint": found.path}, found.operations_s
+        yield "headworks_filesystem_written_bytes_total", {"mountpoint": found.path}, found.written_bytes
 
 
 def _link(link: NetworkInterface) -> Iterator[Sample]:
