@@ -27,18 +27,21 @@ from headworks.connectors.table import parse_address
 from headworks.errors import Error, Refused
 from headworks.model.report_limits import DETAIL_MAX
 from headworks.model.stages import StageSpec, TargetState, group_of
+from headworks.polling import is_readable, ready
 from headworks.stage.assemble import deliveries_of
-from headworks.stage.delivery import Delivery, Progress
+from headworks.stage.delivery import IDLE_S_MAX, Delivery, Progress
+from headworks.stage.pollable_event import PollableEvent
 from headworks.streams.sql_statements import query_problem
 
 VARIABLE = "HEADWORKS_STAGE"
+REPORT_S = 1.0
 END_S = 8.0  # for the batches that are being written; less than the usual `stop.grace`
 
 
 def main() -> int:
     """Run until SIGTERM."""
     logging.basicConfig(format="%(message)s", level=logging.INFO)
-    over = threading.Event()
+    over, active = PollableEvent(), PollableEvent()
     try:
         spec = settings()
         deliveries = deliveries_of(spec, instance(), over)
@@ -47,17 +50,24 @@ def main() -> int:
         return 1
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: over.set())
+    signal.set_wakeup_fd(active.write_fd)  # any thread may get the signal, but only this one runs the handler
+    for delivery in deliveries:
+        delivery.on_active = active.set
     threads = [threading.Thread(target=one.run, args=(over,), name=one.name, daemon=True) for one in deliveries]
     for thread in threads:
         thread.start()
     unit.ready()
     reporter = Reporter(deliveries, spec)
-    while not over.wait(1.0):
+    while not is_readable(over, REPORT_S):
+        active.clear()
+        is_idle = all(delivery.is_idle for delivery in deliveries)
         reporter.send()
         incidents.send_pending()
         memory.send_pending()
         if not all(thread.is_alive() for thread in threads):  # a fault of ours: the next run starts afresh
             return 1
+        if is_idle:
+            ready([over, active], timeout_s=IDLE_S_MAX)
     for thread in threads:
         thread.join(END_S / len(threads))
     incidents.send_pending(repeat_s=0.0)

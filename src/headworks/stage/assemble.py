@@ -31,6 +31,7 @@ from headworks.stage.interface import Ends, Source, Target
 from headworks.stage.live_source import LiveSource
 from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.route import Route
+from headworks.stage.topics import TopicSource
 from headworks.stage.transform import Program, Sql, Transform, Unchanged, WithOffsets
 from headworks.streams.client.connect import ClusterAddress, connect
 from headworks.streams.client.dead_letters import BEFORE_TOPIC, TABLE
@@ -54,6 +55,8 @@ def deliveries_of(spec: StageSpec, number: int, over: threading.Event) -> list[D
         if not isinstance(source, LiveSource):  # which implements `every` itself
             ends = ends._replace(every_s=write_interval_s(route.target))
         ends = ends._replace(responder=responder_of(route, ends.source, target))
+        if isinstance(source, TopicSource) and ends.responder is None:  # which polls for barrier requests
+            ends = ends._replace(may_idle=source.is_interruptible)
         title = route.target.shown if route.target.is_shared else route.target.label
         if spec.window_s:
             from headworks.stage.window_delivery import WindowDelivery

@@ -36,7 +36,8 @@ from headworks.stage.transform import Result, Sql, Transform, Unchanged
 from headworks.streams.log.record_batch import Record
 from headworks.unit.storing_node import StoringNode
 
-READ_S = 0.5  # the longest wait for records, and so for the end
+READ_S = 0.5  # the usual wait for records, and so for the end
+IDLE_S_MAX = 20.0  # the wait of an idle delivery grows to this
 LOOK_S = 5.0  # between two looks at what waits
 USUAL_S = 10.0
 STALLED_S = 30.0  # a step that takes longer is reported
@@ -81,6 +82,9 @@ class Delivery:
         self._records_max = float("inf")  # of one write
         self._blocked_at: dict[int, Position] | None = None  # the stored positions when a write failed
         self._storing_node = StoringNode()
+        self._may_idle, self._active_at = ends.may_idle, time.monotonic()
+        self.is_idle = False  # it has nothing to write, and calls `on_active` before it has anything new to report
+        self.on_active: Callable[[], object] = lambda: None
         self.progress = Progress()
         self.delay_s = self._target.delay_s + ends.every_s + USUAL_S  # records that wait longer are notable
         if isinstance(ends.source, Holding):
@@ -165,8 +169,7 @@ class Delivery:
 
     def _step(self) -> Sequence[Batch]:
         """Move what has arrived, and return it."""
-        self._busy_since = time.monotonic()
-        batches = self._source.read(self._places, READ_S)
+        batches = self._read()
         if batches:
             with self._writing():
                 self._deliver_all(batches)
@@ -181,6 +184,36 @@ class Delivery:
             self._update_progress(problem="")
             log.info("%s: recovered", self.name)
         return batches
+
+    def _read(self) -> list[Batch]:
+        """An idle delivery waits as long as it has been idle. Records end the wait at once."""
+        now = time.monotonic()
+        self.is_idle = self._can_idle()
+        idle_s = min(now - self._active_at, IDLE_S_MAX) if self.is_idle else 0.0
+        self._busy_since = now + idle_s
+        batches = self._source.read(self._places, max(READ_S, idle_s))
+        if batches:
+            self._busy_since = min(self._busy_since, time.monotonic())
+            self._note_activity()
+            if idle_s:
+                self._target.tick()  # a database may have been moved or restored meanwhile
+        return batches
+
+    def _can_idle(self) -> bool:
+        """Whether the target has every record that was read, and the reported backlog shows that."""
+        if not (self._may_idle and self._is_resumed and self._places) or self._looked_at <= self._active_at:
+            return False
+        written = self._target.written
+        is_written = all(
+            number in written and written[number].offset == at.offset for number, at in self._places.items()
+        )
+        return is_written and not (self.progress.problem or self.progress.waiting.records)
+
+    def _note_activity(self) -> None:
+        self._active_at = time.monotonic()
+        if self.is_idle:
+            self.is_idle = False
+            self.on_active()
 
     @contextmanager
     def _writing(self) -> Iterator[None]:
@@ -371,7 +404,10 @@ class Delivery:
             self._update_progress(lost=lost)
 
     def _update_progress(self, **changed: object) -> None:
-        self.progress = replace(self.progress, **changed)  # type: ignore[arg-type]
+        progress = replace(self.progress, **changed)  # type: ignore[arg-type]
+        if progress != self.progress:
+            self._note_activity()
+        self.progress = progress
 
     def _close(self) -> None:
         if self._responder is not None:

@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from headworks.errors import Refused, Unavailable
+from headworks.streams.client.connection import CANCELLED
 from headworks.streams.client.interface import KafkaClient, RecordBatch
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
@@ -98,6 +99,9 @@ class FetchBuffer:
         try:
             for batch in self._client.fetch(request, int(wait_s * 1000)):
                 self._batches[batch.partition].append(batch)
+        except Unavailable as error:
+            if error.code != CANCELLED:  # otherwise the stage is stopping
+                raise
         except Refused as error:
             if error.code != f"kafka_{error_codes.OFFSET_OUT_OF_RANGE}":
                 raise

@@ -210,3 +210,4 @@ class Ends(NamedTuple):
     decoder: Decoder | None = None
     every_s: float = 0.0  # records accumulate in the source for this long between writes
     responder: Responder | None = None
+    may_idle: bool = False  # a stop interrupts `read`, and nothing else needs frequent steps

@@ -21,8 +21,10 @@ from headworks.stage.chain_state import Reader, id_of
 from headworks.stage.fetch_buffer import FetchBuffer
 from headworks.stage.interface import Backlog, Batch, FormerSource, Position
 from headworks.stage.notes import Noted, of_kind
+from headworks.stage.pollable_event import PollableEvent
 from headworks.stage.route import Route
 from headworks.streams.client.dead_letters import REDRIVEN, for_group
+from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.log.record_batch import Record
 
@@ -64,6 +66,11 @@ class TopicSource:
         self._lost_until: dict[int, int] = {}
         self._kept: dict[int, Position] = {}
         self._renewed_at = self._read_at = 0.0
+
+    @property
+    def is_interruptible(self) -> bool:
+        """Whether a stop of the stage ends the wait in `read`."""
+        return isinstance(self._client, EmbeddedClient) and self._client.cancel is not None
 
     def open(self) -> list[int]:
         """See `Source`."""
@@ -147,8 +154,8 @@ class TopicSource:
         return {number: offset for (_, number), offset in found.items()}
 
     def read(self, places: Mapping[int, Position], wait_s: float) -> list[Batch]:
-        """See `Source`. A stage cannot end while it waits, and records stop coming just when the stage before it is
-        replaced, too. So it waits no longer than the topic has been silent.
+        """See `Source`. With an external cluster a stage cannot stop while it waits, and records stop coming just when
+        the stage before it is replaced, too. So it waits no longer than the topic has been silent.
         """
         if not places:  # there are more instances than partitions
             time.sleep(wait_s)
@@ -248,4 +255,6 @@ class FormerTopic(TopicSource):
 def create_source(route: Route) -> TopicSource:
     """The constructor of topic sources."""
     client = route.client(route.source)
+    if isinstance(client, EmbeddedClient) and isinstance(route.stopping, PollableEvent):
+        client.cancel = route.stopping
     return TopicSource(client, route.source.name, route.source_group, route.chain, is_own=route.same_cluster)

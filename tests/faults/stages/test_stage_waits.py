@@ -7,21 +7,30 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+import psutil
 import pytest
 
+from headworks.model.stages import StageSpec
+from headworks.stage.assemble import deliveries_of
 from headworks.stage.chain import Chain
-from headworks.stage.delivery import SMALL_BYTES_MAX, SMALL_RECORDS_MAX, Delivery, is_small
+from headworks.stage.delivery import SMALL_BYTES_MAX, SMALL_RECORDS_MAX, Delivery, Progress, is_small
+from headworks.stage.fetch_buffer import FetchBuffer
 from headworks.stage.interface import Batch, Ends, Position
+from headworks.stage.pollable_event import PollableEvent
 from headworks.stage.topic_target import TopicTarget, Way
 from headworks.stage.topics import TopicSource
 from headworks.stage.transform import Unchanged
 from headworks.streams.broker.commit_throttle import CommitThrottle, FinishedCommit
+from headworks.streams.client.connect import connect
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import Move
 from headworks.streams.log.record_batch import Record
+from support.broker_server import running
 from support.inside import Inside
 from support.listed_source import ListedDeadLetters
-from support.waiting import TIMEOUT_S
+from support.ports import own_folder
+from support.stages import produce, running_stage, values
+from support.waiting import TIMEOUT_S, wait_for
 
 GROUP, HOUR_S = "main.copy.good", 3600
 
@@ -80,6 +89,69 @@ def test_a_stage_looks_up_soon_when_records_stop_coming_and_seldom_later(client:
         reads += 1
     assert time.monotonic() - began_at < TIMEOUT_S / 2
     assert reads <= 7
+
+
+@pytest.fixture(scope="module")
+def broker() -> Iterator[str]:
+    with running(own_folder()) as server:
+        yield server.address
+
+
+@pytest.mark.parametrize("window_s", [0.0, 1.0])
+def test_records_and_a_stop_end_the_long_wait_of_an_idle_delivery(
+    broker: str, monkeypatch: pytest.MonkeyPatch, window_s: float
+) -> None:
+    source, target = f"in{window_s:.0f}", f"out{window_s:.0f}"
+    with connect(broker) as client:
+        client.create_topic(source, 1, {})
+    for name, value in (("BOOTSTRAP", broker), ("APP", "main"), ("UNIT", source)):
+        monkeypatch.setenv(f"HEADWORKS_{name}", value)
+    monkeypatch.setattr("headworks.stage.delivery.LOOK_S", 0.0)
+    read, over, active = FetchBuffer.read, PollableEvent(), threading.Event()
+    spec = StageSpec(source, (target,), sql="select sum(n) as n from records", window_s=window_s)
+    (delivery,) = deliveries_of(spec if window_s else StageSpec(source, (target,)), 1, over)
+    waiting = threading.Event()
+
+    def read_for_an_hour_if_idle(buffer: FetchBuffer, offsets: dict[int, int], wait_s: float) -> object:
+        if delivery.is_idle:
+            waiting.set()
+        return read(buffer, offsets, HOUR_S if delivery.is_idle else wait_s)
+
+    monkeypatch.setattr(FetchBuffer, "read", read_for_an_hour_if_idle)
+    delivery.on_active = active.set
+    thread = threading.Thread(target=delivery.run, args=(over,), daemon=True)
+    thread.start()
+    try:
+        assert waiting.wait(TIMEOUT_S)
+        waiting.clear()
+        produce(broker, source, [{"n": 1}])
+        assert active.wait(TIMEOUT_S) and waiting.wait(TIMEOUT_S)
+        assert values(broker, target) == [{"n": 1}]
+        assert delivery.progress == Progress(delivered=1)
+    finally:
+        over.set()
+        thread.join(TIMEOUT_S)
+    assert not (thread.is_alive() or delivery.progress.problem)
+
+
+def test_no_thread_of_an_idle_stage_wakes_up_for_seconds(broker: str, tmp_path: Path) -> None:
+    with connect(broker) as client:
+        client.create_topic("quiet", 1, {})
+    with running_stage(tmp_path, broker, StageSpec("quiet", ("copy",))) as stage:
+        process = psutil.Process(stage.process.pid)
+
+        def wakeups() -> int:
+            return sum(psutil.Process(thread.id).num_ctx_switches().voluntary for thread in process.threads())
+
+        def sleeps() -> bool:
+            before = wakeups()
+            time.sleep(2.5)
+            return wakeups() == before
+
+        wait_for(sleeps, "an idle stage")
+        produce(broker, "quiet", [{"n": 1}])
+        wait_for(lambda: values(broker, "copy") == [{"n": 1}])
+        assert stage.end() == 0 and not stage.log()
 
 
 def test_a_stage_does_not_wait_between_batches_of_aborted_transactions() -> None:

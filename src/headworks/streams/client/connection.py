@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from headworks.errors import Refused, Unavailable
+from headworks.polling import HasFileno, ready
 from headworks.streams.client.messages import VERSIONS_MAX
 from headworks.streams.protocol.api import Api, ApiVersions
 from headworks.streams.protocol.fields import decode, encode, malformed, read_uvarint
@@ -22,15 +23,18 @@ ANSWER_BYTES_MAX = 256 * 1024 * 1024
 NUMBERS = 2**31  # of requests; then they begin again
 RECEIVE_BYTES = 16 * 1024
 CLIENT = b"headworks"
+CANCELLED = "cancelled"
+LONG_POLL_S = 0.5  # shorter waits are never cancelled
 _HEAD = struct.Struct(">hhih")
 _SIZE = struct.Struct(">i")
 _RANGE = struct.Struct(">hhh")
 
 
 class BrokerConnection:
-    """`address` is (host, port)."""
+    """`address` is (host, port). Once `cancel` is readable, a long poll raises Unavailable with the code CANCELLED."""
 
     is_closed = False
+    cancel: HasFileno | None = None
 
     def __init__(self, address: tuple[str, int]) -> None:
         self.address = address
@@ -86,10 +90,17 @@ class BrokerConnection:
         try:
             self._socket.settimeout(ANSWER_S + wait_s)
             self._socket.sendall(b"".join([part for frame in frames for part in (_SIZE.pack(len(frame)), frame)]))
+            if wait_s > LONG_POLL_S:
+                self._await_answer(wait_s)
             return [self._next_answer() for _ in frames]
         except OSError as error:
             self.close()
             raise self._away(error) from error
+
+    def _await_answer(self, wait_s: float) -> None:
+        if self.cancel and ready([self._socket, self.cancel], timeout_s=wait_s) == {self.cancel.fileno()}:
+            self.close()
+            raise Unavailable("the request was cancelled", code=CANCELLED)
 
     def _next_answer(self) -> bytes:
         size = _SIZE.unpack(self._receive(4))[0]

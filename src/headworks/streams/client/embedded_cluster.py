@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Self, TypeVar
 
 from headworks.errors import Refused, Unavailable
+from headworks.polling import HasFileno
 from headworks.streams.client.connection import BrokerConnection
 from headworks.streams.client.errors import check
 from headworks.streams.client.interface import PATIENCE_S
@@ -42,6 +43,7 @@ class Cluster:
 
     on_wait: Callable[[Unavailable], object] | None = None
     is_single_broker = True
+    cancel: HasFileno | None = None  # see `BrokerConnection`
 
     def __init__(self, address: str, patience_s: float = PATIENCE_S, home: Path | None = None) -> None:
         self._address, self.patience_s, self.home = address, patience_s, home
@@ -77,6 +79,7 @@ class Cluster:
     def _connected(self) -> BrokerConnection:
         if self._connection is None or self._connection.is_closed:
             self._connection = self._connect()
+            self._connection.cancel = self.cancel
         return self._connection
 
     def ask(self, kind: type[Api], request: Any, wait_s: float = 0.0) -> Any:
