@@ -22,12 +22,14 @@ from headworks import files
 
 BROKER = (
     "addresses.py",
+    "disk_reserve.py",
     "disk_space.py",
     "durations.py",
     "errors.py",
     "files.py",
     "home.py",
     "names.py",
+    "polling.py",
     "procfs.py",
     "regexes.py",
     "sd_notify.py",

@@ -13,5 +13,5 @@ def did_you_mean(word: str, known: Iterable[str], what: str = "allowed") -> str:
     folded = {name.lower().replace("-", "_"): name for name in names}
     near = get_close_matches(word.lower().replace("-", "_"), list(folded), n=1, cutoff=0.6)
     guess = f"did you mean `{folded[near[0]]}`?" if near else ""
-    listed = f"{what}: {', '.join(names)}" if 0 < len(names) <= 50 else ""
+    listed = f"{what}: {', '.join(names)}" if 0 < len(names) <= 60 else ""
     return "\n".join(part for part in (guess, listed) if part)
