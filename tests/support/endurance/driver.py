@@ -25,6 +25,7 @@ RECOVERY_S = 150.0
 POLL_S = 1.0
 HOLD_S = 5.0  # how long the platform works under all faults of a round
 TICKS = ("main/tick", "field/tick")
+TIMED_OUT_ROLLOUT = re.compile(r"node \S+ runs (\S+) \S+ instead of (\S+): .*(?:exceeded|timed out)")
 INSTALLATION_S = 10 * MINUTE  # a run starts this long before a month ends
 
 
@@ -121,7 +122,7 @@ class Driver:
         world.trace(f"checked on day {world.days:.1f}; acknowledged: {counts}; covered by conditions: {covered}")
 
     def _attend(self) -> None:
-        """Do what only an operator can: acknowledge incidents, back up, remove dead letters and rerun failed tasks.
+        """Act as the operator: acknowledge incidents, back up, remove dead letters, and retry tasks and rollouts.
 
         The operator learns of a condition only from its alert.
         """
@@ -133,6 +134,8 @@ class Driver:
             if condition.kind == "incident":
                 for unit in condition.affects:
                     world.hw(node, "stage", "acknowledge", unit)
+            if timed_out := TIMED_OUT_ROLLOUT.match(condition.text):  # time jumped while the node was deploying
+                world.hw(SERVER, "upgrade", *timed_out.groups())
             if condition.id.startswith("backup:"):
                 world.hw(node, "backup", f"{world.settings.outside}/", "--keep", "1")
             for topic in set(re.findall(r"[\w.]+\.dlq", condition.text)):
