@@ -74,6 +74,7 @@ def test_two_platforms_see_the_same_values(redis: Server, tmp_path: Path) -> Non
 def test_no_reading_is_lost_while_redis_is_away(redis: Server, tmp_path: Path) -> None:
     async def body() -> None:
         redis.run("flushall")
+        redis.run("config", "set", "appendfsync", "always")  # by default, a kill can lose acknowledged writes
         async with shared(tmp_path, redis.url) as (values, mirror):
             for start in range(0, COUNT, 1000):
                 if start == COUNT // 2:

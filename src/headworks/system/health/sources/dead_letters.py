@@ -39,6 +39,7 @@ class DeadLetterConditions:
         if broker.external and not (identity is not None and identity.edge) and self._context.topics.specs:
             if self._context.topics.cluster == "reached" and time.monotonic() >= self._polled_at + REMOTE_EVERY_S:
                 self._poll(self._context.topics.specs)
+            self._counts = {name: count for name, count in self._counts.items() if name in self._context.topics.specs}
         elif broker.is_remote or not any(Path(self._context.home, Layout.TOPICS).glob("*.dlq-0")):
             self._counts = {}
         elif broker.state == "up":
