@@ -14,6 +14,7 @@ from typing import NamedTuple
 import pytest
 
 from headworks.client import Client
+from headworks.home import Layout
 from headworks.host.damage_list import keep_entry
 from headworks.model.conditions import Kind
 from support.certificates import self_signed
@@ -188,6 +189,7 @@ def overdue_backup(scene: Scene) -> None:
     scene.up(
         services="db: {command: [sh, -c, 'date > ${data_dir}/rows; exec sleep infinity'], data: true}", on=box
     ).until("db", "ready")
+    wait_for((box.home / Layout.VOLUME_RECORDS / "main/db").exists, "the record of the data")
     box.clock.advance(3 * DAY)
 
 

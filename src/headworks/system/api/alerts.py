@@ -60,8 +60,7 @@ class Acknowledgement(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 async def alerts(context: ApiContext, http: Http) -> Alerts:
     """List open alerts."""
     known = sorted(context.controller.state.alerts.values(), key=lambda one: one.since_at)
-    texts = {condition.id: condition.text for condition in context.controller.conditions.all() if not condition.pending}
-    found = [msgspec.structs.replace(item, text=texts.get(item.about, item.text)) for item in map(shape, known)]
+    found = [shape(one) for one in known]
     for number, one in list(enumerate(known))[-EXPLAINED_MAX:]:
         if one.problem.run:
             output = await run_output(http, context.home, one.problem.run)
