@@ -87,6 +87,8 @@ class FakeClock:
 
     def _publish(self) -> None:
         count = self._state[0]
-        start_ns = time.clock_gettime_ns(CLOCK_REALTIME_COARSE)
+        called_ns = time.time_ns()
+        while (start_ns := time.clock_gettime_ns(CLOCK_REALTIME_COARSE)) <= called_ns:
+            time.sleep(0.001)  # a file written during the current tick belongs to the previous period
         PERIOD.pack_into(self._state, HEADER.size + count * PERIOD.size, start_ns, self._wall_ns, self._monotonic_ns)
         self._state[0] = count + 1
