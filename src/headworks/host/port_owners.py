@@ -7,20 +7,26 @@ in the environment, or the lock that all processes of a run inherit.
 The listener need not belong to the run: a container engine holds the port of a container, and a reverse proxy may
 answer for a server. So another process counts as unrelated only without such an explanation (`_may_forward`).
 
-Who calls this: `probe.py`, `run_connection.py`. All functions read files: call them in a thread.
+`foreign_listener` asks the opposite question before anything is sent: whether a port is taken, and by which platform.
+
+Who calls this: `probe.py`, `run_connection.py`, `system/runs/port_conflicts.py`. All functions read files: call them in
+a thread.
 """
 
 from __future__ import annotations
 
 import os
 import pwd
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
+from ipaddress import ip_address
+from pathlib import Path
 from typing import Literal, NamedTuple
 
+from headworks.home import Layout
 from headworks.host.cgroups.interface_files import read_value
 from headworks.host.cgroups.run_group import group_of
-from headworks.host.processes import all_pids, environment, family
+from headworks.host.processes import all_pids, arguments, environment, family, running_pid, stat
 from headworks.procfs import TcpSocket, tcp_sockets
 from hwboot.spawn import LOCK_FD
 
@@ -28,6 +34,10 @@ LISTENING = "0A"  # the state of a socket
 FORWARDERS = (  # programs that hold ports for processes other than their children
     "docker-proxy", "rootlessport", "slirp4netns", "pasta", "passt", "conmon", "containerd-shim", "systemd", "xinetd",
 )  # fmt: skip
+_LOOPBACK = frozenset(  # listening addresses that accept connections to 127.0.0.1 or ::1, in the kernel's notation
+    "".join(f"{word:08X}" for word in memoryview(ip_address(address).packed).cast("I"))
+    for address in ("127.0.0.1", "0.0.0.0", "::1", "::", "::ffff:127.0.0.1")
+)
 
 
 class CheckedRun(NamedTuple):
@@ -45,6 +55,101 @@ class Listener(NamedTuple):
 
     who: Literal["run", "both", "unrelated", "unknown"]
     name: str = ""
+
+
+class ForeignListener(NamedTuple):
+    """A process that holds a port of this platform."""
+
+    port: int
+    name: str
+    home: str = ""  # of the other platform that runs it, if that is known
+    is_broker: bool = False
+    is_namesake: bool = False  # it belongs to an instance of that platform that has the name of one of the runs
+
+    def __str__(self) -> str:
+        return f"port {self.port} is in use by {self.name}" + (f" of the platform in {self.home}" if self.home else "")
+
+
+def foreign_listener(ports: Collection[int], home: str, runs: Sequence[CheckedRun]) -> ForeignListener | None:
+    """Find a loopback listener on these ports that belongs neither to the runs nor to the platform's own processes.
+
+    A run with PID 0 stands for an instance whose process, if it has one, is not known yet.
+    """
+    listeners = _loopback_listeners(ports)
+    if not listeners:
+        return None
+    runs = [run._replace(pid=0) if _is_copied(run) else run for run in runs]
+    living = [run for run in runs if run.pid]
+    held = {name for pid in family(*(run.pid for run in living)) for name in _open_files(pid) or ()}
+    for listener in listeners:
+        if (name := f"socket:[{listener.inode}]") in held:
+            continue
+        pid = next((pid for pid in all_pids() if _holds(pid, {name})), 0)
+        foreign = _inspected(listener, pid, home, runs) if pid else _uninspectable(listener, living)
+        if foreign is not None and listener in _loopback_listeners(ports):  # an exiting process has no marks
+            return foreign
+    return None
+
+
+def _loopback_listeners(ports: Collection[int]) -> list[TcpSocket]:
+    return [item for item in tcp_sockets() if item.state == LISTENING and item.port in ports and item.host in _LOOPBACK]
+
+
+def _inspected(listener: TcpSocket, pid: int, home: str, runs: Sequence[CheckedRun]) -> ForeignListener | None:
+    lock, own_home = _inherited_lock(pid), Path(home).resolve()
+    locks = {Path(run.lock).resolve() for run in runs}
+    if lock in locks or any(run.pid and Processes(run).has(listener.inode) for run in runs):
+        return None
+    if _word(pid).startswith(FORWARDERS) or pid == running_pid(own_home / Layout.BOOT_PID):
+        return None
+    owner = next((directory for directory in lock.parents if os.path.exists(directory / Layout.BOOT_PID)), None)
+    if owner == own_home:
+        return ForeignListener(listener.port, _named(pid)) if lock.is_relative_to(own_home / Layout.UNITS) else None
+    is_namesake = owner is not None and own_home / lock.relative_to(owner) in locks
+    return ForeignListener(listener.port, _named(pid), str(owner or ""), _is_broker(pid), is_namesake)
+
+
+def _uninspectable(listener: TcpSocket, runs: Sequence[CheckedRun]) -> ForeignListener | None:
+    """Only the user of the socket is known, and the names and arguments of that user's processes."""
+    if any(Processes(run).listener(listener.port).who != "unrelated" for run in runs):
+        return None
+    candidates = [pid for pid in all_pids() if _uid(pid) == listener.uid]
+    if any(_word(pid) == "docker-proxy" for pid in candidates):
+        return None
+    name = f"a process owned by {_user(listener.uid)}"
+    is_broker = listener.uid != os.geteuid() and any(map(_is_broker, candidates))
+    return ForeignListener(listener.port, name, is_broker=is_broker)
+
+
+def _inherited_lock(pid: int) -> Path:
+    """The lock file of the run that this process belongs to. Its parent may have kept what the process has closed."""
+    while pid > 1:
+        if (lock := _lock_of(pid)) is not None:
+            return lock
+        pid = stat(pid).parent
+    return Path()
+
+
+def _lock_of(pid: int) -> Path | None:
+    with suppress(OSError):
+        if (lock := Path(os.readlink(f"/proc/{pid}/fd/{LOCK_FD}"))).name == "lock":
+            return lock
+    return None
+
+
+def _is_copied(run: CheckedRun) -> bool:
+    """Until its first turn, the state of a restored home has the PIDs of the original."""
+    return _lock_of(run.pid) not in (None, Path(run.lock).resolve())
+
+
+def _is_broker(pid: int) -> bool:
+    return b"\0-m\0headworks.streams\0" in arguments(pid)
+
+
+def _uid(pid: int) -> int | None:
+    with suppress(OSError):
+        return os.stat(f"/proc/{pid}").st_uid
+    return None
 
 
 def holders(inodes: set[int], but_for: set[int]) -> set[int]:
@@ -124,11 +229,7 @@ class Processes:
         return False
 
     def _uids(self) -> set[int]:
-        found = set()
-        for pid in family(self._checked.pid):
-            with suppress(OSError):
-                found.add(os.stat(f"/proc/{pid}").st_uid)
-        return found
+        return {uid for pid in family(self._checked.pid) if (uid := _uid(pid)) is not None}
 
 
 def _open_files(pid: int) -> set[str] | None:

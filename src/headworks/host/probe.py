@@ -21,13 +21,13 @@ import socket
 import ssl
 import subprocess
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from string import punctuation
 from typing import NamedTuple
 from urllib.parse import quote, urlsplit
 
 from headworks.errors import Error
-from headworks.host.port_owners import CheckedRun, Processes
+from headworks.host.port_owners import CheckedRun, Processes, foreign_listener
 from headworks.host.process_exit import wait_for_exit
 from headworks.host.queries import query
 from headworks.host.run_connection import Address, connect, connect_to_run
@@ -82,7 +82,7 @@ async def run_probe(probe: Probe, around: ProbeContext) -> ProbeResult:
             if probe.kind in ("sql", "jmx"):
                 answer = await _query(probe, around)
             else:
-                answer = await _ask(probe, await connect(addresses_of(probe)), around)
+                answer = await _ask_unless_foreign(probe, around)
         if checked is None or not port or not answer.ok:
             return answer
         listener = await asyncio.to_thread(Processes(checked).listener, port)
@@ -96,6 +96,20 @@ async def run_probe(probe: Probe, around: ProbeContext) -> ProbeResult:
         return ProbeResult(False, f"no response{who} within {probe.timeout_s:g} s")
     except (OSError, ValueError, OverflowError, asyncio.LimitOverrunError, asyncio.IncompleteReadError) as error:
         return ProbeResult(False, _words(error))
+
+
+async def _ask_unless_foreign(probe: Probe, around: ProbeContext) -> ProbeResult:
+    """Send no request to the same unit of another platform, such as the original of a restored copy."""
+    checked, port = around.checked, local_port(probe)
+    link = await connect(addresses_of(probe))
+    if checked is not None and port and probe.kind == "http":
+        with ExitStack() as unused:
+            unused.enter_context(link)
+            listener = await asyncio.to_thread(foreign_listener, [port], checked.home, [checked])
+            if listener is not None and listener.is_namesake:
+                return ProbeResult(False, str(listener), is_costly=True)
+            unused.pop_all()
+    return await _ask(probe, link, around)
 
 
 async def _ask_run(probe: Probe, checked: CheckedRun, around: ProbeContext) -> ProbeResult:

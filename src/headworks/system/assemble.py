@@ -89,10 +89,12 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
     boot_connection, log_subscriptions = BootConnection(str(home), clock, controller, journal), LogSubscriptions(home)
     boot_connection.plans = RuntimePlans(home)
     closing.callback(boot_connection.plans.close)
-    controller.effects = EffectRunner(installation, boot_connection, log_subscriptions, clock, controller)
+    broker = Broker(str(home), controller, boot_connection)
+    controller.effects = EffectRunner(
+        installation, boot_connection, log_subscriptions, clock, controller, check_broker_port=broker.check_port
+    )
     closing.callback(lambda: release_subtree(str(home)) if controller.state.shutting_down else None)
     unit_data = UnitData(home, installation.token, controller, clock, store)
-    broker = Broker(str(home), controller, boot_connection)
     api_sockets = ApiSockets(installation)
     boot_connection.on_seen.append(api_sockets.boot_seen)
     closing.callback(api_sockets.close)

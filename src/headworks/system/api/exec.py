@@ -15,6 +15,7 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of
 from headworks.system.runs import spawn_request
+from headworks.system.runs.port_conflicts import port_conflict
 
 
 class ExecTarget(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -50,6 +51,11 @@ async def exec_settings(context: ApiContext, http: Http) -> ExecSettings:
             hint = "start the service, or declare a task with the same image and use `hw run`"
             raise Refused(f"cannot run a command in {shown}: its container is not running", hint=hint)
         return ExecSettings(instance.name, {}, "/", None, container=instance.run.id)
+    if conflict := await asyncio.to_thread(port_conflict, context.home, state, spec):
+        hint = "the command could reach the wrong server; resolve the conflict first"
+        raise Refused(f"cannot run a command in {shown}: {conflict}", hint=hint)
+    if spec.uses_topics:
+        await asyncio.to_thread(context.broker.check_port)
     run = instance.run.id if instance.run is not None else f"{instance.name}#0"
     launch = await asyncio.to_thread(spawn_request.expand, context.installation, platform, spec, run)
     try:

@@ -10,7 +10,9 @@ Read next: `own_process.py` (starts and watches it), `headworks/streams/__main__
 
 from __future__ import annotations
 
+import asyncio
 import pwd
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -20,8 +22,10 @@ import msgspec
 
 from headworks import disk_reserve
 from headworks.config.cluster_connection import broker_endpoint
+from headworks.errors import Conflict
 from headworks.home import Layout
 from headworks.host import installed_code
+from headworks.host.port_owners import ForeignListener
 from headworks.model.specs import PlatformSpec
 from headworks.nodes import topic_location
 from headworks.nodes.topic_location import TopicLocation
@@ -34,11 +38,13 @@ from headworks.system.loop.controller import Controller
 from headworks.system.processes.broker_access import AccessWriter
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 from headworks.system.processes.reader_registry import ReaderRegistry
+from headworks.system.runs.port_conflicts import PortGuard
 
 EMBEDDED = "embedded"
 GRACE_S = 20.0  # to answer the last requests and sync their records
 WATCHDOG_S = 60.0
 SECRETS_S = 10.0  # so often passwords are read again
+PORT_CHECK_S = 0.5  # the starts within this time share one check of the port
 RANK = -1.0  # after all units, which may have something to write until their end
 
 
@@ -65,6 +71,9 @@ class Broker:
         self._asked = False
         self.is_paused = False  # by `hw topic migrate`
         self._guests = b""
+        self._port_guard = PortGuard(home)
+        self._port_checked: tuple[PlatformSpec | None, float] = (None, 0.0)
+        self._other_broker: ForeignListener | None = None
         self._access = AccessWriter(home)
         self.readers = ReaderRegistry(Path(home))
         self.process = OwnProcess(boot_connection, "@broker", self._wanted)
@@ -129,8 +138,22 @@ class Broker:
         return bootstrap_of(self._home, self.engine)
 
     def place(self) -> str | ClusterConnection:
-        """What clients need to connect, with passwords. Raises Refused when one cannot be read."""
+        """What clients need to connect, with passwords. Raises Refused when one cannot be read, or Conflict."""
+        self.check_port()
         return broker_endpoint(self._home, self.engine)
+
+    def check_port(self) -> None:
+        """Raise Conflict if clients would reach the broker of another platform, as in a restored copy. Blocks."""
+        spec, (checked_spec, checked_at) = self.controller.state.spec, self._port_checked
+        if self.process.up.is_set():
+            self._other_broker = None
+        elif spec is not checked_spec or time.monotonic() - checked_at > PORT_CHECK_S:
+            listener = self._port_guard.find([int(self.bootstrap().rpartition(":")[2])]) if self._wanted() else None
+            self._other_broker = listener if listener is not None and listener.is_broker else None
+            self._port_checked = spec, time.monotonic()
+        if (other := self._other_broker) is not None:
+            hint = "stop that platform, or set another address with `engines: {streams: 'embedded://HOST:PORT'}`"
+            raise Conflict(f"the broker's {other}", hint=hint)
 
     async def come_up(self) -> bool:
         """Start it if it is not running. Returns whether it is ready."""
@@ -141,7 +164,13 @@ class Broker:
             self.others.changed()
             if self.is_elsewhere and ((is_up := await self.others.come_up()) or self.is_elsewhere):
                 return is_up
-        return self.external or await self.process.come_up()
+        if self.external:
+            return True
+        try:
+            await asyncio.to_thread(self.check_port)
+        except Conflict:
+            return False
+        return await self.process.come_up()
 
     def trouble(self) -> str:
         """Why the embedded broker does not start, or cannot be reached; empty if there is no problem."""
@@ -149,6 +178,8 @@ class Broker:
             return "the topics are paused by `hw topic migrate`"
         if self.is_elsewhere and self.others is not None:
             return self.others.trouble()
+        if self._other_broker is not None and self._wanted():
+            return f"the broker cannot start: {self._other_broker}"
         return "" if self.external else self.process.trouble()
 
     def warning(self) -> str:
@@ -221,6 +252,7 @@ class Broker:
         """
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.bootstrap()
+        self.check_port()
         self.declare_readers()
         self._access.write(self._platform.broker)
         users = [*self.unit_users(), *([OTHER_NODE] if self.topic_place.here else [])]

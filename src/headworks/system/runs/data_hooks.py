@@ -30,6 +30,7 @@ from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import State
 from headworks.names import instance_of
 from headworks.system.runs import spawn_request
+from headworks.system.runs.port_conflicts import port_conflict
 from headworks.system.runs.spawn_request import Installation
 
 Hook = Literal["dump", "load"]
@@ -54,6 +55,8 @@ async def run_hook(hook: Hook, installation: Installation, state: State, run: st
     instance = state.instances[instance_of(run)]
     spec, platform = state.spec_of(instance), state.platform_of(instance)
     assert spec is not None and platform is not None
+    if conflict := await asyncio.to_thread(port_conflict, installation.home, state, spec):
+        return f"the {hook} command was not started because {conflict}"
     return await run_unit_hook(hook, installation, platform, spec, run, dump=dump)
 
 

@@ -56,6 +56,8 @@ class EffectRunner:
         log_subscriptions: LogSubscriptions,
         clock: Clock,
         controller: Controller,
+        *,
+        check_broker_port: Callable[[], None],
     ) -> None:
         self._installation, self._boot_connection, self._clock, self._tell = (
             installation,
@@ -82,6 +84,7 @@ class EffectRunner:
             listeners=self._listeners,
             permits=self._permits,
             clock=clock,
+            check_broker_port=check_broker_port,
         )
         boot_connection.stops.command_of = self._stop_command
         boot_connection.on_seen += [self._renew, self._listeners.boot_seen]

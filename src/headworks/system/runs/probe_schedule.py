@@ -14,8 +14,9 @@ from __future__ import annotations
 import asyncio
 import re
 import zlib
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -31,12 +32,13 @@ from headworks.model.events import ProbeCompleted, RunReady, RunStatus
 from headworks.model.keys import names_in
 from headworks.model.specs import Probe
 from headworks.model.state import NOT_READY, Instance, State, Status
-from headworks.names import number_of
+from headworks.names import instance_of, number_of
 from headworks.redact import Redactor
 from headworks.system.loop.tasks import start_task
 from headworks.system.runs import spawn_request
 from headworks.system.runs.data_directories import DataDirectories
 from headworks.system.runs.log_subscriptions import Line, LogSubscriptions
+from headworks.system.runs.port_conflicts import port_conflict, service_of
 
 FAST_S = 0.1  # between questions while a unit starts
 FAST_TIMES = 100
@@ -165,9 +167,26 @@ class Probes:
             result = await run_probe(probe, around)
         return result if result.ok else result._replace(detail=Redactor(around.secrets).known(result.detail))
 
+    async def _ask_own_server(self, run: str, probe: Probe, around: ProbeContext) -> ProbeResult:
+        """Probe a run, unless a foreign server takes a port of its provisioned service before or during the probe."""
+        if conflict := await self._port_conflict(run):
+            return ProbeResult(False, conflict, is_costly=True)
+        result = await self.ask(probe, around)
+        if result.ok and (conflict := await self._port_conflict(run)):
+            return ProbeResult(False, conflict, is_costly=True)
+        return result
+
+    async def _port_conflict(self, run: str) -> str:
+        state = self._state
+        instance = state.instances.get(instance_of(run))
+        spec = state.spec_of(instance) if instance is not None else None
+        if spec is None or service_of(state, spec) is None:
+            return ""
+        return await asyncio.to_thread(port_conflict, self._installation.home, state, spec)
+
     async def _until_ready(self, run: str, probe: Probe, around: ProbeContext) -> ProbeResult:
         bad, told = 0, ""
-        while not (answer := await self.ask(probe, around)).ok:
+        while not (answer := await self._ask_own_server(run, probe, around)).ok:
             bad += 1
             if (bad >= TELL_AFTER or answer.is_costly) and answer.detail != told:
                 told = answer.detail
@@ -184,8 +203,10 @@ class Probes:
         if is_alone and checked is not None and local_port(probe) in checked.shared:
             around = around._replace(checked=None)
         await asyncio.sleep(probe.every_s * zlib.crc32(run.encode()) / 2**32)
+        ask: Callable[..., Awaitable[ProbeResult]] = partial(self._ask_own_server, run)  # the state may be restored
         while True:
-            answer = await self.ask(probe, around._replace(checked=None) if told_ok and is_alone else around)
+            answer = await ask(probe, around._replace(checked=None) if told_ok and is_alone else around)
+            ask = self.ask
             if not (answer.ok and told_ok):
                 self._tell(ProbeCompleted(run, answer.ok, answer.detail))
             told_ok = answer.ok

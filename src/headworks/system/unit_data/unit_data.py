@@ -32,6 +32,7 @@ from headworks.store import Store
 from headworks.system.boot.messages import is_accepted
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import start_task
+from headworks.system.runs.port_conflicts import port_conflict
 from headworks.system.runs.usage_meter import EVERY_S, Meter
 from headworks.system.unit_data.pushes import Pushes
 from headworks.system.unit_data.reports import Reporter
@@ -144,9 +145,12 @@ class UnitData:
             if wanted != used:
                 if self.redis is not None:
                     await self.redis.close()
-                self._redis_problem = ""
-                self.redis = None if wanted == "embedded" else self._mirror(wanted)
-                used = wanted
+                self.redis, problem = None, ""
+                if wanted != "embedded":
+                    problem = await asyncio.to_thread(_engine_problem, str(self._home), self.controller.state)
+                self._redis_problem, used = problem, "" if problem else wanted
+                if used not in ("", "embedded"):
+                    self.redis = self._mirror(wanted)
             await self._config_changed.wait()
             self._config_changed.clear()
 
@@ -279,3 +283,14 @@ class UnitData:
         if self.redis is not None:
             await self.redis.close()
         await self.values.close()
+
+
+def _engine_problem(home: str, state: State) -> str:
+    """Why the port of the service that provides an engine may lead to another server. Blocks."""
+    for unit in state.spec.units.values() if state.spec is not None else ():
+        if unit.provides is not None and unit.provides.engines:
+            instance = state.instances.get(unit.full_name)
+            is_started = instance is not None and instance.run is not None and instance.run.pid is not None
+            if problem := port_conflict(home, state, unit) or ("" if is_started else f"{unit.name} is not running"):
+                return f"cannot use Redis: {problem}"
+    return ""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from headworks.host.clock import Clock
 from headworks.model.leases import StartPermit
 from headworks.system.boot.connection import BootConnection
@@ -23,9 +25,11 @@ def run_hooks(
     listeners: Listeners,
     permits: dict[str, StartPermit],
     clock: Clock,
+    check_broker_port: Callable[[], None],
 ) -> tuple[RunHook, ...]:
     """Return the hooks in setup order. Cleanup runs in reverse."""
     return (
+        standard.PortHook(home, check_broker_port),
         VolumeHook(),
         standard.DataDirectoryHook(),
         standard.ProgramHook(),

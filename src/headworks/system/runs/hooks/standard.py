@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from headworks.host.clock import Clock
 from headworks.host.data_directories import prepare_data_dir
@@ -16,8 +16,21 @@ from headworks.system.runs.causes import cause_lines
 from headworks.system.runs.hooks.interface import PendingRun, RunHook
 from headworks.system.runs.listeners import Listeners
 from headworks.system.runs.log_subscriptions import LogSubscriptions
+from headworks.system.runs.port_conflicts import PortGuard
 from headworks.system.runs.run_input import remove_run_input, write_run_input
 from headworks.system.triggers.streams_engine import StreamsEngine
+
+
+class PortHook(RunHook):
+    """Rejects a start that would reach a foreign server at the address of a service or of the broker."""
+
+    def __init__(self, home: str, check_broker_port: Callable[[], None]) -> None:
+        self._guard, self._check_broker_port = PortGuard(home), check_broker_port
+
+    def prepare(self, run: PendingRun) -> None:
+        self._guard.check(run.state, run.unit)
+        if run.unit.uses_topics:
+            self._check_broker_port()
 
 
 class DataDirectoryHook(RunHook):
