@@ -3,6 +3,7 @@
     python benchmarks/query.py
 
 Both compute the same aggregate, and their results are compared. CPU time includes startup and excludes the broker.
+Only the repeated query finds its records in the cache. `select 1` shows the cost of startup.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import argparse
 import resource
 import shlex
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -18,6 +20,7 @@ sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 
 import machine
 
+from headworks.home import Layout
 from headworks.streams.address import read
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
@@ -47,7 +50,8 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
     print(f"{machine.describe()}, {options.records:,} records\n")
-    print("| hw query ÷ peer | CPU seconds: hw query / kcat and DuckDB |\n|---|---|")
+    print("| hw query ÷ peer | CPU seconds: hw query / kcat and DuckDB | repeated | `limit 3` | `select 1` |")
+    print("|---|---|---|---|---|")
     with site() as here:
         here.up("topics: {raw: {}}\n")
         here.hw("topic", "ls").good()
@@ -58,10 +62,16 @@ def main() -> None:
                 producer.append("raw", [Record(b"s%d" % (n % 100), VALUE % (n, n % 100, n % 37)) for n in numbers])
         peer = shlex.join([sys.executable, "-c", PEER, SQL.format("read_ndjson('/dev/stdin')")])
         for _ in range(options.rounds):
+            shutil.rmtree(here.home / Layout.QUERY_CACHE, ignore_errors=True)
             own_s, rows = measure(here, str(HW), "query", SQL.format("raw"), "--csv")
+            repeated_s, cached = measure(here, str(HW), "query", SQL.format("raw"), "--csv")
+            shutil.rmtree(here.home / Layout.QUERY_CACHE, ignore_errors=True)
+            limit_s, _ = measure(here, str(HW), "query", "select n from raw limit 3")
+            startup_s, _ = measure(here, str(HW), "query", "select 1")
             peer_s, expected = measure(here, "sh", "-c", f"kcat -C -b {address} -t raw -e -q | {peer}")
-            print(f"| {own_s / peer_s:.2f} | {own_s:.2f} / {peer_s:.2f} |", flush=True)
-            assert rows[1:] == expected, (rows[:4], expected[:3])
+            others = f"{repeated_s:.2f} | {limit_s:.2f} | {startup_s:.2f}"
+            print(f"| {own_s / peer_s:.2f} | {own_s:.2f} / {peer_s:.2f} | {others} |", flush=True)
+            assert rows[1:] == cached[1:] == expected, (rows[:4], expected[:3])
 
 
 if __name__ == "__main__":

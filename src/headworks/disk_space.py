@@ -13,6 +13,7 @@ from typing import NamedTuple
 MIB = 1 << 20
 RESERVE_SHARE, RESERVE_BYTES_MAX = 1 / 12, 16 * MIB  # the store needs no more on a larger disk
 LOW_SHARE, LOW_BYTES_MIN, LOW_BYTES_MAX = 0.05, 4 * MIB, 1024 * MIB
+CACHE_ABOVE_LOW = 2  # the multiple of the low mark that caches leave free
 FULL_BYTES = MIB  # with less free space, a disk counts as full
 DISK_FULL = (errno.ENOSPC, errno.EDQUOT)
 
@@ -37,6 +38,10 @@ class DiskSpace(NamedTuple):
     def is_low(self) -> bool:
         """Whether the disk is about to fill. Never true for a file system that reports no size."""
         return self.free_bytes < self.low_bytes
+
+    def has_room_for_cache(self, size_bytes: int) -> bool:
+        """Whether this much more cached data would leave the disk well above the low mark."""
+        return self.free_bytes - size_bytes >= CACHE_ABOVE_LOW * self.low_bytes
 
 
 def disk_space(path: str | os.PathLike[str]) -> DiskSpace:

@@ -58,7 +58,7 @@ _NATIVE |= {kind: {int} for kind in INTEGER_BITS}
 _PARSED = ("bytes", "date", "time", "timestamp", "timestamptz")  # strings in JSON
 
 
-class _ColumnState(NamedTuple):
+class ColumnState(NamedTuple):
     """The state of a column. `fits_double`: it has integers, all of which a double represents exactly."""
 
     type: FieldType
@@ -70,7 +70,7 @@ class Columns:
 
     def __init__(self, schema: pa.Schema) -> None:
         self._columns = {
-            field.name: _ColumnState(_field_type(field.type), FITS_DOUBLE in (field.metadata or {}))
+            field.name: ColumnState(_field_type(field.type), FITS_DOUBLE in (field.metadata or {}))
             for field in schema
             if field.name not in ("key", "time")
         }
@@ -98,7 +98,7 @@ class Columns:
                 with suppress(Refused, pa.ArrowInvalid, pa.ArrowTypeError, TypeError, OverflowError):
                     arrays.append(_array(values, candidate))
                     is_small = (before is None or before.fits_double) and _fits_double(values, candidate)
-                    self._columns[name] = _ColumnState(candidate, is_small)
+                    self._columns[name] = ColumnState(candidate, is_small)
                     break
         return pa.Table.from_arrays(arrays, schema=self.schema)
 
@@ -186,7 +186,7 @@ def _fits_double(values: list[Any], field_type: FieldType) -> bool:
     return is_integer and max(map(abs, filter(None, values)), default=0) <= 2**53
 
 
-def _candidates(values: list[Any], before: _ColumnState | None, declared: FieldType | None) -> Iterator[FieldType]:
+def _candidates(values: list[Any], before: ColumnState | None, declared: FieldType | None) -> Iterator[FieldType]:
     """The types to try for a column, best first; none for a new, undeclared column of nulls."""
     if before and (before.type.kind not in _PARSED or declared is None or declared.kind == before.type.kind):
         yield before.type
@@ -221,7 +221,7 @@ def _storage_type(declared: FieldType, values: list[Any]) -> FieldType:
     return declared._replace(precision=PRECISION_MAX, scale=scale)
 
 
-def _widens(column: _ColumnState, new: FieldType) -> bool:
+def _widens(column: ColumnState, new: FieldType) -> bool:
     """Whether a numeric type holds every value that the column may have had."""
     old = column.type
     if old.is_array != new.is_array:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 
 import click
@@ -38,20 +39,15 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
     if not is_installed("query"):
         message = "cannot run the query: the extra `query` is not installed"
         raise Refused(message, hint=install_command("query"), code="missing_package")
-    from headworks.cli.query import engine, output, tables
+    from headworks.cli.query import engine, output, scan, tables
 
-    now, period = time.time(), tables.ALL_TIME
+    now, period = time.time(), scan.ALL_TIME
     if start is not None:
         period = range(round(instant(start, now) * 1000), period.stop)
     if until is not None:
         period = range(period.start, round(instant(until, now) * 1000))
     if not period:
         raise Refused("cannot run the query: the time range is empty", hint="set --from to a time before --until")
-    with (
-        tempfile.TemporaryDirectory(prefix="hw-query-") as scratch,
-        engine.run(sql, tables.Catalog(cli, Path(scratch), period), memory) as result,
-    ):
-        if as_csv:
-            output.print_csv(result)
-        else:
-            output.show(cli, result)
+    with tempfile.TemporaryDirectory(prefix="hw-query-") as scratch:
+        catalog = tables.Catalog(cli, Path(scratch), scan.Scan(period))
+        engine.run(sql, catalog, memory, output.print_csv if as_csv else partial(output.show, cli))

@@ -1,6 +1,10 @@
 """`hw query`: SQL over topics and Parquet targets, run by DuckDB in the command's process.
 
-tables.py  resolves table names, and provides each table as local Parquet files
-engine.py  runs the statement
-output.py  prints the result
+engine.py      runs the statement
+scan.py        derives the needed records from the statement
+tables.py      resolves table names, and provides each table as local Parquet files
+chunks.py      reads a topic
+conversion.py  converts its records
+cache.py       stores converted records for later queries
+output.py      prints the result
 """

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import chain
 from typing import Any, NamedTuple
 
 import duckdb
 
-from headworks.cli.query.tables import ALL_TIME, Catalog, column_types
+from headworks.cli.query.scan import ALL_TIME, narrowed
+from headworks.cli.query.tables import Catalog, column_types
 from headworks.errors import Error, Refused
 
 FETCH_ROWS = 2048
@@ -28,9 +29,25 @@ class Result(NamedTuple):
     warnings: list[str]
 
 
+def run(sql: str, catalog: Catalog, memory: str, consume: Callable[[Result], None]) -> None:
+    """Pass the result to `consume`, which must read all rows before it prints any, because reading can still fail.
+
+    A narrowed scan can lack a column, or infer another type for it. If the statement fails, it gets a full scan.
+    """
+    requested = catalog.scan
+    try:
+        with _result(sql, catalog, memory, may_narrow=True) as result:
+            consume(result)
+    except Refused as error:
+        if catalog.scan == requested or not isinstance(error.__cause__, duckdb.Error):
+            raise
+        catalog.scan, catalog.warnings = requested, []
+        with _result(sql, catalog, memory, may_narrow=False) as result:
+            consume(result)
+
+
 @contextmanager
-def run(sql: str, catalog: Catalog, memory: str) -> Iterator[Result]:
-    """The rows can be read within the block, and reading them can still fail."""
+def _result(sql: str, catalog: Catalog, memory: str, *, may_narrow: bool) -> Iterator[Result]:
     if not re.fullmatch(r"[1-9]\d{0,5}(\.\d+)? ?[MG](i?B)?", memory, re.ASCII | re.IGNORECASE):
         raise Refused(f"cannot parse --memory {memory[:40]!r}", hint="use a size such as 512MB or 2GB")
     if re.search("[\ud800-\udfff]", sql):
@@ -39,7 +56,11 @@ def run(sql: str, catalog: Catalog, memory: str) -> Iterator[Result]:
     try:
         with duckdb.connect(config=config | dict.fromkeys(_SETTINGS, False)) as database:
             database.execute("set TimeZone = 'UTC'; set enable_progress_bar = 0; set python_enable_replacements = 0")
-            for schema, name in dict.fromkeys(_table_names(_parse(database, sql), frozenset())):
+            database.begin()
+            tree = _parse(database, sql)
+            if may_narrow:
+                catalog.scan = narrowed(database, tree, catalog.scan)
+            for schema, name in dict.fromkeys(_table_names(tree, frozenset())):
                 _create_view(database, catalog, schema, name)
             relation = database.sql(sql)
             types: list[str] = [column.id for column in relation.types]
@@ -96,7 +117,7 @@ def _create_view(database: duckdb.DuckDBPyConnection, catalog: Catalog, schema: 
     }
     for column in sorted(mixed):
         catalog.warn_mixed(name, column)
-    selects, period = [], catalog.period
+    selects, period = [], catalog.scan.period
     for paths, relation in zip(writers, relations, strict=True):
         columns = ", ".join(
             f"{_quoted(column)}{'::varchar' * (column.lower() in mixed)} as {_quoted(column)}"

@@ -25,7 +25,7 @@ _OF_PROCESSES = frozenset(
         f"{Layout.BOOT_FOLDER}/process_1", Layout.SYSTEM_SOCKET, os.path.dirname(Layout.CHANNEL_SOCKET),
         f"{Layout.STORE_FOLDER}/store.lock", f"{Layout.TOPIC_SETTINGS}/lock", Layout.UNIT_PYTHON,
         Layout.SESSIONS_FOLDER, Layout.PROXY_FOLDER, Layout.RESTORED_START, *STORE_FILES,
-        Layout.BROKER_SOCKET, Layout.LINK_FOLDER, Layout.INSTALLATION, Layout.DISK_RESERVE,
+        Layout.BROKER_SOCKET, Layout.LINK_FOLDER, Layout.INSTALLATION, Layout.DISK_RESERVE, Layout.QUERY_CACHE,
         *(
             f"{folder}/{name}"
             for folder in (Layout.SYSTEM_FOLDER, Layout.BROKER_FOLDER, Layout.CONSOLE_FOLDER)

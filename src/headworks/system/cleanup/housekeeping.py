@@ -1,4 +1,6 @@
-"""Bounds the files that no other component prunes: the logs of the platform's own processes, and unused packages."""
+"""Bounds the files that no other component prunes: the logs of the platform's own processes, unused packages, and
+the query cache.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +19,12 @@ from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.host.processes import all_pids
 from headworks.model.state import State
+from headworks.system.cleanup.query_cache import expire_query_cache
 from headworks.system.loop.controller import Controller
 from headworks.timeline import timeline_of
 
 INTERVAL_S = 300.0
+CACHE_SWEEP_TURNS = 12  # once an hour
 PACKAGE_SWEEP_TURNS = 288  # once a day
 LOG_BYTES_MAX = 1 << 20
 LOGS = (
@@ -38,6 +42,8 @@ async def keep_house(home: Path, controller: Controller) -> None:
     while True:
         try:
             await asyncio.to_thread(rotate_logs, home)
+            if turn % CACHE_SWEEP_TURNS == 0:
+                await asyncio.to_thread(expire_query_cache, home)
             if turn % PACKAGE_SWEEP_TURNS == 1 and (home / Layout.PACKAGES).is_dir():
                 await asyncio.to_thread(prune_packages, home, _stored_specs(controller.state))
         except (Error, OSError) as error:

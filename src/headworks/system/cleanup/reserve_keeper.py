@@ -10,6 +10,7 @@ from headworks.disk_space import DISK_FULL, disk_space, is_full
 from headworks.home import Layout
 from headworks.model.conditions import Condition, Kind
 from headworks.model.state import State
+from headworks.system.cleanup.query_cache import release_query_cache
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
 
@@ -40,6 +41,8 @@ class ReserveKeeper:
 
     async def _check(self) -> float:
         problem = ""
+        if (self._home / Layout.QUERY_CACHE).is_dir():
+            await asyncio.to_thread(release_query_cache, self._home)
         try:
             self._is_low = disk_space(self._runtime).is_low
             if disk_reserve.missing(self._home):

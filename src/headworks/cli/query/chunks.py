@@ -1,0 +1,116 @@
+"""Reads a topic as chunks: runs of committed records with a digest of their content.
+
+Every query fetches the records that it needs, so the broker checks permissions and checksums each time. Fetching is
+cheap; only unpacking and converting are worth caching. Chunks end at fixed offsets, so appends and retention change
+only the first and last chunk of a partition.
+
+Read next: `conversion.py`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections import deque
+from collections.abc import Iterator
+
+import msgspec
+
+from headworks.cli.topics.tables import partitions_of
+from headworks.errors import Unavailable
+from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch, TopicPartition
+from headworks.streams.log.record_batch import Record
+
+CHUNK_OFFSETS, CHUNK_BYTES_MAX = 32_768, 8 << 20
+CHUNK_RECORDS_MIN = 1024  # a smaller chunk continues, even into the next partition
+READ_AHEAD_BYTES_MAX = 16 << 20  # of later partitions, plus one response
+WAIT_MS = 10_000  # for records that are known to exist
+# A batch that is still packed, or one record of an external cluster; the bytes that identify it; its record count.
+_Piece = tuple[StoredBatch | Record, bytes, int]
+
+
+class Chunk:
+    """Equal digests mean equal records."""
+
+    def __init__(self) -> None:
+        self._sources: list[tuple[StoredBatch | Record, int]] = []
+        self._hash = hashlib.sha256()
+        self.count = self.size_bytes = 0
+
+    def add(self, piece: _Piece, first: int) -> None:
+        """Append the records of a piece from the offset `first` on."""
+        source, data, count = piece
+        self._sources.append((source, first))
+        if isinstance(source, StoredBatch) and source.header.base_offset < first:
+            self._hash.update(b"from %d" % first)
+        self._hash.update(data)
+        self.count += count
+        self.size_bytes += len(data)
+
+    @property
+    def digest(self) -> bytes:
+        """Does not unpack the records."""
+        return self._hash.digest()
+
+    def records(self) -> Iterator[Record]:
+        """Unpacks one batch at a time, because a compressed chunk can be much larger than its bytes."""
+        for source, first in self._sources:
+            if not isinstance(source, StoredBatch):
+                yield source
+            elif source.header.base_offset < first:
+                yield from (record for record in source.records if record.offset >= first)
+            else:
+                yield from source.records
+
+
+def chunks_of(cluster: KafkaClient, name: str, since_ms: int) -> Iterator[Chunk]:
+    """The chunks from a time on. Timestamps can be out of order, so each partition is read to its end."""
+    partitions = partitions_of(cluster, name)
+    ends, starts = cluster.offsets(partitions, END), cluster.offsets(partitions, since_ms if since_ms > 0 else START)
+    chunk, previous = Chunk(), None
+    for partition, piece in _pieces(cluster, {place: range(starts[place], ends[place]) for place in partitions}):
+        source = piece[0]
+        offset = source.header.base_offset if isinstance(source, StoredBatch) else source.offset
+        span = partition, offset // CHUNK_OFFSETS
+        if chunk.size_bytes >= CHUNK_BYTES_MAX or (span != previous and chunk.count >= CHUNK_RECORDS_MIN):
+            yield chunk
+            chunk = Chunk()
+        chunk.add(piece, starts[partition])
+        previous = span
+    if chunk.count:
+        yield chunk
+
+
+def _pieces(cluster: KafkaClient, ranges: dict[TopicPartition, range]) -> Iterator[tuple[TopicPartition, _Piece]]:
+    """Partition by partition. Later ones are read ahead, because an external cluster is slow to switch between them."""
+    pending = {partition: offsets.start for partition, offsets in ranges.items() if offsets}
+    queues, queued_bytes = {partition: deque[_Piece]() for partition in pending}, 0
+    for partition, queue in queues.items():
+        while queue or partition in pending:
+            if queue:
+                queued_bytes -= len(queue[0][1])
+                yield partition, queue.popleft()
+                continue
+            wanted = pending if queued_bytes < READ_AHEAD_BYTES_MAX else {partition: pending[partition]}
+            for batch in _fetch(cluster, wanted):
+                if (place := (batch.topic, batch.partition)) in pending:
+                    for piece in _split(batch, range(pending[place], ranges[place].stop)):
+                        queues[place].append(piece)
+                        queued_bytes += len(piece[1])
+                    pending[place] = batch.following
+                    if batch.following >= ranges[place].stop:
+                        del pending[place]
+
+
+def _fetch(cluster: KafkaClient, places: dict[TopicPartition, int]) -> list[RecordBatch]:
+    if batches := cluster.persist(lambda: list(cluster.fetch(dict(places), WAIT_MS))):
+        return batches
+    name, _ = next(iter(places))
+    raise Unavailable(f"cannot read all of {name}: the broker returned no records", hint="run the query again")
+
+
+def _split(batch: RecordBatch, offsets: range) -> list[_Piece]:
+    """The batches of an external cluster differ from one read to the next, so only their records are comparable."""
+    if isinstance(batch, StoredBatch):
+        is_needed = batch.counts and batch.header.base_offset < offsets.stop
+        return [(batch, batch.data, batch.header.records)] if is_needed else []
+    return [(record, msgspec.msgpack.encode(record), 1) for record in batch.records if record.offset in offsets]

@@ -1,0 +1,101 @@
+"""Derives from a statement which records it can need: a time range from WHERE, or a row count from LIMIT.
+
+Only a SELECT from one table, without joins or subqueries, is narrowed. Anything that is not recognized is read in full.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import duckdb
+
+ALL_TIME = range(-(2**63), 2**63)  # in milliseconds
+_LOWER = ("COMPARE_GREATERTHAN", "COMPARE_GREATERTHANOREQUALTO", "COMPARE_EQUAL")
+_UPPER = ("COMPARE_LESSTHAN", "COMPARE_LESSTHANOREQUALTO", "COMPARE_EQUAL")
+_UNITS = ("years", "months", "weeks", "days", "hours", "minutes", "seconds", "milliseconds", "timestamp")
+# Their results do not change within a transaction.
+_STABLE_FUNCTIONS = {"+", "-", "*", "now", "today", "trunc", "date_trunc", *(f"to_{unit}" for unit in _UNITS)}
+
+
+class Scan(NamedTuple):
+    """The records in `period` are needed; any `rows` of them suffice, if that is set."""
+
+    period: range = ALL_TIME
+    rows: int | None = None
+
+
+def narrowed(database: duckdb.DuckDBPyConnection, tree: Any, scan: Scan) -> Scan:
+    """Call this in the transaction that runs the statement, so that `now()` has the same value."""
+    select = tree["statements"][0]["node"]
+    table = select.get("from_table") or {}
+    if select["type"] != "SELECT_NODE" or table.get("type") != "BASE_TABLE" or select["cte_map"]["map"]:
+        return scan
+    if select["sample"] or table["sample"] or table["column_name_alias"]:
+        return scan
+    if any(node["class"] == "SUBQUERY" for node in _expressions(select)):
+        return scan
+    if not select["where_clause"]:
+        return scan._replace(rows=_rows(database, select))
+    start, stop = scan.period.start, scan.period.stop
+    for is_lower, bound in _time_bounds(select["where_clause"]):
+        if (time_ms := _evaluate(database, bound, "epoch_ms(bound::timestamptz)")) is not None:
+            start, stop = (max(start, time_ms - 1), stop) if is_lower else (start, min(stop, time_ms + 2))
+    return Scan(range(start, stop)) if start < stop else scan
+
+
+def _rows(database: duckdb.DuckDBPyConnection, select: Any) -> int | None:
+    """LIMIT plus OFFSET, if each record becomes one row of unmodified columns."""
+    if [modifier["type"] for modifier in select["modifiers"]] != ["LIMIT_MODIFIER"]:
+        return None
+    (limit,) = select["modifiers"]
+    is_grouped = select["group_sets"] or select["aggregate_handling"] != "STANDARD_HANDLING"
+    if is_grouped or select["having"] or select["qualify"] or limit.get("limit_type", "ROW_COUNT") != "ROW_COUNT":
+        return None
+    if any(node["class"] not in ("COLUMN_REF", "STAR") for node in _expressions(select["select_list"])):
+        return None
+    count = _evaluate(database, limit["limit"], "bound::bigint") if limit["limit"] else None
+    offset = _evaluate(database, limit["offset"], "bound::bigint") if limit["offset"] else 0
+    return None if count is None or offset is None else count + offset
+
+
+def _time_bounds(condition: Any) -> Iterator[tuple[bool, Any]]:
+    """The expressions that `time` is compared with in every matching row, and whether each is a lower bound."""
+    kind = condition["type"]
+    if kind == "CONJUNCTION_AND":
+        for child in condition["children"]:
+            yield from _time_bounds(child)
+    elif kind == "COMPARE_BETWEEN" and _is_time(condition["input"]):
+        yield from ((True, condition["lower"]), (False, condition["upper"]))
+    for is_lower, kinds in ((True, _LOWER), (False, _UPPER)):
+        if kind in kinds and _is_time(condition["left"]):
+            yield is_lower, condition["right"]
+        elif kind in kinds and _is_time(condition["right"]):
+            yield not is_lower, condition["left"]
+
+
+def _is_time(node: Any) -> bool:
+    return [name.lower() for name in node.get("column_names", ())] == ["time"]
+
+
+def _evaluate(database: duckdb.DuckDBPyConnection, expression: Any, conversion: str) -> int | None:
+    """The converted value of an expression; None unless it is constant."""
+    for node in _expressions(expression):
+        if node["class"] not in ("CONSTANT", "CAST", "TYPE") and node.get("function_name") not in _STABLE_FUNCTIONS:
+            return None
+    tree = json.loads(database.execute("select json_serialize_sql('select 1')").fetchall()[0][0])
+    tree["statements"][0]["node"]["select_list"] = [expression | {"alias": "bound"}]
+    select = database.execute("select json_deserialize_sql(?::json)", [json.dumps(tree)]).fetchall()[0][0]
+    value: int | None = None
+    with suppress(duckdb.BinderException):
+        value = database.execute(f"select try({conversion}) from ({select})").fetchall()[0][0]
+    return value
+
+
+def _expressions(node: Any) -> Iterator[Any]:
+    if isinstance(node, dict) and "class" in node:
+        yield node
+    for child in node.values() if isinstance(node, dict) else node if isinstance(node, list) else ():
+        yield from _expressions(child)

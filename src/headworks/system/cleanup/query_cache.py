@@ -1,0 +1,30 @@
+"""Deletes entries of the query cache (`cli/query/cache.py`), which is safe at any time."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+from headworks import files
+from headworks.disk_space import disk_space
+from headworks.home import Layout
+from headworks.timeline import timeline_of
+
+UNUSED_S = 86_400.0  # also limits how long the cache keeps copies of deleted records
+
+
+def release_query_cache(home: Path) -> None:
+    """Empty the cache if the disk is filling, before the broker has to trim topics."""
+    with suppress(OSError):
+        if not disk_space(home / Layout.QUERY_CACHE).has_room_for_cache(0):
+            for path in (home / Layout.QUERY_CACHE).iterdir():
+                files.remove(path)
+
+
+def expire_query_cache(home: Path) -> None:
+    """Delete the entries that no query has used for `UNUSED_S`."""
+    with suppress(FileNotFoundError):
+        paths, now = list((home / Layout.QUERY_CACHE).iterdir()), timeline_of(home).now()
+        for path in paths:
+            if now.age_s(path.stat().st_mtime) > UNUSED_S:
+                files.remove(path)
