@@ -240,7 +240,7 @@ def valid_bytes(data: bytes, following: int, end_offset: int) -> tuple[int, int]
     every Fetch goes through here. Offsets have no CRC, but they grow, from `following` on, and stay below `end_offset`;
     where one does not, the batch before it may be the wrong one as well.
     """
-    at, size = 0, len(data)
+    at, size, view = 0, len(data), memoryview(data)
     before = at, following
     while size - at >= HEADER_SIZE:
         base, length, epoch, magic, crc, _, delta = _LOOKED_AT.unpack_from(data, at)
@@ -251,7 +251,7 @@ def valid_bytes(data: bytes, following: int, end_offset: int) -> tuple[int, int]
             (magic, epoch) != (2, 0)
             or not at + HEADER_SIZE <= end <= size
             or base + delta >= end_offset
-            or google_crc32c.value(data[at + CRC_FROM : end]) != crc
+            or google_crc32c.value(view[at + CRC_FROM : end]) != crc
         ):
             break
         before = at, following

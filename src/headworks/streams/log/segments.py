@@ -300,7 +300,10 @@ class LogSegments:
             fd, size = self._file(place.base)
             end = limit.position if place.base == limit.base else size
             if place.position < end:
-                data = os.pread(fd, min(end - place.position, max(bytes_max, HEADER_SIZE)), place.position)
+                wanted = min(end - place.position, max(bytes_max, HEADER_SIZE))
+                if WALK_BYTES < wanted < end - place.position:  # trimming afterwards would copy the data
+                    wanted = self._whole_bytes(fd, place, wanted) or wanted
+                data = os.pread(fd, wanted, place.position)
                 if len(data) < end - place.position:
                     data = self._trim(fd, data, place, end)
                 return Piece(data, LogPosition(place.base, place.position + len(data)))
@@ -309,6 +312,17 @@ class LogSegments:
                 break
             place = LogPosition(following, 0)
         return Piece(b"", place)
+
+    def _whole_bytes(self, fd: int, place: LogPosition, bytes_max: int) -> int:
+        """The size of the whole batches within `bytes_max`, from the headers after the last index entry."""
+        start = max(0, index.batch_before(self._entries(place.base), place.position + bytes_max) - place.position)
+        headers, at = os.pread(fd, 2 * index.INTERVAL_BYTES, place.position + start), 0
+        while at + 12 <= len(headers):
+            length = int(_LENGTH.unpack_from(headers, at + 8)[0]) + 12
+            if start + at + length > bytes_max or length < HEADER_SIZE:
+                return start + at
+            at += length
+        return 0
 
     def _trim(self, fd: int, data: bytes, place: LogPosition, end: int) -> bytes:
         """Without the last batch when it is not whole; the first one is completed instead."""
