@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from headworks.cli.query.chunks import CHUNK_OFFSETS
+from headworks.cli.query.chunks import CHUNK_OFFSETS, chunks_of
 from headworks.home import Layout
 from headworks.streams.address import read
 from headworks.streams.client.connect import connect
@@ -17,6 +17,8 @@ from headworks.streams.client.interface import START, KafkaClient
 from headworks.streams.log.record_batch import Record
 from support.broker_server import Wire
 from support.cli import Site, site
+from support.disks import fill as fill_disk
+from support.disks import mounted
 from support.waiting import wait_for
 
 BATCH, TIME_MS = 4096, 4_000_000_000_000  # in the future, so that retention keeps the records
@@ -142,3 +144,31 @@ def test_limit_and_time_conditions_narrow_the_scan(here: Site, client: KafkaClie
     assert query(here, oldest)[0] == [(-1,), (0,)], "timestamps can be out of order"
     assert query(here, "select late from narrow limit 1")[0] == [(None,)], "a missing column needs a full scan"
     assert query(here, f"{recent} and late")[0] == [(0,)]
+
+
+def test_an_external_cluster_gives_the_same_chunks_each_time(here: Site, client: KafkaClient) -> None:
+    client.create_topic("external", 3, {})
+    values = [b"%d" % n for n in range(3 * BATCH)]
+    for partition in range(3):
+        records = [Record(None, value) for value in values[partition * BATCH :][:BATCH]]
+        client.producer().append("external", records, partition)
+    with connect(f"kafka://{read(here.home)}") as cluster:
+        first, second = (list(chunks_of(cluster, "external", 0)) for _ in range(2))
+    assert [record.value for chunk in first for record in chunk.records()] == values
+    digests = [chunk.digest for chunk in first]
+    assert digests == [chunk.digest for chunk in second] and len({*digests}) == 3
+
+
+def test_the_cache_gives_way_on_a_full_disk() -> None:
+    with site() as small, mounted(small.home, "size=32m,mode=700"):
+        try:
+            small.up("topics: {few: {}}\n")
+            small.hw("topic", "produce", "few", '{"n":1}').good()
+            assert query(small, "select n from few") == ([(1,)], 1)
+            fill_disk(small.home / "filler")
+            small.write("topics: {few: {retention: 1d}}\n")
+            small.hw("apply", str(small.folder)).good()  # the disk is checked after each commit
+            wait_for(lambda: not entries(small), "an empty cache")
+            assert query(small, "select n from few") == ([(1,)], 0)
+        finally:
+            small.hw("down", "--force")
