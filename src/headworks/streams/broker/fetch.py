@@ -1,15 +1,20 @@
 """The broker's answers to Fetch.
 
 A Fetch that finds too little becomes a `DelayedFetch`, which the partitions wake. The memory that responses use is
-limited: `response_memory.py`. How records come in: `produce.py`. Behaviour: `protocol/fetch.py`.
+limited: `response_memory.py`. Partitions without new records are not read again: `idle_partitions.py`. How records come
+in: `produce.py`. Behaviour: `protocol/fetch.py`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import compress, count, filterfalse
+from operator import attrgetter, not_
+from typing import Any
 
 from headworks.errors import Denied, Error
-from headworks.streams.broker.pending_request import PendingRequest, handles
+from headworks.streams.broker.idle_partitions import AGE_MS_MAX, PARTITIONS_MIN, IdlePartitions
+from headworks.streams.broker.pending_request import Connection, PendingRequest, handles
 from headworks.streams.broker.response_memory import ResponseMemory
 from headworks.streams.broker.server.event_loop import EventLoop
 from headworks.streams.log.journal_partition import JournalPartition
@@ -22,6 +27,7 @@ FETCH_BYTES_MAX = 50 * 1024 * 1024
 WAIT_MS_MAX = 5 * 60 * 1000  # a client may ask for more, and is answered earlier
 COORDINATORS = {"__consumer_offsets", "__transaction_state"}
 REFRESH_MS = 50  # how often mounted topics are looked at while a client waits for them
+_RECORDS = attrgetter("records")
 
 
 class FetchHandler:
@@ -30,6 +36,7 @@ class FetchHandler:
     def __init__(self, log: Log, loop: EventLoop) -> None:
         self._log, self._loop = log, loop
         self.memory = ResponseMemory(loop)
+        self._idle: dict[Connection, IdlePartitions] = {}
         self._waiting_for_mounted = 0
         self._refreshing = False  # a next look is planned
 
@@ -42,12 +49,26 @@ class FetchHandler:
             guard = self._log.guard
             self.memory.wait(pending, lambda: self._fetch_again(pending, guard))
             return None
-        response, enough = self.read(request)
+        idle = self._idle_partitions(pending.connection, request)
+        response, enough = self.read(request, idle)
         if enough or request.wait_ms <= 0:
             self.memory.hold(pending, size_of(response))
             return response
-        DelayedFetch(self, pending, self._loop, request)
+        DelayedFetch(self, pending, self._loop, idle)
         return None
+
+    def _idle_partitions(self, connection: Connection, request: fetch.FetchRequest) -> IdlePartitions | None:
+        if sum([len(partitions) for _, partitions in request.topics]) < PARTITIONS_MIN:
+            return None
+        idle, now_ms = self._idle.get(connection), self._loop.now_ms()
+        if idle is None:
+            connection.on_close(lambda _: self._idle.pop(connection).clear())
+        elif idle.isolation == request.isolation and now_ms - idle.created_ms < AGE_MS_MAX:
+            return idle
+        else:
+            idle.clear()
+        idle = self._idle[connection] = IdlePartitions(request.isolation, now_ms)
+        return idle
 
     def _fetch_again(self, pending: PendingRequest, guard: Guard | None) -> None:
         """For a client that had to wait: its permissions still apply."""
@@ -59,20 +80,37 @@ class FetchHandler:
         if response is not None:
             pending.answer(response)
 
-    def read(self, request: fetch.FetchRequest) -> tuple[fetch.FetchResponse, bool]:
-        """What there is now, and whether it is worth an answer."""
+    def read(self, request: fetch.FetchRequest, idle: IdlePartitions | None) -> tuple[fetch.FetchResponse, bool]:
+        """What there is now, and whether it is worth an answer. No Python code runs for an idle partition."""
         left = min(request.bytes_max, FETCH_BYTES_MAX, self.memory.share)
         size, failed = 0, False
         topics: list[tuple[fetch.TopicKey, list[fetch.FetchedPartition]]] = []
         for topic, partitions in request.topics:
-            found: list[fetch.FetchedPartition] = []
-            for one in partitions:
-                got = self._read(topic, one, min(one.bytes_max, left - size), request.isolation)
+            responses: list[Any] = list(map(self._idle_responses(topic, idle).get, partitions))
+            for index in compress(count(), map(not_, responses)):
+                one = partitions[index]
+                got = responses[index] = self._read(topic, one, min(one.bytes_max, left - size), request.isolation)
                 size += len(got.records)
                 failed = failed or got.error != 0
-                found.append(got)
-            topics.append((topic, found))
+                if idle and not got.error and one.offset == (got.stable if request.isolation else got.high_watermark):
+                    partition = self._partition(topic, one.number)
+                    if isinstance(partition, Partition):  # a journal advances only when it is read
+                        idle.add(partition, topic, one, got)
+            topics.append((topic, responses))
         return fetch.FetchResponse(topics), failed or size >= min(request.bytes_min, left)
+
+    def _idle_responses(
+        self, topic: fetch.TopicKey, idle: IdlePartitions | None
+    ) -> Mapping[fetch.RequestedPartition, fetch.FetchedPartition]:
+        """Permissions can change between requests. Without them, each partition is read and reports the error."""
+        if idle is None or not (responses := idle.responses.get(topic)):
+            return {}
+        if self._log.guard is not None:
+            try:
+                self._partition(topic, next(iter(responses)).number)
+            except Error:
+                return {}
+        return responses
 
     def _partition(self, topic: fetch.TopicKey, number: int) -> Partition | JournalPartition:
         name = topic if isinstance(topic, str) else self._log.name_of(topic)
@@ -100,10 +138,12 @@ class FetchHandler:
         ends = got.high_watermark, got.last_stable_offset, got.log_start
         return fetch.FetchedPartition(request.number, 0, *ends, aborted, got.records)
 
-    def partitions_of(self, request: fetch.FetchRequest) -> Iterator[Partition | JournalPartition]:
-        """Those that were asked for and are there."""
+    def partitions_of(
+        self, request: fetch.FetchRequest, idle: IdlePartitions | None
+    ) -> Iterator[Partition | JournalPartition]:
+        """The requested partitions that exist, except those that `idle` watches."""
         for topic, partitions in request.topics:
-            for one in partitions:
+            for one in filterfalse(self._idle_responses(topic, idle).__contains__, partitions):
                 try:
                     yield self._partition(topic, one.number)
                 except Error:
@@ -127,7 +167,7 @@ class FetchHandler:
 
 def size_of(response: fetch.FetchResponse) -> int:
     """The bytes of records in a response."""
-    return sum([len(found.records) for _, partitions in response.topics for found in partitions])
+    return sum([sum(map(len, map(_RECORDS, partitions))) for _, partitions in response.topics])
 
 
 def epoch_error(epoch: int, partition: Partition | JournalPartition) -> int:
@@ -141,8 +181,10 @@ class DelayedFetch:
     """A Fetch that waits: until there is enough, or until its time is over. Nothing runs meanwhile."""
 
     def __init__(
-        self, records: FetchHandler, pending: PendingRequest, loop: EventLoop, request: fetch.FetchRequest
+        self, records: FetchHandler, pending: PendingRequest, loop: EventLoop, idle: IdlePartitions | None
     ) -> None:
+        request: fetch.FetchRequest = pending.request
+        self._idle = idle
         self._records, self._begin, self._loop, self._query = records, pending, loop, request
         self._timer = loop.at(loop.now_ms() + min(request.wait_ms, WAIT_MS_MAX), lambda: self._check(late=True))
         self._cancels: Iterable[Callable[[], object]] = ()
@@ -151,7 +193,9 @@ class DelayedFetch:
         self._wait()
 
     def _wait(self) -> None:
-        partitions = list(self._records.partitions_of(self._query))
+        partitions = list(self._records.partitions_of(self._query, self._idle))
+        if self._idle:
+            self._idle.on_advance = self._wake
         self._mounted = sum(isinstance(partition, JournalPartition) for partition in partitions)
         if self._mounted:
             self._records.wait_for_mounted(self._mounted)
@@ -169,6 +213,8 @@ class DelayedFetch:
         self._woken = False
         for cancel in self._cancels:
             cancel()
+        if self._idle:
+            self._idle.on_advance = None
         if self._mounted:
             self._records.wait_for_mounted(-self._mounted)
             self._mounted = 0
@@ -179,7 +225,7 @@ class DelayedFetch:
         if not memory.share:
             memory.wait(self._begin, lambda: self._check(late=late))
             return
-        response, enough = self._records.read(self._query)
+        response, enough = self._records.read(self._query, self._idle)
         if enough or late:
             self._timer.cancel()
             memory.hold(self._begin, size_of(response))

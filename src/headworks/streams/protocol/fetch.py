@@ -14,6 +14,7 @@ Omitted: sessions (the answer has session 0, so clients name all partitions each
 from __future__ import annotations
 
 import struct
+from functools import partial
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -27,14 +28,11 @@ _START = struct.Struct(">iiib")  # longest wait, fewest bytes, most bytes, isola
 _SESSION = struct.Struct(">ii")
 _SHORT = struct.Struct(">h")
 _INT = struct.Struct(">i")
-# number, [leader's epoch], offset, [last epoch], [start of the log], most bytes
-_PARTITIONS = {
-    4: struct.Struct(">iqi"),
-    5: struct.Struct(">iqqi"),
-    9: struct.Struct(">iiqqi"),
-    12: struct.Struct(">iiqiqi"),
-}
+# number, [leader's epoch], offset, [last epoch, skipped], [start of the log, skipped], most bytes
+_PARTITIONS = {4: struct.Struct(">iqi"), 5: struct.Struct(">iq8xi"), 9: struct.Struct(">iiq8xi")}
+_PARTITIONS[12] = struct.Struct(">iiq12xix")  # the last byte is the number of tagged fields
 _FOUND = struct.Struct(">ihqq")
+_EMPTY = struct.Struct(">ihqqqBiBx")  # a whole flexible partition without records
 _LONG = struct.Struct(">q")
 _ABORTED = struct.Struct(">qq")
 TopicKey = str | UUID  # the name of a topic or, from version 13 on, its id
@@ -47,6 +45,9 @@ class RequestedPartition(NamedTuple):
     leader_epoch: int
     offset: int
     bytes_max: int
+
+
+_requested = partial(tuple.__new__, RequestedPartition)
 
 
 class FetchRequest(NamedTuple):
@@ -126,24 +127,32 @@ def _read(data: bytes, at: int, version: int) -> FetchRequest:
     if version >= 7:
         session = _SESSION.unpack_from(data, at)
         at += 8
-    form = _PARTITIONS[12 if flexible else 9 if version >= 9 else 5 if version >= 5 else 4]
     topics: list[tuple[TopicKey, list[RequestedPartition]]] = []
     count_topics, at = _count(data, at, flexible)
     for _ in range(count_topics):
         topic, at = _topic(data, at, version)
         count, at = _count(data, at, flexible)
-        partitions: list[RequestedPartition] = []
-        for _ in range(count):
-            found = form.unpack_from(data, at)
-            at += form.size
-            epoch, offset = (found[1], found[2]) if version >= 9 else (-1, found[1])
-            partitions.append(RequestedPartition(found[0], epoch, offset, found[-1]))
-            if flexible:
-                at = _skip_tags(data, at)
+        partitions, at = _partitions(data, at, count, version)
         if flexible:
             at = _skip_tags(data, at)
         topics.append((topic, partitions))
     return FetchRequest(wait_ms, bytes_min, bytes_max, isolation, session, topics)
+
+
+def _partitions(data: bytes, at: int, count: int, version: int) -> tuple[list[RequestedPartition], int]:
+    """A consumer lists all its partitions in each request, so entries of equal size are unpacked without a loop."""
+    flexible = version >= 12
+    form = _PARTITIONS[12 if flexible else 9 if version >= 9 else 5 if version >= 5 else 4]
+    entries = data[at : at + max(count, 0) * form.size]
+    is_untagged = not flexible or not entries[form.size - 1 :: form.size].strip(b"\0")
+    if version >= 9 and is_untagged and len(entries) == count * form.size:
+        return list(map(_requested, form.iter_unpack(entries))), at + len(entries)
+    partitions = []
+    for _ in range(count):
+        fields = form.unpack_from(data, at)
+        partitions.append(_requested(fields if version >= 9 else (fields[0], -1, *fields[1:])))
+        at = _skip_tags(data, at + form.size - 1) if flexible else at + form.size
+    return partitions, at
 
 
 def _skip_tags(data: bytes, at: int) -> int:
@@ -168,8 +177,12 @@ def _write_flexible(response: FetchResponse) -> Chunks:
             out += encoded
         write_uvarint(out, len(partitions) + 1)
         for found in partitions:
-            out += _FOUND.pack(found.number, found.error, found.high_watermark, found.stable)
-            out += _LONG.pack(found.log_start)
+            number, error, high_watermark, stable, log_start, aborted, records = found
+            if not records and not aborted:
+                out += _EMPTY.pack(number, error, high_watermark, stable, log_start, aborted is not None, -1, 1)
+                continue
+            out += _FOUND.pack(number, error, high_watermark, stable)
+            out += _LONG.pack(log_start)
             write_uvarint(out, 0 if found.aborted is None else len(found.aborted) + 1)
             for pair in found.aborted or ():
                 out += _ABORTED.pack(*pair)
