@@ -1,11 +1,14 @@
 """The embedded broker beside Apache Kafka: the same clients, on the same disk, in turns.
 
-    python benchmarks/streams.py [--rounds 3] [--records 300000] [--alone]
+    python benchmarks/streams.py [--rounds 7] [--warm-up 2] [--records 300000] [--alone]
 
 Each round measures both: records written and read in batches (100 B and 1 KB), requests with one record each over many
-connections, the way of a record from one client to another, the start, and the memory while idle. Ours syncs before it
-answers, Kafka as it comes does not; the row `synced` has Kafka do so too (`flush.messages=1`). The first figure is the
-ratio; above 1 we are better. Shown are medians, with the lowest and highest.
+connections, and the latency from one client to another. Headworks syncs before it responds, and Kafka by default does
+not; in the row `synced` both do (`flush.messages=1`).
+
+Kafka runs with the JVM options of its start script. Both servers keep running across rounds, and the warm-up rounds are
+discarded, so that the JIT compiler has done its work. Start time and idle memory come from separate starts. Figures are
+medians with their ranges. A ratio above 1 means that Headworks is better, and `tie` that the ranges overlap.
 
 Needs Java and Maven for Kafka; without them, or with `--alone`, only ours is measured.
 """
@@ -20,8 +23,10 @@ import statistics
 import struct
 import sys
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -38,6 +43,17 @@ from support.ports import own_folder
 
 CONNECTIONS, ECHOES = 100, 500
 FETCH_BYTES, PASSES = 1 << 20, 5
+STARTS_MAX = 3
+KAFKA_SETTINGS = "log.segment.delete.delay.ms=0\n"  # or deleted topics would be written back during later measures
+Server = Callable[[], AbstractContextManager[str]]  # yields its address
+Results = dict[str, list[float]]  # by row
+
+
+class Broker(NamedTuple):
+    """A running server."""
+
+    address: str
+    pids: set[int]
 
 
 class Measure(NamedTuple):
@@ -46,7 +62,7 @@ class Measure(NamedTuple):
     name: str
     unit: str
     more: bool
-    take: Callable[[str, int], float]
+    take: Callable[[Broker, int], float]
 
 
 def create(address: str, **configs: str) -> str:
@@ -56,6 +72,15 @@ def create(address: str, **configs: str) -> str:
     settings = {key.replace("_", "."): value for key, value in configs.items()}
     admin.create_topics([NewTopic(name, 1, 1, config=settings)])[name].result(60)
     return name
+
+
+def delete_topics(address: str) -> None:
+    """Keep the data of one measure from filling the disk and the page cache during the next."""
+    admin = AdminClient({"bootstrap.servers": address, "log_level": 0})
+    names = [name for name in admin.list_topics(timeout=60).topics if name.startswith("bench-")]
+    for deletion in admin.delete_topics(names).values():
+        deletion.result(60)
+    os.sync()
 
 
 def write(address: str, topic: str, records: int, size: int) -> float:
@@ -72,18 +97,18 @@ def write(address: str, topic: str, records: int, size: int) -> float:
     return time.perf_counter() - began_at
 
 
-def written(size: int, **configs: str) -> Callable[[str, int], float]:
+def written(size: int, **configs: str) -> Callable[[Broker, int], float]:
     """MB a second."""
 
-    def take(address: str, records: int) -> float:
-        return records * size / 1e6 / write(address, create(address, **configs), records, size)
+    def take(broker: Broker, records: int) -> float:
+        return records * size / 1e6 / write(broker.address, create(broker.address, **configs), records, size)
 
     return take
 
 
-def read(address: str, records: int) -> float:
+def read(broker: Broker, records: int) -> float:
     """MB a second of 1 KB records. By default librdkafka pauses for a second whenever its queue is full."""
-    topic = create(address)
+    topic = create(address := broker.address)
     write(address, topic, records, 1000)
     settings = {"queued.max.messages.kbytes": 500_000, "fetch.queue.backoff.ms": 1}
     consumer = Consumer({"bootstrap.servers": address, "group.id": "bench", **settings})
@@ -113,33 +138,33 @@ def fetch_all(wire: Wire, topic: str, records: int) -> None:
                 offset = base + last_delta + 1
 
 
-def fetched(clock: Callable[[], float]) -> Callable[[str, int], float]:
+def fetched(clock: Callable[[Broker], float]) -> Callable[[Broker, int], float]:
     """Seconds of `clock` per GB of 1 KB records from the page cache, with a client that is not the bottleneck."""
 
-    def take(address: str, records: int) -> float:
-        topic = create(address)
+    def take(broker: Broker, records: int) -> float:
+        topic = create(address := broker.address)
         write(address, topic, records, 1000)
         with Wire(address) as wire:
             wire.socket.settimeout(None)  # MSG_WAITALL needs a blocking socket
-            for _ in range(2):  # the first round warms up the JIT compiler
-                before_s = clock()
-                for _ in range(PASSES):
-                    fetch_all(wire, topic, records)
-            return (clock() - before_s) / (PASSES * records / 1e6)
+            fetch_all(wire, topic, records)
+            before_s = clock(broker)
+            for _ in range(PASSES):
+                fetch_all(wire, topic, records)
+            return (clock(broker) - before_s) / (PASSES * records / 1e6)
 
     return take
 
 
-def broker_cpu_s() -> float:
-    return machine.cost(child.pid for child in psutil.Process().children()).cpu_s
+def broker_cpu_s(broker: Broker) -> float:
+    return machine.cost(broker.pids).cpu_s
 
 
-def unbatched(address: str, records: int) -> float:
+def unbatched(broker: Broker, records: int) -> float:
     """Requests a second, each with one record, over many connections that each have one under way."""
     from support.broker_oracle import build
     from support.broker_talk import batch
 
-    topic = create(address)
+    topic = create(address := broker.address)
     data = [{"name": topic, "partition_data": [{"index": 0, "records": batch(b"x" * 100)}]}]
     request = build("ProduceRequest", 9, transactional_id=None, acks=-1, timeout_ms=1000, topic_data=data)
     request.with_header(correlation_id=1, client_id="bench")
@@ -157,9 +182,9 @@ def unbatched(address: str, records: int) -> float:
     return rounds * CONNECTIONS / took
 
 
-def delay(address: str, _records: int) -> float:
+def delay(broker: Broker, _records: int) -> float:
     """Median ms from `produce` to the consumer."""
-    topic = create(address)
+    topic = create(address := broker.address)
     producer = Producer({"bootstrap.servers": address, "linger.ms": 0, "acks": "all"})
     consumer = Consumer({"bootstrap.servers": address, "group.id": "bench", "fetch.wait.max.ms": 1000})
     consumer.assign([TopicPartition(topic, 0, 0)])
@@ -181,7 +206,7 @@ MEASURES = (
     Measure("write, 1 KB", "MB/s", True, written(1000)),
     Measure("write, 1 KB, synced", "MB/s", True, written(1000, flush_messages="1")),
     Measure("read, 1 KB", "MB/s", True, read),
-    Measure("read without decoding", "s/GB", False, fetched(time.perf_counter)),
+    Measure("read without decoding", "s/GB", False, fetched(lambda _: time.perf_counter())),
     Measure("… CPU time of the broker", "s/GB", False, fetched(broker_cpu_s)),
     Measure(f"single records, {CONNECTIONS} connections", "1/s", True, unbatched),
     Measure("end-to-end latency", "ms", False, delay),
@@ -199,15 +224,32 @@ def ours() -> Iterator[str]:
         shutil.rmtree(home, ignore_errors=True)
 
 
-def measure(server: Callable[[], object], records: int, found: dict[str, list[float]]) -> None:
-    """One round with one server."""
+def server_pids() -> set[int]:
+    """The processes that this one has started."""
+    return {child.pid for child in psutil.Process().children()}
+
+
+def measure_start(server: Server, results: Results) -> None:
     began_at = time.perf_counter()
-    with server() as address:  # type: ignore[attr-defined]
-        found.setdefault(START, []).append(time.perf_counter() - began_at)
-        pids = {pid for pid in machine.having("cmdline", "") if machine.parent(pid) == os.getpid()}
-        found.setdefault(MEMORY, []).append(machine.memory_mb(pids))
-        for one in MEASURES:
-            found.setdefault(one.name, []).append(one.take(address, records))
+    with server():
+        results[START].append(time.perf_counter() - began_at)
+        results[MEMORY].append(machine.memory_mb(server_pids()))
+
+
+def measure_rounds(servers: Mapping[str, Server], options: argparse.Namespace, results: Mapping[str, Results]) -> None:
+    """The servers take turns for each measure, and each goes first in every other round."""
+    with ExitStack() as stack:
+        brokers = {}
+        for name, server in servers.items():
+            others = server_pids()
+            brokers[name] = Broker(stack.enter_context(server()), server_pids() - others)
+        for number in range(-options.warm_up, options.rounds):
+            for measure in MEASURES:
+                for name in sorted(brokers, reverse=number % 2 == 1):
+                    value = measure.take(brokers[name], options.records)
+                    delete_topics(brokers[name].address)
+                    if number >= 0:
+                        results[name][measure.name].append(value)
 
 
 def show(name: str, unit: str, more: bool, mine: list[float], theirs: list[float]) -> str:
@@ -220,31 +262,36 @@ def show(name: str, unit: str, more: bool, mine: list[float], theirs: list[float
         return f"{statistics.median(values):{form}} ({min(values):{form}}–{max(values):{form}})"
 
     ratio = "–"
-    if theirs:
-        better = statistics.median(mine) / statistics.median(theirs)
-        better = better if more else 1 / better
-        ratio = f"{better:.2f}"
+    if theirs and min(*mine, *theirs) > 0:  # a short run can be below the resolution of CPU time
+        better = statistics.median(mine if more else theirs) / statistics.median(theirs if more else mine)
+        ratio = f"{better:.2f}" + " (tie)" * (min(mine) <= max(theirs) and min(theirs) <= max(mine))
     return f"| {name} | {unit} | {ratio} | {spread(mine)} | {spread(theirs)} |"
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=7)
+    parser.add_argument("--warm-up", type=int, default=2, help="rounds that are discarded")
     parser.add_argument("--records", type=int, default=300_000, help="of each measure with batches")
     parser.add_argument("--alone", action="store_true", help="without Apache Kafka")
     asked = parser.parse_args()
-    print(f"{machine.describe()}, {asked.rounds} rounds of {asked.records:,} records\n")
+    if asked.rounds < 1 or asked.warm_up < 0 or asked.records < 1:
+        parser.error("--rounds and --records must be positive, and --warm-up cannot be negative")
+    print(
+        f"{machine.describe()}, {asked.rounds} rounds of {asked.records:,} records after {asked.warm_up} to warm up\n"
+    )
     missing = "" if asked.alone else why_not()
-    mine: dict[str, list[float]] = {}
-    theirs: dict[str, list[float]] = {}
-    for _ in range(asked.rounds):
-        measure(ours, asked.records, mine)
-        if not asked.alone and not missing:
-            measure(apache, asked.records, theirs)
+    servers: dict[str, Server] = {"ours": ours}
+    if not asked.alone and not missing:
+        servers["kafka"] = partial(apache, KAFKA_SETTINGS, production=True)
+    results: dict[str, Results] = {"ours": defaultdict(list), "kafka": defaultdict(list)}
+    for name in [*servers] * min(asked.rounds, STARTS_MAX):
+        measure_start(servers[name], results[name])
+    measure_rounds(servers, asked, results)
     print("| | | ratio | Headworks | Apache Kafka |\n|---|---|---|---|---|")
     rows = [(START, "s", False), (MEMORY, "MB", False), *((one.name, one.unit, one.more) for one in MEASURES)]
     for name, unit, more in rows:
-        print(show(name, unit, more, mine[name], theirs.get(name, [])))
+        print(show(name, unit, more, results["ours"][name], results["kafka"][name]))
     if missing:
         print(f"\nApache Kafka was not measured: {missing}")
 

@@ -30,6 +30,11 @@ VERSION = "4.1.0"
 FETCH_S, PROGRAM_S = 600, 180
 FIRST_S = FETCH_S + PROGRAM_S + 8 * TIMEOUT_S  # of the test that comes first: it also fetches and starts all this
 JARS = Path(__file__).resolve().parents[2] / "build" / "apache-kafka" / VERSION
+# From kafka-server-start.sh and kafka-run-class.sh.
+DEFAULT_JAVA = (
+    "-Xmx1G", "-Xms1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",
+    "-XX:+ExplicitGCInvokesConcurrent", "-XX:MaxInlineLevel=15", "-Djava.awt.headless=true",
+)  # fmt: skip
 SETTINGS = """
 process.roles=broker,controller
 node.id=1
@@ -97,11 +102,11 @@ def answers(address: str) -> bool:
 
 
 @contextmanager
-def apache(more: str = "", env: Mapping[str, str] | None = None) -> Iterator[str]:
+def apache(more: str = "", env: Mapping[str, str] | None = None, *, production: bool = False) -> Iterator[str]:
     """The address of a running Kafka. TEST_KAFKA=127.0.0.1:9092 names one that runs already: its start is slow.
-    `more`: further lines for its settings; `env`: further variables.
+    `more`: further lines for its settings; `env`: further variables; `production`: with Kafka's default JVM options.
     """
-    if os.environ.get("TEST_KAFKA") and not (more or env):
+    if os.environ.get("TEST_KAFKA") and not (more or env or production):
         yield os.environ["TEST_KAFKA"]
         return
     folder = Path(tempfile.mkdtemp(prefix="hw-kafka-"))
@@ -112,7 +117,9 @@ def apache(more: str = "", env: Mapping[str, str] | None = None) -> Iterator[str
     assert made.returncode == 0, made.stdout + made.stderr
     with (folder / "out").open("w") as out:
         process = subprocess.Popen(
-            command("kafka.Kafka", str(settings), memory_mb=512),
+            ["java", *DEFAULT_JAVA, "-cp", f"{JARS}/*", "kafka.Kafka", str(settings)]
+            if production
+            else command("kafka.Kafka", str(settings), memory_mb=512),
             stdout=out,
             stderr=out,
             cwd=folder,

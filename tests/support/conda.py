@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from functools import cache
 from pathlib import Path
 
@@ -17,14 +18,19 @@ CACHE = Path(__file__).resolve().parents[2] / "build" / "conda"
 CHANNEL = CACHE / "channel"
 
 
+def _progress(message: str) -> None:
+    """The stdout of a benchmark is copied into the manual."""
+    print(message, file=sys.stderr)
+
+
 @cache
 def channel(*packages: str) -> Path:
     """The package directory, with these packages in it. Skips the test if they cannot be fetched."""
     CHANNEL.mkdir(parents=True, exist_ok=True)
     marker = CACHE / f"{'_'.join((conda.MICROMAMBA_FILE, *packages))}.complete"
-    with scratch_in(CHANNEL, print) as scratch:
+    with scratch_in(CHANNEL, _progress) as scratch:
         if not marker.exists():
-            source = conda.CondaChannel(conda.DEFAULT_CHANNEL, scratch, print)
+            source = conda.CondaChannel(conda.DEFAULT_CHANNEL, scratch, _progress)
             try:
                 source.export(packages, conda.native_subdir(), CHANNEL)
             except Unavailable as error:
@@ -38,8 +44,8 @@ def jars(recipe: str) -> Path:
     """The package directory, with the jars of a shipped recipe in it."""
     CHANNEL.mkdir(parents=True, exist_ok=True)
     pinned = yaml.safe_load((SHIPPED / recipe / RECIPE_FILE).read_text())["programs"]["jars"]
-    with scratch_in(CHANNEL, print):
-        maven.export(maven.CENTRAL, pinned, CHANNEL, print)
+    with scratch_in(CHANNEL, _progress):
+        maven.export(maven.CENTRAL, pinned, CHANNEL, _progress)
     return CHANNEL
 
 
@@ -48,4 +54,4 @@ def installed(*packages: str) -> Path:
     """The `bin` directory of a cached environment with these packages."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv(conda.SOURCE_VARIABLE, str(channel(*packages)))
-        return install(CACHE, packages, print)
+        return install(CACHE, packages, _progress)

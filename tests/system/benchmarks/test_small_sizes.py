@@ -55,7 +55,7 @@ SMALL: dict[str, tuple[str, ...]] = {  # what to run: lines that must be in the 
         "| filtering, sorting, selecting or opening units |",
         "| … full search |",
     ),
-    "streams --alone --rounds 1 --records 2000": ("| read, 1 KB |",),
+    "streams --alone --warm-up 0 --rounds 1 --records 2000": ("| read, 1 KB |",),
     "streams_engine --seconds 0.1": ("compaction",),
     "conversion --records 1000 --rounds 1": ("| two converters |",),
     "failover --failures 2": ("| PostgreSQL, leader failure: exclusive service |",),
