@@ -83,6 +83,8 @@ class Sql:
 
     def apply(self, _: str, __: int, records: Sequence[Record]) -> Result:
         """See `Transform`."""
+        if (results := self._query.apply_batch(records)) is not None:
+            return Result(results)
         made, failed = list[Record](), dict[int, str]()
         for number, record in enumerate(records):
             try:

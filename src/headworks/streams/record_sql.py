@@ -12,7 +12,8 @@ does not select them. `select *, price / 100 as price` replaces a field. What th
 value: SQLite has neither true nor false nor lists, so a column of the same name and value is taken from the record.
 `select *` passes a record on byte by byte.
 
-The query runs once for each record, so its result never depends on batching.
+The query runs once for each record, so its result never depends on batching. `apply_batch` only decodes and
+encodes uniform records together.
 
 Read next: `sql_rows.py` for the input, `sql_results.py` for the output.
 """
@@ -21,7 +22,10 @@ from __future__ import annotations
 
 import sqlite3
 import time
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from itertools import chain, repeat
 
 from headworks.errors import Refused
 from headworks.model.field_types import FieldTypes
@@ -34,6 +38,8 @@ from headworks.streams.sql_text import normalized
 from headworks.streams.typed_records import NO_TYPES
 
 QUERY_S_MAX = 10.0  # for one record
+BATCH_RECORDS_MIN = 32  # fewer are faster one by one
+SKIPPED_BATCHES = 16  # after `apply_batch` has wasted its work
 _STEPS = 100_000  # of SQLite's virtual machine, between two checks of the deadline
 
 
@@ -63,6 +69,7 @@ class RecordQuery:
         self._database.set_progress_handler(self._is_late, _STEPS)
         self._cursor, self._deadline = self._database.cursor(), 0.0
         self._prepared: dict[Layout, _Prepared] = {}
+        self._batches_to_skip = 0
 
     def apply(self, record: Record) -> list[Record]:
         """The query's results for a record. Raises Refused if the record is unreadable or the query fails."""
@@ -77,10 +84,41 @@ class RecordQuery:
             raise Refused(f"cannot run the query: {reason}", code="sql") from error
         if not rows or self._reader.is_filter:
             return [record] * len(rows)
-        if (plan := prepared.plan) is None:
-            columns = [column[0] for column in self._cursor.description]
-            plan = prepared.plan = ResultPlan(self.sql, columns, layout, prepared.absent, self._types)
+        plan = prepared.plan or self._plan(prepared, layout)
         return [plan.record(row, record, values, fields) for row in rows]
+
+    def apply_batch(self, records: Sequence[Record]) -> list[Record] | None:
+        """The results of `apply` for all records, at about half its cost. None unless the records are uniform and none
+        of them fails; the caller then uses `apply`.
+        """
+        if len(records) < BATCH_RECORDS_MIN:
+            return None
+        if self._batches_to_skip:
+            self._batches_to_skip -= 1
+            return None
+        results = None
+        with suppress(Refused, sqlite3.Error, OverflowError, ValueError):
+            results = self._apply_batch(records)
+        self._batches_to_skip = SKIPPED_BATCHES if results is None else 0
+        return results
+
+    def _apply_batch(self, records: Sequence[Record]) -> list[Record] | None:
+        has_schema_id = any(name in (KEY_ID_HEADER, VALUE_ID_HEADER) for name, _ in records[0].headers)
+        if has_schema_id or (batch := self._reader.read_columns(records)) is None:
+            return None
+        prepared = self._prepared.get(batch.layout) or self._prepare(batch.layout)
+        rows = zip(*batch.bound, *(repeat(None) for _ in prepared.absent), strict=False)
+        self._deadline = 0.0
+        results = list(map(sqlite3.Cursor.fetchall, map(self._cursor.execute, repeat(prepared.statement), rows)))
+        if self._reader.is_filter or not any(results):
+            return list(chain.from_iterable(map(repeat, records, map(len, results))))
+        return (prepared.plan or self._plan(prepared, batch.layout)).records(results, batch)
+
+    def _plan(self, prepared: _Prepared, layout: Layout) -> ResultPlan:
+        """Call this after the statement has run."""
+        columns = [column[0] for column in self._cursor.description]
+        prepared.plan = ResultPlan(self.sql, columns, layout, prepared.absent, self._types)
+        return prepared.plan
 
     def _prepare(self, layout: Layout) -> _Prepared:
         absent = missing_columns(self.sql, layout.columns)

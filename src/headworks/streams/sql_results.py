@@ -14,7 +14,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from decimal import ROUND_HALF_UP, Context, Decimal
-from math import floor, isinf, log10
+from functools import partial
+from itertools import chain, compress, repeat
+from math import floor, inf, isinf, log10
+from operator import eq
 from typing import Any, NamedTuple
 
 import msgspec
@@ -24,7 +27,7 @@ from headworks.model.field_types import BOOLEAN, FLOAT64, INT64, JSON, JSON_NULL
 from headworks.model.wire_format import VALUE_ID_HEADER
 from headworks.streams.log.record_batch import Headers, Record
 from headworks.streams.sql_expressions import UNKNOWN, Origin, result_origins
-from headworks.streams.sql_rows import Layout, headers_column
+from headworks.streams.sql_rows import Batch, Layout, headers_column
 from headworks.streams.sql_statements import ALONE, OWN
 from headworks.streams.typed_records import (
     DEPTH_MAX,
@@ -40,6 +43,8 @@ from headworks.streams.typed_records import (
 
 SECONDS_MAX = 10**11  # the year 5138; a larger time is in milliseconds, microseconds or nanoseconds
 GUARD_DIGITS = 8  # beyond the scale of a computed decimal; later digits count as floating-point error
+_NO_OFFSET = Record(None, None).offset
+_new_record = partial(tuple.__new__, Record)
 _DUPLICATE = re.compile(r"(.+):\d+", re.DOTALL)  # SQLite's name for a column whose name is taken
 
 
@@ -128,6 +133,33 @@ class ResultPlan:
         data = self._value(row, source, values, fields)
         return Record(key, data, without_types(headers) + self._types if headers else self._types, time_ms)
 
+    def records(self, results: list[list[Any]], batch: Batch) -> list[Record] | None:
+        """`record` for the rows of each record of a batch, column by column. None unless there is at most one row
+        for each record, the metadata is unchanged, and every field is either copied or computed.
+        """
+        if self._may_be_identity or self._duplicates or self._optional or self._decimals or not self._outputs:
+            return None
+        if max(map(len, results)) > 1:
+            return None
+        columns = list(zip(*chain.from_iterable(results), strict=True))
+        inputs = dict(zip(batch.layout.columns, batch.bound, strict=True))
+        for name, position, _, _ in self._metadata:
+            if name not in inputs or columns[position] != tuple(compress(inputs[name], results)):
+                return None
+        fields = []
+        for output in self._outputs:
+            if (field := _column(output, columns[output.position], results, batch)) is None:
+                return None
+            required = self._required.get(output.name)
+            fields.append([_number_as(value, required) for value in field] if required else field)
+        names, headers = (
+            [output.name for output in self._outputs],
+            without_types(batch.records[0].headers) + self._types,
+        )
+        values = map(encode_exact, map(dict, map(zip, repeat(names), zip(*fields, strict=True))))
+        keys, _, _, times_ms, _ = zip(*compress(batch.records, results), strict=True)
+        return list(map(_new_record, zip(keys, values, repeat(headers), times_ms, repeat(_NO_OFFSET))))
+
     def _without_duplicates(self, row: Sequence[Any], values: Sequence[Any]) -> list[Any]:
         """Of several columns with one name, the last one that differs from the input wins."""
         merged = list(row)
@@ -166,6 +198,22 @@ class ResultPlan:
         if len(result) == len(fields) and _has_schema_id(source) and fields and data == encode_exact(fields):
             return source.value
         return data
+
+
+def _column(output: _Output, values: tuple[Any, ...], results: list[list[Any]], batch: Batch) -> Sequence[Any] | None:
+    """The JSON values of a result column; None if only some are copied, or if one may be a JSON document."""
+    for index, _ in output.sources:
+        bound = tuple(compress(batch.bound[index], results))
+        if values == bound and [*map(type, values)] == [*map(type, bound)]:
+            return list(compress(batch.decoded[index], results))
+        if any(map(eq, values, bound)):
+            return None
+    kinds = set(map(type, values))
+    if output.origin.type is None and kinds <= {int, float, type(None)} and inf not in values and -inf not in values:
+        return values
+    if str in kinds and any(type(value) is str and value[:1] in ("{", "[") for value in values):
+        return None
+    return [_computed(output.name, value, output.origin, {}) for value in values]
 
 
 def window_records(

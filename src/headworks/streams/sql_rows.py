@@ -9,12 +9,13 @@ Read next: `sql_results.py`, for the opposite direction.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import partial
 from math import inf
-from typing import Any
+from typing import Any, NamedTuple
 
 from headworks.errors import Refused
 from headworks.model.escaping import encode_json
@@ -26,7 +27,14 @@ from headworks.streams.sql_expressions import usage_of
 from headworks.streams.sql_statements import ALONE, OWN, columns_of, missing_columns
 from headworks.streams.sql_text import normalized
 from headworks.streams.sql_timestamps import TimeOperand
-from headworks.streams.typed_records import decode_fields, field_text, parse_types, raw_types, without_types
+from headworks.streams.typed_records import (
+    decode_columns,
+    decode_fields,
+    field_text,
+    parse_types,
+    raw_types,
+    without_types,
+)
 
 FIELDS_MAX = 900  # columns of a row; SQLite limits the parameters of a statement
 SHAPES_MAX = 500  # cached combinations of fields
@@ -47,6 +55,15 @@ class Layout:
     is_object: bool = True  # otherwise the last column is the whole value
     is_complete: bool = False  # it has every column of the record
     keeps_tombstone: bool = False  # computed fields do not turn a tombstone into a value
+
+
+class Batch(NamedTuple):
+    """Records with one layout. Each column is a list: as `decoded` from the records, and as `bound` in SQLite."""
+
+    layout: Layout
+    records: Sequence[Record]
+    decoded: list[list[Any]]
+    bound: list[list[Any]]
 
 
 @dataclass(slots=True)
@@ -104,8 +121,7 @@ class RowReader:
     def read(self, record: Record) -> tuple[Layout, list[Any], dict[str, Any]]:
         """The layout, the values of its columns, and all decoded fields. Raises Refused for an unreadable record."""
         header = raw_types(record) if record.headers else None
-        keeps_zeros = header is not None and self._per_record and (b'"decimal' in header or b'"json' in header)
-        fields = decode_fields(record.value, decimals=keeps_zeros)
+        fields = decode_fields(record.value, decimals=header is not None and self._keeps_zeros(header))
         time = record.timestamp_ms / 1000
         values: list[Any] = [text_or_bytes(record.key), time] if self._has_key else [time]
         if self._has_headers:
@@ -124,6 +140,37 @@ class RowReader:
         for index, convert in conversions:
             values[index] = convert(values[index])
         return layout, values, fields
+
+    def read_columns(self, records: Sequence[Record]) -> Batch | None:
+        """`read` for records with the same fields and headers. None if they differ, or if field order matters."""
+        keys, values, headers, times_ms, _ = zip(*records, strict=True)
+        header = raw_types(records[0])
+        if self._binds_all or headers.count(headers[0]) < len(headers) or self._keeps_zeros(header):
+            return None
+        sample = decode_fields(values[0])
+        if sample is None or [*columns_of(sample)] != [*columns_of([*reversed(sample)])][::-1]:  # as with `a` and `A`
+            return None
+        shape = self._shapes.get((header, *sample)) or self._shape(header, sample)
+        if (fields := decode_columns(values, sample, shape.fields)) is None:
+            return None
+        decoded: list[list[Any]] = [list(map(text_or_bytes, keys))] if self._has_key else []
+        decoded.append([time_ms / 1000 for time_ms in times_ms])
+        if self._has_headers:
+            decoded.append([headers_column(records[0])] * len(records))
+        decoded += fields
+        layouts, conversions = set[Layout](), defaultdict[int, dict[type, _Conversion]](dict)
+        for signature in dict.fromkeys(zip(*(map(type, column) for column in decoded), strict=True)):
+            layout, needed = shape.bindings.get(signature) or self._binding(shape, signature)
+            layouts.add(layout)
+            for index, convert in needed:
+                conversions[index][signature[index]] = convert
+        bound = list(decoded)
+        for index, by_type in conversions.items():
+            bound[index] = [by_type[type(value)](value) if type(value) in by_type else value for value in bound[index]]
+        return Batch(layouts.pop(), records, decoded, bound) if len(layouts) == 1 else None
+
+    def _keeps_zeros(self, header: bytes | None) -> bool:
+        return header is not None and self._per_record and (b'"decimal' in header or b'"json' in header)
 
     def _shape(self, header: bytes | None, fields: Mapping[str, Any]) -> _Shape:
         pairs = zip(columns_of(fields), fields, strict=True)

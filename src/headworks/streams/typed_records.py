@@ -12,9 +12,11 @@ from __future__ import annotations
 
 import base64
 import json
+from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 from functools import lru_cache
 from math import inf
+from operator import attrgetter
 from types import MappingProxyType
 from typing import Any
 
@@ -27,7 +29,8 @@ from headworks.streams.log.record_batch import Headers, Record
 TYPES_HEADER = "hw-types"
 NO_TYPES: FieldTypes = MappingProxyType({})
 DEPTH_MAX = 200  # of nested arrays and objects; Python decodes more levels than it can encode
-CACHED_HEADERS_MAX = 500
+CACHED_HEADERS_MAX, CACHED_DECODERS_MAX = 500, 32
+_SCALAR = str | int | float | bool | None
 DOUBLE_DIGITS = 15  # a double preserves any number with this many digits
 
 
@@ -124,6 +127,29 @@ def decode_fields(value: bytes | None, *, decimals: bool = False) -> dict[str, A
         return None
     may_be_deep = len(value) > 2 * DEPTH_MAX and value.count(b"{") + value.count(b"[") > DEPTH_MAX
     return None if may_be_deep and is_too_deep(fields) else fields
+
+
+def decode_columns(values: Sequence[Any], sample: Mapping[str, Any], names: Sequence[str]) -> list[list[Any]] | None:
+    """The named fields of all values, as `decode_fields` returns them, but several times faster. None unless each value
+    is standard JSON with exactly the fields of `sample`.
+    """
+    exact = frozenset([*names, *(name for name, value in sample.items() if type(value) in (dict, list))])
+    try:
+        if max(map(len, values)) > 2 * DEPTH_MAX and any(v.count(b"{") + v.count(b"[") > DEPTH_MAX for v in values):
+            return None
+        rows = list(map(_struct_decoder(fields := tuple(sample), exact), values))
+    except (msgspec.DecodeError, TypeError, ValueError, ArithmeticError, RecursionError):
+        return None
+    return [list(map(attrgetter(f"field_{fields.index(name)}"), rows)) for name in names]
+
+
+@lru_cache(maxsize=CACHED_DECODERS_MAX)
+def _struct_decoder(fields: tuple[str, ...], exact: frozenset[str]) -> Callable[[bytes], Any]:
+    """The fields that are not `exact` are validated, but their fractions skip `_fraction`."""
+    names = {f"field_{index}": name for index, name in enumerate(fields)}
+    types: list[Any] = [(attribute, Any if name in exact else _SCALAR) for attribute, name in names.items()]
+    row = msgspec.defstruct("Row", types, rename=names, forbid_unknown_fields=True, gc=False)
+    return msgspec.json.Decoder(row, float_hook=_fraction).decode
 
 
 def _decode_lenient(value: bytes, decimals: bool) -> Any:
