@@ -52,7 +52,7 @@ class Consumer:
 
 @pytest.fixture
 def follow(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[int], Consumer]]:
-    monkeypatch.setattr(fetch_handler, "AGE_MS_MAX", HOUR_MS)
+    monkeypatch.setattr(fetch_handler, "IDLE_MS_MAX", HOUR_MS)
     loop = EventLoop()
     with Log.open(tmp_path, wake=loop.wake, soon=loop.last) as log:
         yield lambda partitions: Consumer(log, loop, partitions)

@@ -29,6 +29,7 @@ OTHER = (
     "select cast(a as decimal(5,2)) as a, cast(c as blob) as data from records",
     "select c ->> 'x' as x, value_time from records",
     "select key from records",
+    "select iif(key = 'k', a, 9) as a from records",
 )
 VALUES = (
     *("0", "1", "2.0", "2.5", "-0.0", "null", "true", "false", '"x"', '"7"', '"NaN"', '"[1]"', '{"x":1.10}', "[1]"),

@@ -1,7 +1,7 @@
 """The broker's answers to Fetch.
 
 A Fetch that finds too little becomes a `DelayedFetch`, which the partitions wake. The memory that responses use is
-limited: `response_memory.py`. Partitions without new records are not read again: `idle_partitions.py`. How records come
+limited: `response_memory.py`. Partitions without new records are not read again: `IdlePartitions`. How records come
 in: `produce.py`. Behaviour: `protocol/fetch.py`.
 """
 
@@ -13,7 +13,6 @@ from operator import attrgetter, not_
 from typing import Any
 
 from headworks.errors import Denied, Error
-from headworks.streams.broker.idle_partitions import AGE_MS_MAX, PARTITIONS_MIN, IdlePartitions
 from headworks.streams.broker.pending_request import Connection, PendingRequest, handles
 from headworks.streams.broker.response_memory import ResponseMemory
 from headworks.streams.broker.server.event_loop import EventLoop
@@ -27,7 +26,51 @@ FETCH_BYTES_MAX = 50 * 1024 * 1024
 WAIT_MS_MAX = 5 * 60 * 1000  # a client may ask for more, and is answered earlier
 COORDINATORS = {"__consumer_offsets", "__transaction_state"}
 REFRESH_MS = 50  # how often mounted topics are looked at while a client waits for them
+IDLE_PARTITIONS_MIN = 8  # a request for fewer reads them all
+IDLE_MS_MAX = 5000  # how long empty responses are reused
 _RECORDS = attrgetter("records")
+
+
+class IdlePartitions:
+    """The empty responses of the partitions in which one connection is at the end, so that a Fetch reads only the rest.
+
+    librdkafka has no fetch sessions: it lists all its partitions in each request, in rotating order. A response stays
+    valid until its partition advances or closes. Retention moves the log start without notice, hence `IDLE_MS_MAX`.
+    """
+
+    def __init__(self, isolation: int, now_ms: int) -> None:
+        self.isolation, self.created_ms = isolation, now_ms
+        self.responses: dict[fetch.TopicKey, dict[fetch.RequestedPartition, fetch.FetchedPartition]] = {}
+        self.on_advance: Callable[[], None] | None = None  # of the Fetch that is waiting
+        self._watched: dict[Partition, tuple[fetch.TopicKey, fetch.RequestedPartition, Callable[[], None]]] = {}
+
+    def add(
+        self,
+        partition: Partition,
+        topic: fetch.TopicKey,
+        request: fetch.RequestedPartition,
+        response: fetch.FetchedPartition,
+    ) -> None:
+        """Remember an empty response until the partition advances."""
+        self._remove(partition)
+        self.responses.setdefault(topic, {})[request] = response
+        self._watched[partition] = topic, request, partition.on_advance(lambda: self._advanced(partition))
+
+    def clear(self) -> None:
+        """Stop watching all partitions."""
+        for partition in list(self._watched):
+            self._remove(partition)
+
+    def _advanced(self, partition: Partition) -> None:
+        self._remove(partition)
+        if self.on_advance:
+            self.on_advance()
+
+    def _remove(self, partition: Partition) -> None:
+        if watched := self._watched.pop(partition, None):
+            topic, request, cancel = watched
+            self.responses[topic].pop(request, None)
+            cancel()
 
 
 class FetchHandler:
@@ -58,12 +101,12 @@ class FetchHandler:
         return None
 
     def _idle_partitions(self, connection: Connection, request: fetch.FetchRequest) -> IdlePartitions | None:
-        if sum([len(partitions) for _, partitions in request.topics]) < PARTITIONS_MIN:
+        if sum([len(partitions) for _, partitions in request.topics]) < IDLE_PARTITIONS_MIN:
             return None
         idle, now_ms = self._idle.get(connection), self._loop.now_ms()
         if idle is None:
             connection.on_close(lambda _: self._idle.pop(connection).clear())
-        elif idle.isolation == request.isolation and now_ms - idle.created_ms < AGE_MS_MAX:
+        elif idle.isolation == request.isolation and now_ms - idle.created_ms < IDLE_MS_MAX:
             return idle
         else:
             idle.clear()
