@@ -33,8 +33,9 @@ OTHER = (
 )
 VALUES = (
     *("0", "1", "2.0", "2.5", "-0.0", "null", "true", "false", '"x"', '"7"', '"NaN"', '"[1]"', '{"x":1.10}', "[1]"),
-    *("0.12345678901234567890", str(2**70), "1e999", "NaN", '"\\ud800"', "[" * 250 + "]" * 250),
+    *("0.12345678901234567890", str(2**70), "1e999"),
 )
+UNUSUAL = ("NaN", '"\\ud800"', "[" * 250 + "]" * 250)
 HEADERS: tuple[Headers, ...] = (
     *((), (), (), (("source", b"plc"),), (("hw-types", b'{"a":"float64","b":"int32"}'),)),
     (("hw-types", b'{"b":"decimal(6,2)"}'),),
@@ -45,6 +46,8 @@ ODD = (None, b"", b"5", b'{"a":1}', b'{"A":1,"b":2,"c":3,"time":4}', b'{"a":1,"b
 def random_batch(rng: random.Random) -> list[Record]:
     names = ["a", "b", "c", "time", *rng.choice(((), (), (), ("A",)))]
     choices, headers = {name: rng.sample(VALUES, rng.choice((1, 1, 2))) for name in names}, rng.choice(HEADERS)
+    if rng.random() < 0.15:
+        choices[rng.choice(names)].append(rng.choice(UNUSUAL))
     records = []
     for number in range(BATCH_RECORDS_MIN):
         fields = ",".join(f'"{name}":{rng.choice(choices[name])}' for name in rng.sample(names, len(names)))
@@ -71,3 +74,9 @@ def test_a_batch_equals_its_records(sql: str) -> None:
 def test_usual_queries_are_batched(sql: str) -> None:
     records = [Record(b"k", b'{"a":%d,"b":1.5,"c":"x","unused":[0.1]}' % n) for n in range(BATCH_RECORDS_MIN)]
     assert RecordQuery(sql).apply_batch(records) is not None
+
+
+def test_a_field_that_is_only_sometimes_copied_stays_exact() -> None:
+    values = [b'{"a":0.12345678901234567890,"n":%d}' % (n % 2) for n in range(BATCH_RECORDS_MIN)]
+    result = Sql("select iif(n, a, 9) as a from records").apply("", 0, [Record(None, value) for value in values])
+    assert [record.value for record in result.records[:2]] == [b'{"a":9}', b'{"a":0.12345678901234567890}']
