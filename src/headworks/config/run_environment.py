@@ -220,6 +220,8 @@ def environment(spec: UnitSpec, facts: RunFacts, own: Mapping[str, str]) -> dict
         platform |= facts.shared_cluster.environment(SHARED_PREFIX) if facts.shared_cluster else {}
     if facts.port:
         platform["PORT"] = str(facts.port)
+    if spec.resources is not None and spec.resources.memory_bytes is not None:
+        platform["HEADWORKS_MEMORY_LIMIT"] = str(spec.resources.memory_bytes)
     if spec.exclusive:
         platform["FENCE_TOKEN"] = "1"  # where several nodes could run it, its lease has a greater one
     if facts.nominal_at is not None:

@@ -28,7 +28,7 @@ service:
   health: {exec: [sh, "${recipe_dir}/server.sh", health], timeout: 10s, failures: 6}
   stop: {to: main, grace: 2m}
   reload: HUP
-  incident_log: messages (are being|were) dropped
+  incident_log: messages (are being|were) dropped|^damaged data was set aside
   data:
     dump: [sh, "${recipe_dir}/server.sh", dump]
     load_at_start: true

@@ -31,10 +31,47 @@ signal() {
     check
 }
 
+# Creates the next directory for damaged files and prints its path. Only the newest three are kept.
+damaged_directory() {
+    mkdir -p damaged
+    number=$(($(ls damaged | grep -x '[1-9][0-9]*' | sort -n | tail -n 1) + 1))
+    rm -rf "damaged/$((number - 3))"
+    mkdir "damaged/$number"
+    echo "damaged/$number"
+}
+
+# Loads the database and prints the log. The broker then exits, because it cannot create its socket.
+trial_start() {
+    rm -rf trial
+    mkdir trial
+    ln -s ../mosquitto.db trial
+    printf '%s\n' "user $(id -un)" 'persistence true' 'listener 0 missing/socket' >trial/mosquitto.conf
+    (cd trial && exec mosquitto -c mosquitto.conf) 2>&1 || echo "exit status $?"
+    rm -rf trial
+}
+
+# The broker refuses some damaged databases, crashes on others, and skips parts of the rest with only a warning.
+set_aside_damage() {
+    messages="format version|Couldn't open database|exit status 13[459]|Unsupported chunk|file is empty"
+    case $(trial_start 2>&1 | grep -aoE "$messages" | sort -u) in
+    *"format version"* | "") return 0 ;; # not damaged, but perhaps written by a newer version
+    *"open database"* | *status* | *empty*) action=mv lost="all" ;;
+    *) action=cp lost="some" ;;
+    esac
+    aside=$(damaged_directory)
+    echo "damaged data was set aside in $aside; $lost sessions and messages are lost" >&2
+    "$action" mosquitto.db "$aside"
+}
+
 run() {
-    [ -z "${HEADWORKS_DUMP:-}" ] || cp "$HEADWORKS_DUMP" mosquitto.db
+    PATH=$(dirname "$(command -v mosquitto_passwd)")/../sbin:$PATH # the broker's location in a conda environment
+    if [ -n "${HEADWORKS_DUMP:-}" ]; then
+        cp "$HEADWORKS_DUMP" mosquitto.db
+    elif [ -e mosquitto.db ]; then
+        set_aside_damage
+    fi
     hash_passwords
-    [ ! -e passwords ] || sed '/^admin:/d' passwords >>passwords.new
+    [ ! -e passwords ] || LC_ALL=C sed -n '/^admin:/d; /^[^[:cntrl:]]*:\$[[:print:]]*$/p' passwords >>passwords.new
     commit_passwords
     mkdir -p clients
     printf '%s\n' "-h 127.0.0.1" "-p $PORT" "-u admin" "-P $ADMIN_PASSWORD" |
@@ -55,7 +92,6 @@ CONF
     echo $$ >mosquitto.pid
     rm -f dropped
     unset ADMIN_PASSWORD EXTRA_ACCOUNTS
-    PATH=$(dirname "$(command -v mosquitto_passwd)")/../sbin:$PATH # its location in a conda environment
     exec mosquitto -c mosquitto.conf
 }
 

@@ -9,7 +9,7 @@ users: [postgres]
 ports: {port: 5432}
 vars:
   max_connections: 100
-  shared_buffers: 128MB
+  shared_buffers: auto
   pgbouncer: false
 service:
   command:

@@ -34,5 +34,11 @@ if [ "$checksum" != "$(cat "$PGDATA/admin_password.sha256" 2>/dev/null)" ]; then
     echo "$checksum" >"$PGDATA/admin_password.sha256"
 fi
 
+for option; do # `auto` is a quarter of the memory limit, or 128 MB
+    shift
+    [ "$option" != --shared_buffers=auto ] || option=--shared_buffers=$((${HEADWORKS_MEMORY_LIMIT:-536870912} / 4096))kB
+    set -- "$@" "$option"
+done
+
 unset PGPASSWORD
 exec postgres -h 127.0.0.1 -k "" "$@"

@@ -9,7 +9,7 @@ users: [redis]
 ports: {port: 6379}
 vars:
   appendfsync: always
-  maxmemory: 0
+  maxmemory: auto
   maxmemory_policy: noeviction
   config: ""
 service:
@@ -19,14 +19,15 @@ service:
     DATA_DIR: ${data_dir}
     PORT: ${port}
     REDISCLI_AUTH: ${admin_password}
+    MAXMEMORY: ${maxmemory}
     CONFIG: |
       appendfsync ${appendfsync}
-      maxmemory ${maxmemory}
       maxmemory-policy ${maxmemory_policy}
       ${config}
   ready: {exec: [sh, "${recipe_dir}/server.sh", ready], timeout: 10s, within: 1h}
   health: {exec: [sh, "${recipe_dir}/server.sh", health], timeout: 10s, failures: 6}
   stop: {to: main, grace: 2m}
+  incident_log: ^damaged data was set aside
   data:
     dump: [sh, "${recipe_dir}/server.sh", dump]
     load_at_start: true

@@ -16,6 +16,7 @@ ports:
   filer_grpc_port: 18339
 vars:
   bucket: files
+  fsync: true
 service:
   command:
     - sh
@@ -36,12 +37,14 @@ service:
     AWS_REGION: us-east-1
     AWS_DEFAULT_REGION: us-east-1
     S3_BUCKET: ${bucket}
+    FSYNC: ${fsync}
     MASTER_ADDRESS: 127.0.0.1:${master_port}.${master_grpc_port}
     FILER_ADDRESS: 127.0.0.1:${filer_port}.${filer_grpc_port}
   ready: {exec: [sh, "${recipe_dir}/client.sh", ready], timeout: 10s, within: 1h}
   health: {exec: [sh, "${recipe_dir}/client.sh", ready], timeout: 10s, failures: 6}
   stop: {to: main, grace: 2m}
   restart: {prevent: [78]}
+  incident_log: ^recent uploads may be lost
   data:
     dump: [sh, "${recipe_dir}/dump.sh"]
     load_at_start: true

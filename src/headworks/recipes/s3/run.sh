@@ -21,8 +21,33 @@ if [ -n "${HEADWORKS_DUMP:-}" ]; then
     while read -r size file; do truncate -s "$size" "$file"; done <sizes
     rm sizes
 fi
+boot_id=$(cat /proc/sys/kernel/random/boot_id)
+if [ -e run/unsynced ] && [ "$(cat run/unsynced)" != "$boot_id" ]; then
+    echo "recent uploads may be lost, because the machine went down before they were synced" >&2
+fi
 rm -rf run snapshot
 mkdir -p run volumes filer
+
+# SeaweedFS never syncs an upload, but the kernel syncs each write to a file with the S attribute. Not every file
+# system passes it on to new files.
+sync_writes() {
+    chattr -R +S volumes filer && : >filer/probe && lsattr filer/probe | cut -d ' ' -f 1 | grep -q S
+}
+[ "${FSYNC:-true}" != false ] || chattr -R -S volumes filer 2>/dev/null || :
+if [ "${FSYNC:-true}" = false ] || ! sync_writes 2>/dev/null; then
+    echo "uploads are acknowledged before they are synced" >&2
+    echo "$boot_id" >run/unsynced
+    sync run/unsynced run
+    ( # receives SIGTERM once the server has exited
+        trap : TERM
+        sleep infinity || trap '' TERM
+        sync -f .
+        rm run/unsynced
+        sync run
+    ) 2>/dev/null &
+fi
+rm -f filer/probe
+sync .
 cd run
 
 # The internal ports bypass S3 authentication, so all of them require this certificate from their clients.
