@@ -167,6 +167,7 @@ stages:                         # services that move records; they also accept a
     to: [warm, "kafka://central:9092/plant-7.warm", "sqlite:plant.db?table=warm"]   # each has its own position
     start: oldest               # where a new stage begins: oldest, newest
     bypass: false               # true: records pass unchanged
+    own_process: false          # true: do not share the worker process with other stages
     max_delay: 1h               # records may wait this long before that raises an alert
     formerly: hot               # original name of a renamed stage, so that it keeps its position
   hourly:

@@ -41,6 +41,7 @@ class Layout:
     RESTORED = "runtime/restored"  # in a restored home: the backup's report and configuration files
     RESTORE_ID = "runtime/restore-id"  # in a restored home: a random id of the restore
     UNIT_PYTHON = "runtime/python"  # the virtual environment of `python` in units
+    STAGE_WORKERS = "runtime/workers"  # a socket for each process that stages share
     SEEN_FILES = "runtime/files"  # which files have already started a task, for triggers that have seen many
     RUN_RECORDS = "runtime/records"  # the records that each task was started for, until it ends
     ARCHIVES = "runtime/backup/system"  # what `hw archive` has put away: `TIME` for each time

@@ -15,8 +15,11 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+import psutil
 import pytest
 
+from headworks.host.processes import thread_ticks
+from headworks.host.stage_workers import THREAD_NAME, worker_of
 from headworks.model.stages import StageSpec
 from headworks.stage import assemble, delivery
 from headworks.stage.delivery import Delivery
@@ -53,6 +56,14 @@ class StageProcess:
     def log(self) -> str:
         """What it has written."""
         return (self._folder / "stage.log").read_text()
+
+
+def running_process(pid: int) -> int | None:
+    """The process that runs the threads of the stage with this PID: itself or its worker. None during a handover."""
+    worker = worker_of(pid)
+    if worker is None:
+        return pid if psutil.Process(pid).num_threads() > 1 else None
+    return worker if f"{THREAD_NAME}{pid}" in thread_ticks(worker) else None
 
 
 @contextmanager

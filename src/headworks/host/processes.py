@@ -30,7 +30,21 @@ class Stat(NamedTuple):
 
 def stat(pid: int) -> Stat:
     """What the kernel says about this process."""
-    line = _read(f"/proc/{pid}/stat", STAT_BYTES_MAX)
+    return _parse_stat(_read(f"/proc/{pid}/stat", STAT_BYTES_MAX))
+
+
+def thread_ticks(pid: int) -> dict[str, int]:
+    """The CPU time of the living threads of a process, summed by thread name."""
+    totals: dict[str, int] = {}
+    with suppress(OSError):
+        for thread in os.listdir(f"/proc/{pid}/task"):
+            line = _read(f"/proc/{pid}/task/{thread}/stat", STAT_BYTES_MAX)
+            name = os.fsdecode(line.partition(b"(")[2].rpartition(b")")[0])
+            totals[name] = totals.get(name, 0) + _parse_stat(line).cpu_ticks
+    return totals
+
+
+def _parse_stat(line: bytes) -> Stat:
     if not line:
         return Stat()
     fields = line.rpartition(b")")[2].split(None, 22)  # the name before it may contain anything

@@ -16,8 +16,8 @@ from headworks.host.processes import Stat, all_pids, family, stat
 
 FEW_OF = 20  # with so many times as many processes as runs, it is quicker to read only those of the runs
 _HAS_CHILDREN = os.path.exists("/proc/thread-self/children")  # not in every kernel
-_TICKS_PER_S = os.sysconf("SC_CLK_TCK")
-_PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+TICKS_PER_S = os.sysconf("SC_CLK_TCK")
+PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 class Usage(NamedTuple):
@@ -44,7 +44,7 @@ def sample(pids: Iterable[int]) -> dict[int, Usage]:
             total[0] += process.cpu_ticks
             total[1] += process.rss_pages
             total[2] += 1
-    return {pid: Usage(cpu / _TICKS_PER_S, rss * _PAGE_BYTES, count) for pid, (cpu, rss, count) in totals.items()}
+    return {pid: Usage(cpu / TICKS_PER_S, rss * PAGE_BYTES, count) for pid, (cpu, rss, count) in totals.items()}
 
 
 def _of_sessions(leaders: set[int], living: list[int]) -> set[int]:

@@ -231,6 +231,7 @@ class UnitSpec(msgspec.Struct, frozen=True):
     access: UnitAccess | None = None
     max_delay_s: float = 0.0  # how long the records of a stage may wait before that is a condition; 0: the defaults
     incident_log: str = ""  # a regular expression; a matching line of output is an incident
+    own_process: bool = False  # a stage that must not share a worker
 
     @property
     def capabilities(self) -> frozenset[str]:
@@ -285,7 +286,7 @@ RUN_FIELDS = (  # what a running process was given: a change of these restarts a
     "proxy", "container",
     "command", "directory", "env", "vars", "user", "group", "umask", "limits", "nice", "cpus", "stdin", "stderr",
     "listen", "watchdog_s", "version", "zone", "streams", "release", "env_file",
-    "content", "stage", "leased", "tty", "program_dirs", "resources", "uses_topics",
+    "content", "stage", "leased", "tty", "program_dirs", "resources", "uses_topics", "own_process",
 )  # fmt: skip
 
 
@@ -298,6 +299,8 @@ def run_digest(spec: UnitSpec) -> str:
         del fields["container"]
     if spec.proxy is None:
         del fields["proxy"]
+    if not spec.own_process:
+        del fields["own_process"]
     if spec.uses_topics:
         del fields["uses_topics"]
     if spec.stage is not None:  # other stages are no reason for a restart

@@ -8,7 +8,8 @@
     transform.py    SQL and program transforms; `plugin.py` calls plugins
     topics.py       topic sources; `topic_target.py` has topic targets
     chain.py        live insertion, removal and reordering of stages, with `chain_steps.py`
-    __main__.py     runs the deliveries and reports their status; `incidents.py` reports data loss
+    running.py      runs the deliveries and reports their status; `incidents.py` reports data loss
+    worker.py       runs many stages in one process; `placeholder.py` is the process of each of them
 
 Each target has its own delivery and position, so a slow target does not delay the others. Records and position are
 committed in one transaction of the target, so a killed stage neither loses nor duplicates records.

@@ -38,7 +38,7 @@ from headworks.streams.client.dead_letters import BEFORE_TOPIC, TABLE
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.kafka.connection import SHARED_PREFIX, ClusterConnection
 from headworks.streams.typed_records import NO_TYPES
-from headworks.unit.calls import Endpoint, call
+from headworks.unit.calls import Endpoint, call, variable
 from headworks.unit.topics import Topics
 
 PATIENCE_S = 5.0  # for an answer; then the delivery tells why it waits, and tries again
@@ -71,7 +71,7 @@ def deliveries_of(spec: StageSpec, number: int, over: threading.Event) -> list[D
 
 
 def routes_of(spec: StageSpec, number: int, over: threading.Event) -> list[Route]:
-    """The route to each target of the stage that runs in this process."""
+    """The route to each target of the calling stage."""
     source, name = parse_address(spec.source), spec.position_name(*split_app(Topics().name))
     return [
         Route(
@@ -85,7 +85,7 @@ def routes_of(spec: StageSpec, number: int, over: threading.Event) -> list[Route
             client=client_of,
             stopping=over,
             report=incidents.report,
-            stage_name=os.environ.get("HEADWORKS_UNIT", ""),
+            stage_name=variable("HEADWORKS_UNIT"),
         )
         for target in map(parse_address, spec.targets)
     ]

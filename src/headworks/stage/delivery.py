@@ -86,6 +86,7 @@ class Delivery:
         self.is_idle = False  # it has nothing to write, and calls `on_active` before it has anything new to report
         self.on_active: Callable[[], object] = lambda: None
         self.progress = Progress()
+        self.has_crashed = False
         self.delay_s = self._target.delay_s + ends.every_s + USUAL_S  # records that wait longer are notable
         if isinstance(ends.source, Holding):
             self.delay_s += ends.source.interval_s
@@ -99,7 +100,17 @@ class Delivery:
         return "; ".join(filter(None, (self._source.doubt, self._transform.doubt, getattr(self._target, "doubt", ""))))
 
     def run(self, over: threading.Event) -> None:
-        """Until `over` is set."""
+        """Until `over` is set. An unexpected exception sets it too: the next run of the stage starts afresh."""
+        try:
+            self._run(over)
+        except BaseException:
+            self.has_crashed = True
+            over.set()
+            raise
+        finally:
+            self._close()
+
+    def _run(self, over: threading.Event) -> None:
         failures = 0
         while not over.is_set():
             before = self.progress.delivered
@@ -124,7 +135,6 @@ class Delivery:
                 self._target.flush()
                 self._acknowledge(self._target.written)
                 self._source.keep(self._target.written)
-        self._close()
 
     def _open(self) -> None:
         self._is_resumed, self._busy_since = False, time.monotonic()

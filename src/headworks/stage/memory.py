@@ -6,21 +6,17 @@ A running stage does not depend on the system process, so new facts wait in memo
 from __future__ import annotations
 
 import json
-import threading
 import time
 from contextlib import suppress
 
 from headworks.errors import Error, NotFound
 from headworks.model.escaping import encode_json
+from headworks.stage.run_context import current_run
 from headworks.unit.calls import Endpoint, call
 
 PATH = "/v1/self/stage/memory"
 SESSION = "session"  # the key for the note of a live source
 PATIENCE_S, RETRY_S = 5.0, 10.0
-_lock = threading.Lock()
-_known: dict[str, str] = {}
-_pending: dict[str, str] = {}
-_retry_at = [0.0]
 
 
 def recall(key: str) -> str:
@@ -28,9 +24,10 @@ def recall(key: str) -> str:
     endpoint = Endpoint(patience_s=PATIENCE_S)
     if not (endpoint.path and endpoint.token):
         return ""
-    with _lock:
-        if key in _known:
-            return _known[key]
+    facts = current_run().facts
+    with facts.lock:
+        if key in facts.known:
+            return facts.known[key]
     try:
         return str(json.loads(call(endpoint, "GET", PATH))["entries"].get(key, ""))
     except NotFound:  # the system process is older, or the stage was removed
@@ -39,19 +36,21 @@ def recall(key: str) -> str:
 
 def remember(key: str, value: str) -> None:
     """Store a value. Repeating a call is cheap."""
-    with _lock:
-        if _known.get(key) == value:
+    facts = current_run().facts
+    with facts.lock:
+        if facts.known.get(key) == value:
             return
-        _known[key] = _pending[key] = value
+        facts.known[key] = facts.pending[key] = value
     send_pending()
 
 
 def send_pending() -> None:
     """Send the values that the system process does not have yet."""
-    with _lock, suppress(Error):
-        endpoint = Endpoint(patience_s=0.0) if _pending and time.monotonic() >= _retry_at[0] else None
+    facts = current_run().facts
+    with facts.lock, suppress(Error):
+        endpoint = Endpoint(patience_s=0.0) if facts.pending and time.monotonic() >= facts.retry_at else None
         if endpoint is not None and endpoint.path and endpoint.token:
-            _retry_at[0] = time.monotonic() + RETRY_S
-            call(endpoint, "POST", PATH, encode_json({"entries": _pending}))
-            _pending.clear()
-            _retry_at[0] = 0.0
+            facts.retry_at = time.monotonic() + RETRY_S
+            call(endpoint, "POST", PATH, encode_json({"entries": facts.pending}))
+            facts.pending.clear()
+            facts.retry_at = 0.0

@@ -11,13 +11,13 @@ from contextlib import suppress
 
 import msgspec
 
-from headworks import unit
 from headworks.connectors.modbus_fields import ADDRESSES, ORDERS, ModbusField, parse_field, plan_requests
 from headworks.durations import duration
 from headworks.errors import Refused, Unavailable
 from headworks.stage.live_source import LiveSource
 from headworks.stage.modbus_device import ModbusDevice
 from headworks.stage.route import Route
+from headworks.stage.run_context import current_run
 from headworks.streams.log.record_batch import Record
 
 SKIP_LOG_EVERY_S = 60.0
@@ -38,6 +38,7 @@ class ModbusSource(LiveSource):
         self._shown, self._key = route.source.shown, options.get("name") or route.stage_name
         self._every_s, self._due_at = duration(options.get("every", "1s")), 0.0
         self._skipped, self._log_at = 0, 0.0
+        self._unit = current_run().unit
 
     def receive(self, wait_s: float) -> list[Record]:
         """See `LiveSource`."""
@@ -52,7 +53,7 @@ class ModbusSource(LiveSource):
         self.doubt, record = doubt, self._record(readings)
         for name, value in readings.items():
             live_value = float(value) if value and abs(value) >= 1 << 63 else value
-            unit.value(f"{self._key}.{name}", live_value, record.timestamp_ms / 1000, _quality(value))
+            self._unit.value(f"{self._key}.{name}", live_value, record.timestamp_ms / 1000, _quality(value))
         return [record]
 
     def newest(self, count: int) -> list[Record]:

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import os
 import threading
+import weakref
 from contextlib import suppress
 
 
 class PollableEvent(threading.Event):
-    """Readable while it is set. Its pipe stays open until the process exits."""
+    """Readable while it is set. Its pipe is closed when the event is garbage-collected."""
 
     def __init__(self) -> None:
         super().__init__()
         self._read_fd, self.write_fd = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        for descriptor in (self._read_fd, self.write_fd):
+            weakref.finalize(self, os.close, descriptor).atexit = False
 
     def fileno(self) -> int:
         """The descriptor to poll."""

@@ -19,11 +19,13 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.types import Receive, Scope, Send
 
 from headworks.errors import Refused
+from headworks.host.stage_workers import inherited_listeners
 from headworks.http_server import HttpServer, json_response
 from headworks.stage.interface import Backlog, Position
 from headworks.stage.json_bodies import records_in
 from headworks.stage.live_source import LiveSource
 from headworks.stage.route import Route
+from headworks.stage.run_context import current_run
 from headworks.streams.client.dead_letters import fault
 from headworks.streams.log.record_batch import Record
 from headworks.unit.topics import Topics
@@ -31,7 +33,6 @@ from headworks.unit.topics import Topics
 BODY_BYTES_MAX = 1_000_000  # fits a topic's default record limit
 REQUESTS_MAX = 64
 BODY_S = 30.0
-FIRST_SOCKET = 3  # see sd_listen_fds(3)
 RETRY = {"Retry-After": "5"}
 
 
@@ -100,8 +101,8 @@ class WebhookSource(LiveSource):
 
     async def _serve(self) -> None:
         server = HttpServer(self._handle, interface="asgi3")
-        for index in range(int(os.environ["LISTEN_FDS"])):
-            await server.listen(socket.socket(fileno=FIRST_SOCKET + index))
+        for descriptor in current_run().listeners or inherited_listeners():
+            await server.listen(socket.socket(fileno=os.dup(descriptor)))
         await asyncio.wrap_future(self._finished)
         await server.close()
 

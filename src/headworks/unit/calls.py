@@ -9,6 +9,8 @@ from __future__ import annotations
 import json
 import os
 import time
+from collections.abc import Mapping
+from contextvars import ContextVar
 from typing import Any
 
 from headworks.durations import backoff_s
@@ -19,6 +21,12 @@ from headworks.sockets import connect
 PATIENCE_S = 300.0
 ANSWER_S = 30.0
 AGAIN_S, AGAIN_S_MAX = 0.02, 0.1  # a try at a socket that is not there costs next to nothing
+run_variables = ContextVar[Mapping[str, str]]("run_variables")  # set where several runs share a process
+
+
+def variable(name: str) -> str:
+    """A variable from the environment of the calling run; empty if it is not set."""
+    return run_variables.get(os.environ).get(name, "")
 
 
 class Endpoint:
@@ -26,8 +34,8 @@ class Endpoint:
 
     def __init__(self, path: str | None = None, token: str | None = None, patience_s: float = PATIENCE_S) -> None:
         self.patience_s = patience_s
-        self.path = os.environ.get("HEADWORKS_SOCKET", "") if path is None else path
-        self.token = os.environ.get("HEADWORKS_TOKEN", "") if token is None else token
+        self.path = variable("HEADWORKS_SOCKET") if path is None else path
+        self.token = variable("HEADWORKS_TOKEN") if token is None else token
 
 
 def call_once(place: Endpoint, method: str, target: str, body: bytes = b"", timeout_s: float = ANSWER_S) -> bytes:

@@ -92,6 +92,7 @@ class Channel:
     def _call(self) -> None:
         if self._thread is None:
             self._wake_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+            weakref.finalize(self._changed, os.close, self._wake_fd).atexit = False
             self._thread = threading.Thread(target=self._run, name="headworks", daemon=True)
             self._thread.start()
             atexit.register(self._last_words, os.getpid())
@@ -126,6 +127,7 @@ class Channel:
                 self._call()
         if thread is not None:
             thread.join(SEND_S_MAX)
+            atexit.unregister(self._last_words)
 
     def _last_words(self, pid: int) -> None:
         if pid == os.getpid() and not self._over.is_set():

@@ -66,7 +66,7 @@ from headworks.streams.client.topics import look_for
 from headworks.streams.kafka.connection import SCHEME, SHARED_PREFIX, ClusterConnection
 from headworks.streams.log.record_batch import Record
 from headworks.unit import this_run
-from headworks.unit.calls import Endpoint, call
+from headworks.unit.calls import Endpoint, call, variable
 from headworks.unit.handover import HandoverReader
 from headworks.unit.storing_node import StoringNode
 
@@ -181,7 +181,7 @@ class Topics:
         self._place: ClusterAddress = bootstrap if self._is_foreign else cluster or own
         if (shared := ClusterConnection.from_environment(prefix=SHARED_PREFIX)) and bootstrap == shared.bootstrap:
             self._place = shared
-        app, unit = os.environ.get("HEADWORKS_APP", ""), os.environ.get("HEADWORKS_UNIT", "")
+        app, unit = variable("HEADWORKS_APP"), variable("HEADWORKS_UNIT")
         self.name = name or (f"{app}/{unit}" if unit else "somebody")
         self._patience_s = patience_s
         self._there: set[str] = set()  # topics that were seen

@@ -32,7 +32,7 @@ from support.cli import Site, site
 from support.postgresql import Server, postgresql
 from support.random_chain import LATE_S, RandomChain, Row
 from support.sizes import seeds, size
-from support.stages import consume
+from support.stages import consume, running_process
 from support.waiting import TIMEOUT_S, wait_for
 
 STAGES, TARGETS = ("shape", "details", "totals"), ("postgresql", "sqlite", "parquet")
@@ -69,6 +69,7 @@ def fault(here: Site, rng: random.Random, kind: str, stage: str) -> Iterator[Non
     instance = rng.choice(sorted(name for name in here.units() if name.startswith(stage)))
     pid = here.until(instance, "ready")["pid"]
     if kind == "pause":
+        pid = wait_for(lambda: running_process(pid), "the process that runs the stage")
         os.kill(pid, signal.SIGSTOP)
         try:
             yield

@@ -119,7 +119,7 @@ def test_without_plugins_nothing_of_them_is_imported(tmp_path: Path) -> None:
     (tmp_path / "platform.yaml").write_text(text)
     code = """
 import json, sys
-import headworks.cli.main, headworks.stage.__main__, headworks.system.api.application, headworks.system.assemble
+import headworks.cli.main, headworks.stage.worker, headworks.system.api.application, headworks.system.assemble
 from headworks.config.building.host_checks import Checks
 from headworks.config.loading import load
 load(sys.argv[1], checks=Checks.here(sys.argv[1]))

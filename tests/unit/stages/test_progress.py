@@ -6,9 +6,9 @@ from headworks.cli.commands.graph import edges, tree
 from headworks.cli.text import Display
 from headworks.model.specs import UnitSpec
 from headworks.model.stages import StageSpec, units_of_group
-from headworks.stage.__main__ import state
 from headworks.stage.delivery import Progress
 from headworks.stage.interface import Backlog
+from headworks.stage.running import state
 from headworks.system.api.graph import Edge, configured
 
 NOW = 1_700_000_000.0

@@ -92,6 +92,7 @@ def build_unit(declared: Declared) -> UnitSpec:
         concurrency=_concurrency(declared),
         stage=build_stage(declared),
         bypass=isinstance(settings, Stage) and settings.bypass,
+        own_process=isinstance(settings, Stage) and settings.own_process,
         zone=zone,
     )
 

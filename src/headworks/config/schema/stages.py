@@ -69,6 +69,11 @@ class Stage(Service):
     bypass: Boolean = Field(
         default=False, description="Pass records through without applying `sql`, `command` or `plugin`."
     )
+    own_process: Boolean = Field(
+        default=False,
+        description="Run the stage in its own process instead of the shared worker, so that it can use another CPU "
+        "core. This takes at least 17 MB.",
+    )
     formerly: Text | None = Field(
         default=None,
         description="Original name of a renamed stage. The stage resumes from the positions stored under this name, "

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from headworks.host.cgroups.run_group import group_of, usage_of
 from headworks.host.resource_usage import Usage, sample
+from headworks.host.stage_workers import worker_shares
 from headworks.model.resource_limits import CgroupUsage
 from headworks.model.state import Run, State
 
@@ -42,7 +43,8 @@ class Meter:
             if runs and all(run.id in self._cpu and self._cpu[run.id][0] > fresh_from for run in runs.values()):
                 return self.latest
             loop = asyncio.get_running_loop()
-            found, cgroups = await loop.run_in_executor(self._thread, self._read, runs) if runs else ({}, {})
+            stages = [run.pid for each in instances if (run := each.run) and run.pid and _is_stage(state, each.unit)]
+            found, cgroups = await loop.run_in_executor(self._thread, self._read, runs, stages) if runs else ({}, {})
             self.cgroups = cgroups if only is None else self.cgroups | cgroups
             at = time.monotonic()
             latest, cpu = ({}, {}) if only is None else (dict(self.latest), self._cpu)
@@ -56,11 +58,15 @@ class Meter:
             self.latest, self._cpu = latest, cpu
         return self.latest
 
-    def _read(self, runs: dict[int, Run]) -> tuple[dict[int, Usage], dict[str, CgroupUsage]]:
+    def _read(self, runs: dict[int, Run], stages: list[int]) -> tuple[dict[int, Usage], dict[str, CgroupUsage]]:
         """Prefer a run's cgroup to /proc: it counts shared pages once and includes detached processes."""
-        by_pid, cgroups = sample(runs), {}
+        by_pid, cgroups = sample(runs) | worker_shares(stages), {}
         for pid, processes in by_pid.items():
             if usage := usage_of(group_of(self._home, runs[pid].id)):
                 cgroups[runs[pid].id] = usage
                 by_pid[pid] = processes._replace(cpu_s=usage.cpu_s, rss_bytes=usage.memory_bytes or processes.rss_bytes)
         return by_pid, cgroups
+
+
+def _is_stage(state: State, name: str) -> bool:
+    return (unit := state.unit(name)) is not None and unit.stage is not None

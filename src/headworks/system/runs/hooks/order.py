@@ -12,6 +12,7 @@ from headworks.system.runs.hooks.cgroup import CgroupHook
 from headworks.system.runs.hooks.container import ContainerHook
 from headworks.system.runs.hooks.interface import RunHook
 from headworks.system.runs.hooks.server_version import ServerVersionHook
+from headworks.system.runs.hooks.stage_worker import StageWorkerHook
 from headworks.system.runs.hooks.volumes import VolumeHook
 from headworks.system.runs.listeners import Listeners
 from headworks.system.runs.log_subscriptions import LogSubscriptions
@@ -36,6 +37,7 @@ def run_hooks(
         ServerVersionHook(),
         standard.RedactionHook(),
         CgroupHook(home),
+        StageWorkerHook(),
         standard.ListenerHook(listeners, connection),
         standard.LeaseHook(permits),
         standard.InputHook(home, logs, clock),

@@ -1,0 +1,44 @@
+"""What stage workers, their placeholders and the system process agree on, and each stage's share of a worker.
+
+Read next: `headworks/stage/worker.py`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+
+from headworks.host.processes import arguments, stat, thread_ticks
+from headworks.host.resource_usage import PAGE_BYTES, TICKS_PER_S, Usage
+
+DIRECTORY_VARIABLE = "HEADWORKS_WORKERS"  # the directory with their sockets; only for stages that may share one
+RESTARTS_VARIABLE = "HEADWORKS_WORKER_RESTARTS"  # `+N` after the run has outlived N workers
+WORKER_ARGUMENT = "headworks-worker-"  # followed by the worker's PID, in the command line of a placeholder
+THREAD_NAME = "stage-"  # followed by the placeholder's PID, for every thread of its stage
+FIRST_LISTENER = 3  # see sd_listen_fds(3)
+
+
+def inherited_listeners() -> range:
+    """The descriptors of the `listen` sockets of this process."""
+    return range(FIRST_LISTENER, FIRST_LISTENER + int(os.environ.get("LISTEN_FDS", "0")))
+
+
+def worker_of(pid: int) -> int | None:
+    """The PID of the worker, if this process is a placeholder."""
+    for word in os.fsdecode(arguments(pid)).split("\0"):
+        if word.startswith(WORKER_ARGUMENT) and (number := word.removeprefix(WORKER_ARGUMENT)).isdecimal():
+            return int(number)
+    return None
+
+
+def worker_shares(pids: Iterable[int]) -> dict[int, Usage]:
+    """For each placeholder among these: the CPU time of its stage's threads, and an equal part of the worker's RSS."""
+    workers = {pid: worker for pid in pids if (worker := worker_of(pid))}
+    samples = {worker: (thread_ticks(worker), stat(worker).rss_pages) for worker in set(workers.values())}
+    shares = {}
+    for pid, worker in workers.items():
+        ticks, rss_pages = samples[worker]
+        if (own_ticks := ticks.get(f"{THREAD_NAME}{pid}")) is not None:
+            stages = sum(name.startswith(THREAD_NAME) for name in ticks)
+            shares[pid] = Usage(own_ticks / TICKS_PER_S, rss_pages * PAGE_BYTES // stages, 1)
+    return shares

@@ -1,0 +1,172 @@
+"""The process of a stage that runs in a shared worker: it hands the stage over, and then waits as a small shell.
+
+To the boot process this is an ordinary run, so PIDs, signals, logs, exit statuses and leases need no special case.
+
+    placeholder → worker   a length with descriptors (lifeline, stderr, listeners), then the variables of the run
+    worker → placeholder   its PID, or 0 if it is full
+    shell → worker         "start", once it handles signals; "stop" for each SIGTERM or SIGINT
+    worker → shell         the exit status; or "restart" before the worker exits on purpose
+
+If the connection ends without a status, the shell executes the stage's command again, which finds or starts another
+worker. Both ends always run the same code, so the protocol has no versions.
+
+Read next: `worker.py`.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import os
+import socket
+import struct
+import sys
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+
+import headworks
+from headworks import sockets
+from headworks.host import installed_code
+from headworks.host.stage_workers import RESTARTS_VARIABLE, WORKER_ARGUMENT, inherited_listeners
+
+NUMBER = struct.Struct("!I")
+START, RESTART = b"start\n", b"restart\n"
+LIFELINE_FD = 62
+ATTEMPTS_MAX = 5  # failed handovers
+WORKERS_MAX = 100  # for one environment
+RESPONSE_S = 60.0
+CRASHES_MAX, CRASHES_S = 4, 600.0  # after so many crashes of the worker in this time, the stages are separated
+CRASHES_VARIABLE = "HEADWORKS_WORKER_CRASHES"  # their monotonic times
+EXIT_VARIABLE = "HEADWORKS_WORKER_EXIT"  # set by the shell: `restart` or `crash`
+RUN_VARIABLES = (
+    "HEADWORKS_UNIT", "HEADWORKS_INSTANCE", "HEADWORKS_RUN", "HEADWORKS_TOKEN", "HEADWORKS_STAGE", RESTARTS_VARIABLE,
+)  # fmt: skip
+UNUSED_VARIABLES = (
+    CRASHES_VARIABLE, "NOTIFY_SOCKET", "LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID", "PORT", "FENCE_TOKEN",
+    "PWD", "OLDPWD", "SHLVL", "_",
+)  # fmt: skip
+SCRIPT = (
+    "trap '' PIPE; trap 'hw_stop=1 hw_signal=1; echo stop >&0 2>&-' TERM INT; hw_stop= hw_exit=crash; "
+    "echo start >&0 2>&-; "
+    'while hw_signal=; read -r hw_line || [ "$hw_signal" ]; do '
+    'case $hw_line in [0-9]*) exit "$hw_line";; restart) hw_exit=restart;; esac; done; '
+    f'[ "$hw_stop" ] && exit 1; export {EXIT_VARIABLE}=$hw_exit; exec "$@"'
+)
+
+
+def become_placeholder(directory: str) -> str:
+    """Hand the stage to a worker. Returns only if that is impossible, with the reason."""
+    if _record_worker_exit() >= CRASHES_MAX:
+        return f"the shared worker has crashed {CRASHES_MAX} times within {CRASHES_S / 60:.0f} minutes"
+    environment = {name: value for name, value in os.environ.items() if name not in RUN_VARIABLES + UNUSED_VARIABLES}
+    number, failures, reason = 0, 0, "all workers are full"
+    while number < WORKERS_MAX and failures < ATTEMPTS_MAX:
+        try:
+            with _connect(f"{directory}/{_worker_name(environment)}-{number}", environment) as connection:
+                _hand_over(connection)
+            number += 1
+        except OSError as error:  # also when the worker exits just now, because its last stage has stopped
+            failures, reason = failures + 1, f"cannot start a shared worker: {error.strerror or error}"
+    return reason
+
+
+def _record_worker_exit() -> int:
+    """Log the exit of the previous worker, if this run had one, and return the number of recent crashes."""
+    if not (cause := os.environ.pop(EXIT_VARIABLE, "")):
+        return 0
+    now = time.monotonic()
+    crashes = [at for at in map(float, os.environ.get(CRASHES_VARIABLE, "").split()) if now - at < CRASHES_S]
+    if cause == "crash":
+        crashes.append(now)
+    os.environ[CRASHES_VARIABLE] = " ".join(map(str, crashes))
+    os.environ[RESTARTS_VARIABLE] = f"{int(os.environ.get(RESTARTS_VARIABLE, '0')) + 1:+}"
+    event = "was killed or has crashed" if cause == "crash" else "was restarted"
+    print(f"the shared worker {event}; resuming from the last commit", file=sys.stderr, flush=True)
+    return len(crashes)
+
+
+def _worker_name(environment: Mapping[str, str]) -> str:
+    """Equal for stages whose process-wide state is equal: code, working directory and environment, including the app.
+
+    So libraries may read the environment, and a stage that starts after an update never runs the previous code.
+    """
+    directory, code = os.stat("."), (sys.executable, headworks.__path__[0])
+    state = (code, installed_code.digest(installed_code.EVERYTHING), directory.st_dev, directory.st_ino)
+    return hashlib.blake2b(ascii((state, sorted(environment.items()))).encode(), digest_size=8).hexdigest()
+
+
+def _connect(path: str, environment: Mapping[str, str]) -> socket.socket:
+    """Connect to a worker, which is started if necessary."""
+    directory = os.path.dirname(path)
+    os.makedirs(directory, 0o700, exist_ok=True)
+    lock = os.open(directory, os.O_RDONLY)
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        with suppress(FileNotFoundError, ConnectionRefusedError):
+            return sockets.connect(path, RESPONSE_S)
+        _remove_stale_sockets(directory)
+        with sockets.listen(path) as listener:
+            connection = sockets.connect(path, RESPONSE_S)  # first, because a worker without a stage exits
+            _start_worker(listener, environment)
+        return connection
+    finally:
+        os.close(lock)
+
+
+def _remove_stale_sockets(directory: str) -> None:
+    for name in os.listdir(directory):
+        with suppress(OSError):
+            try:
+                sockets.connect(f"{directory}/{name}", RESPONSE_S).close()
+            except ConnectionRefusedError:
+                os.unlink(f"{directory}/{name}")
+
+
+def _start_worker(listener: socket.socket, environment: Mapping[str, str]) -> None:
+    """The worker must not count as a process of this run, so it gets neither its session nor its parent."""
+    import subprocess
+
+    if child := os.fork():
+        os.waitpid(child, 0)
+        return
+    try:
+        subprocess.Popen(
+            [sys.executable, "-m", "headworks.stage.worker"],
+            env={"MALLOC_ARENA_MAX": "2", **environment},  # otherwise each thread keeps its own free memory
+            stdin=listener.fileno(),
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        )
+    finally:
+        os._exit(0)
+
+
+def _hand_over(connection: socket.socket) -> None:
+    """Become the shell. Returns if the worker is full."""
+    request = b"\0".join(os.fsencode(f"{name}={os.environ.get(name, '')}") for name in RUN_VARIABLES)
+    read_end, write_end = os.pipe()
+    try:
+        socket.send_fds(connection, [NUMBER.pack(len(request))], [read_end, 2, *inherited_listeners()])
+        connection.sendall(request)
+        (worker,) = NUMBER.unpack(receive_exactly(connection, NUMBER.size))
+        if worker:
+            connection.setblocking(True)
+            os.dup2(connection.fileno(), 0)
+            os.dup2(write_end, LIFELINE_FD)
+            command = [sys.executable, "-m", "headworks.stage"]
+            os.execv("/bin/sh", ["sh", "-c", SCRIPT, f"{WORKER_ARGUMENT}{worker}", *command])
+    finally:
+        os.close(read_end)
+        os.close(write_end)
+
+
+def receive_exactly(connection: socket.socket, size_bytes: int) -> bytes:
+    """Raises OSError if the connection ends earlier."""
+    data = b""
+    while len(data) < size_bytes:
+        if not (more := connection.recv(size_bytes - len(data))):
+            raise ConnectionError("the connection was closed")
+        data += more
+    return data

@@ -1,0 +1,51 @@
+"""The state that belongs to one run of a stage. A worker has many runs, so none of it may be a global variable.
+
+A process with a single stage uses the default. In a worker, every thread inherits the context of its stage.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Sequence
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+
+from headworks.unit import Unit, this_run
+
+
+@dataclass
+class PendingIncidents:
+    """See `incidents.py`."""
+
+    lock: threading.Lock = field(default_factory=threading.Lock)
+    texts: dict[str, str] = field(default_factory=dict)  # by key
+    sent_at: dict[str, float] = field(default_factory=dict)
+
+
+@dataclass
+class Facts:
+    """See `memory.py`."""
+
+    lock: threading.Lock = field(default_factory=threading.Lock)
+    known: dict[str, str] = field(default_factory=dict)
+    pending: dict[str, str] = field(default_factory=dict)
+    retry_at: float = 0.0
+
+
+@dataclass
+class RunContext:
+    """`listeners`: the descriptors of the `listen` sockets; None: the process has inherited them."""
+
+    unit: Unit
+    listeners: Sequence[int] | None = None
+    incidents: PendingIncidents = field(default_factory=PendingIncidents)
+    facts: Facts = field(default_factory=Facts)
+
+
+run_context = ContextVar[RunContext]("run_context")
+_OF_PROCESS = RunContext(this_run)
+
+
+def current_run() -> RunContext:
+    """The context of the calling thread."""
+    return run_context.get(_OF_PROCESS)

@@ -1,0 +1,168 @@
+"""Runs a stage: a thread for each target, and a status line about all of them for `hw ps` and `hw why`.
+
+A stage stops after the batches that are being written. The next run writes the rest.
+"""
+
+from __future__ import annotations
+
+import gc
+import logging
+import os
+import signal
+import threading
+import time
+from collections.abc import Callable, Sequence
+
+import msgspec
+
+from headworks.connectors.table import parse_address
+from headworks.errors import Error, Refused
+from headworks.model.report_limits import DETAIL_MAX
+from headworks.model.stages import StageSpec, TargetState, group_of
+from headworks.polling import is_readable, ready
+from headworks.stage import incidents, memory
+from headworks.stage.assemble import deliveries_of
+from headworks.stage.delivery import IDLE_S_MAX, Delivery, Progress
+from headworks.stage.pollable_event import PollableEvent
+from headworks.stage.run_context import current_run
+from headworks.streams.sql_statements import query_problem
+from headworks.unit.calls import variable
+
+VARIABLE = "HEADWORKS_STAGE"
+REPORT_S = 1.0
+END_S = 8.0  # for the batches that are being written; less than the usual `stop.grace`
+
+
+def run_in_own_process() -> int:
+    """Run until SIGTERM, and return the exit status."""
+    logging.basicConfig(format="%(message)s", level=logging.INFO)
+    tune_garbage_collector()
+    over = PollableEvent()
+
+    def handle_signals() -> None:
+        for number in (signal.SIGTERM, signal.SIGINT):
+            signal.signal(number, lambda *_: over.set())
+        signal.set_wakeup_fd(over.write_fd)  # any thread may get the signal, but only this one runs the handler
+
+    return run_stage(over, handle_signals)
+
+
+def tune_garbage_collector() -> None:
+    """Call this after the imports."""
+    gc.freeze()  # later collections skip the modules, and so does the one at exit
+    gc.set_threshold(50_000)  # a batch allocates thousands of tuples, and no cycles
+    gc.enable()
+
+
+def run_stage(over: PollableEvent, before_start: Callable[[], None] = lambda: None) -> int:
+    """Run until `over` is set, and return the exit status. Threads that are stuck may still be alive then."""
+    try:
+        spec = settings()
+        deliveries = deliveries_of(spec, instance(), over)
+    except Error as error:
+        logging.error("%s%s", error.message, f"\n  {error.hint}" if error.hint else "")
+        return 1
+    before_start()
+    active = PollableEvent()
+    for delivery in deliveries:
+        delivery.on_active = active.set
+    threads = [threading.Thread(target=one.run, args=(over,), name=one.name, daemon=True) for one in deliveries]
+    for thread in threads:
+        thread.start()
+    current_run().unit.ready()
+    reporter = Reporter(deliveries, spec)
+    while not is_readable(over, REPORT_S):
+        active.clear()
+        is_idle = all(delivery.is_idle for delivery in deliveries)
+        reporter.send()
+        incidents.send_pending()
+        memory.send_pending()
+        if is_idle:
+            ready([over, active], timeout_s=IDLE_S_MAX)
+    deadline = time.monotonic() + END_S
+    for thread in threads:
+        thread.join(max(0.0, deadline - time.monotonic()))
+    incidents.send_pending(repeat_s=0.0)
+    return int(any(delivery.has_crashed for delivery in deliveries))
+
+
+def settings() -> StageSpec:
+    """What this stage is to do."""
+    text = variable(VARIABLE)
+    os.environ.pop(VARIABLE, None)  # programs and plugins do not get its credentials
+    if not text:
+        raise Refused(
+            "cannot run a stage outside a platform", hint="declare it under `stages:`; see `hw explain stages`"
+        )
+    spec = msgspec.json.decode(text, type=StageSpec)
+    if spec.sql and (problem := query_problem(spec.sql)):  # its file was changed; each record would be a dead letter
+        raise Refused(f"cannot use the query: {problem[0]}", hint="fix the query; no records are consumed until then")
+    return spec
+
+
+def instance() -> int:
+    """The number of this instance."""
+    return max(1, int(variable("HEADWORKS_INSTANCE") or 0))
+
+
+class Reporter:
+    """Sends a line for `hw ps`, `hw status` and `hw why` when it has changed, and numbers for `hw topic lag` and the
+    metrics.
+    """
+
+    def __init__(self, deliveries: Sequence[Delivery], spec: StageSpec) -> None:
+        self._deliveries = deliveries
+        self._unit = current_run().unit
+        self._sent: str | None = None  # the platform may still have a status from an earlier worker
+        name = spec.position_name(variable("HEADWORKS_APP"), variable("HEADWORKS_UNIT"))
+        source, targets = parse_address(spec.source).name, map(parse_address, spec.targets)
+        self._targets = [TargetState(one.shown, group_of(name, one), source, "starting") for one in targets]
+
+    def send(self) -> None:
+        """The state of all deliveries; nothing when it is the same as before."""
+        now = time.time()
+        lines = [line for one in self._deliveries if (line := state(one.name, one.progress, now, one.delay_s))]
+        text = "; ".join([*lines, *{one.doubt for one in self._deliveries if one.doubt}])
+        if text != self._sent:
+            self._unit.status(text)
+            self._sent = text
+        targets = [_updated(known, one) for known, one in zip(self._targets, self._deliveries, strict=True)]
+        if targets != self._targets:
+            self._targets = targets
+            self._unit.talker.put(lambda outbox: outbox.state("targets", targets=msgspec.to_builtins(targets)))
+
+
+def _updated(known: TargetState, delivery: Delivery) -> TargetState:
+    progress = delivery.progress
+    counts = (progress.delivered, progress.dead, progress.late, progress.lost)
+    problem, warning = progress.problem[:DETAIL_MAX], delivery.doubt[:DETAIL_MAX]
+    names = (known.target, known.group, known.source)
+    return TargetState(*names, problem, *progress.waiting, *counts, warning, delivery.delay_s)
+
+
+def state(name: str, progress: Progress, now: float, delay_s: float) -> str:
+    """What is notable about a delivery; empty when all is well. `delay_s`: so long records may wait."""
+    parts = []
+    waiting = progress.waiting
+    if waiting.records and (progress.problem or now - waiting.since > delay_s):
+        parts.append(f"{many(waiting.records)} waiting for {name}, the oldest since {clock(waiting.since, now)}")
+    if progress.problem:
+        parts.append(f"{name}: {progress.problem}")
+    if progress.dead:
+        parts.append(f"{many(progress.dead)} for {name} dead-lettered")
+    if progress.late:
+        parts.append(f"{many(progress.late)} for {name} arrived after the window closed")
+    if progress.lost:
+        parts.append(f"{many(progress.lost)} deleted before delivery to {name}")
+    return "; ".join(parts)
+
+
+def many(count: int) -> str:
+    """A number of records."""
+    return f"{count:,} record{'' if count == 1 else 's'}"
+
+
+def clock(at: float, now: float) -> str:
+    """A time of today, or a date."""
+    form = "%H:%M" if now - at < 43200 else "%Y-%m-%d %H:%M"
+    return time.strftime(form, time.localtime(at))

@@ -1,0 +1,217 @@
+"""The worker: one process that runs many stages as threads, since an interpreter takes 17 MB.
+
+The first placeholder starts it (`placeholder.py`), with a listening socket as stdin. It exits with its last stage.
+
+A thread cannot be killed, so a run that does not stop cleanly takes the worker with it, and the other stages resume in
+a new one:
+
+    a placeholder is killed        its lifeline, a pipe, makes Linux send SIGKILL to the worker before the run has ended
+    a thread ignores the stop      the worker stops the other stages and exits
+    a thread keeps the GIL         Linux kills the worker with SIGALRM
+
+All stages of a worker have the same environment and working directory. Read next: `worker_threads.py`.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import gc
+import importlib
+import logging
+import os
+import resource
+import signal
+import socket
+import struct
+import threading
+import time
+from collections import ChainMap
+from contextlib import suppress
+from typing import NoReturn
+
+from headworks.host.stage_workers import THREAD_NAME
+from headworks.polling import is_hung_up, ready
+from headworks.stage import worker_threads
+from headworks.stage.placeholder import NUMBER, RESTART, START, receive_exactly
+from headworks.stage.pollable_event import PollableEvent
+from headworks.stage.run_context import RunContext, run_context
+from headworks.stage.running import END_S, run_stage, tune_garbage_collector
+from headworks.unit import Unit
+from headworks.unit.calls import run_variables
+from headworks.unit.channel import LAST_WORDS_S
+
+STAGES_MAX = 40
+OPEN_FILES_MAX = 512  # with more, it accepts no further stage: drivers that use select(2) fail above 1,023
+PASSED_FILES_MAX = 253  # the limit of Linux for one message
+HANG_S = 30  # without a turn of the main loop
+THREADS_S = 0.5  # for the remaining threads of a stage that has returned
+RETIRE_S = 1.0  # for the other stages when one is stuck; with `END_S` less than the usual `stop.grace`
+_CREDENTIALS = struct.Struct("3i")
+
+
+class HostedStage:
+    """The stage of one placeholder. Its thread receives and runs it; the main thread relays stop and status."""
+
+    def __init__(self, connection: socket.socket, changed: PollableEvent, *, has_room: bool) -> None:
+        self.connection, self.has_room, self._changed = connection, has_room, changed
+        self.over = PollableEvent()
+        self.is_started = self.is_stop_requested = self.is_finished = self.is_stuck = False
+        self._status = 1
+        self._descriptors: list[int] = []
+        threading.Thread(target=self._serve, daemon=True).start()
+
+    def _serve(self) -> None:
+        try:
+            with suppress(OSError):  # the placeholder has exited before the start
+                if variables := self._receive():
+                    self.is_started = True
+                    self._changed.set()
+                    self._run(variables)
+        finally:
+            self.is_finished = True
+            self._changed.set()
+
+    def _receive(self) -> dict[str, str]:
+        """The variables of the run; empty if it does not start here."""
+        header, self._descriptors, _, _ = socket.recv_fds(self.connection, NUMBER.size, PASSED_FILES_MAX)
+        if len(header) < NUMBER.size:
+            return {}
+        entries = os.fsdecode(receive_exactly(self.connection, *NUMBER.unpack(header))).split("\0")
+        self.connection.sendall(NUMBER.pack(os.getpid() if self.has_room else 0))
+        receive_exactly(self.connection, len(START))
+        lifeline = self._descriptors[0]
+        fcntl.fcntl(lifeline, fcntl.F_SETOWN, os.getpid())
+        fcntl.fcntl(lifeline, fcntl.F_SETSIG, signal.SIGKILL)
+        fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
+        return {} if is_hung_up(lifeline) else dict(entry.split("=", 1) for entry in entries)
+
+    def _run(self, variables: dict[str, str]) -> None:
+        _, stderr, *listeners = self._descriptors
+        peer = self.connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        threads = worker_threads.ThreadGroup(f"{THREAD_NAME}{_CREDENTIALS.unpack(peer)[0]}", stderr)
+        threads.enter()
+        run_variables.set(ChainMap(variables, os.environ))
+        unit = Unit()
+        run_context.set(RunContext(unit, listeners))
+        importlib.invalidate_caches()  # a missing driver may have been installed meanwhile
+        self.is_stuck = True  # until the opposite is known
+        try:
+            self._status = run_stage(self.over)
+        except Exception:
+            logging.exception("the stage has failed")
+        self.over.set()
+        unit.flush(LAST_WORDS_S)
+        unit.close()
+        self.is_stuck = not threads.join(THREADS_S)
+        if self.is_stuck:
+            logging.warning("a thread of the stage did not stop; restarting the shared worker")
+
+    def read_request(self) -> None:
+        """Call this when the connection is readable."""
+        with suppress(ConnectionError):
+            if self.connection.recv(4096):
+                self.is_stop_requested = True
+                self.over.set()
+                return
+        os._exit(1)  # the placeholder was killed, and this kernel ignores the lifeline
+
+    def send_status(self) -> None:
+        """Let the placeholder exit."""
+        self.send(b"%d\n" % self._status)
+
+    def send(self, line: bytes) -> None:
+        """The placeholder may be gone."""
+        with suppress(OSError):
+            self.connection.sendall(line)
+
+    def release(self) -> None:
+        """Close the lifeline and whatever the stage has left open. Its threads must have ended."""
+        if self._descriptors:  # closing would not disarm it while a child process of a library has a copy
+            fcntl.fcntl(self._descriptors[0], fcntl.F_SETFL, 0)
+        for descriptor in self._descriptors:
+            os.close(descriptor)
+        if self.is_started:
+            gc.collect()
+
+
+class Worker:
+    """The main thread."""
+
+    def __init__(self, listener: socket.socket) -> None:
+        self._listener = listener
+        self._stages: list[HostedStage] = []
+        self._changed, self._terminated = PollableEvent(), PollableEvent()
+        for number in (signal.SIGTERM, signal.SIGINT):
+            signal.signal(number, lambda *_: None)
+        signal.set_wakeup_fd(self._terminated.write_fd)
+
+    def run(self) -> NoReturn:
+        """Until the last stage has ended."""
+        while True:
+            signal.alarm(HANG_S)
+            self._changed.clear()
+            for stage in [stage for stage in self._stages if stage.is_finished]:
+                self._remove(stage)
+            self._accept()
+            if not self._stages:
+                os._exit(0)
+            if self._terminated.fileno() in self._wait([self._listener, self._terminated], HANG_S / 2):
+                self._retire(END_S)
+
+    def _wait(self, files: list[socket.socket | PollableEvent], timeout_s: float) -> set[int]:
+        """Relay stop requests, and return the readable descriptors."""
+        started = [stage for stage in self._stages if stage.is_started]
+        readable = ready([*files, self._changed, *(stage.connection for stage in started)], timeout_s=timeout_s)
+        for stage in started:
+            if stage.connection.fileno() in readable:
+                stage.read_request()
+        return readable
+
+    def _accept(self) -> None:
+        with suppress(BlockingIOError):
+            connection, _ = self._listener.accept()
+            has_room = sum(stage.has_room for stage in self._stages) < STAGES_MAX
+            has_room = has_room and len(os.listdir("/proc/self/fd")) < OPEN_FILES_MAX
+            self._stages.append(HostedStage(connection, self._changed, has_room=has_room))
+
+    def _remove(self, stage: HostedStage) -> None:
+        if stage.is_stuck:
+            self._retire(RETIRE_S)
+        self._stages.remove(stage)
+        stage.release()
+        with stage.connection:
+            stage.send_status()
+
+    def _retire(self, timeout_s: float) -> NoReturn:
+        """Give all stages time to commit, and exit. Those that were not asked to stop resume in a new worker."""
+        self._listener.close()
+        ended = [stage for stage in self._stages if stage.is_finished]
+        for stage in self._stages:
+            stage.over.set()
+        deadline = time.monotonic() + timeout_s
+        while (left_s := deadline - time.monotonic()) > 0 and not all(stage.is_finished for stage in self._stages):
+            self._wait([], left_s)
+            self._changed.clear()
+        ended += [stage for stage in self._stages if stage.is_stop_requested and stage.is_finished]
+        for stage in self._stages:
+            if stage.is_started and stage not in ended:
+                stage.send(RESTART)
+        for stage in ended:  # last, because the exit of a placeholder kills the worker
+            stage.send_status()
+        os._exit(0)
+
+
+def main() -> NoReturn:
+    """Serve the socket on stdin."""
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    listener = socket.socket(fileno=os.dup(0))
+    os.dup2(1, 0)  # /dev/null
+    listener.setblocking(False)
+    worker_threads.install()
+    tune_garbage_collector()
+    Worker(listener).run()
+
+
+if __name__ == "__main__":
+    main()
