@@ -96,6 +96,7 @@ nav:
           - reference/kafka.md
           - reference/stage-sql.md
           - reference/stage-windows.md
+          - reference/stage-processes.md
           - reference/stage-positions.md
           - reference/connectors.md
           - reference/table-sources.md

@@ -28,7 +28,7 @@ USER_REQUESTS = ("cli/commands/", "system/api/")
 
 # Patterns of `module:function`, by reason.
 UNSYNCED = {
-    "kernel interfaces": ("host/cgroups/*",),
+    "kernel interfaces": ("host/cgroups/*", "stage/worker_threads.py:enter"),
     "temporary files and probes": (
         "nodes/bootstrap.py:main", "disk_space.py:is_full",
         "cli/checks/homes.py:home_writable", "cli/commands/plugin.py:_own_constraint",

@@ -42,6 +42,7 @@ ENTRY_POINTS = {
     "headworks/operations/services/member.py": "the system process starts it",
     "headworks/recipes/etcd/member.py": "its recipe starts it",
     "headworks/recipes/zookeeper/member.py": "its recipe starts it",
+    "headworks/stage/worker.py": "the first stage starts it",
     "headworks/tools/cli/main.py": "the script of an older installation begins there",
     "headworks/unit/aio.py": "units import it",
     "headworks/unit/topics.py": "units import it",

@@ -109,9 +109,10 @@ def test_a_killed_stage_cannot_keep_running_in_the_worker(pair: Site) -> None:
 def test_stages_outlive_their_worker_and_separate_if_it_keeps_crashing(pair: Site) -> None:
     pids = {name: unit["pid"] for name, unit in pair.units().items()}
     for number in (signal.SIGTERM, *[signal.SIGKILL] * CRASHES_MAX):
-        assert (pid := worker(pair, "left")) == worker(pair, "right")
+        pid = worker(pair, "left")
+        assert worker(pair, "right") == pid
         os.kill(pid, number)
-        wait_for(lambda: not alive(pid))
+        wait_for(lambda: not alive(pid))  # noqa: B023
         assert_copied_once(pair, "left", "right")
     assert {name: unit["pid"] for name, unit in pair.units().items()} == pids
     assert not any(map(worker_of, pids.values()))

@@ -7,6 +7,7 @@ during faults.
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -14,7 +15,9 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from random import Random
 
+from headworks.host.stage_workers import WORKER_ARGUMENT
 from support import disks
+from support.cli import Done
 from support.endurance.configuration import EDGE, SERVER, TICK_S
 from support.endurance.world import World
 from support.fake_clock import DAY, HOUR, MINUTE, YEAR
@@ -28,6 +31,7 @@ UNITS = {
     SERVER: ("db", "hooks", "notify", "counts", "archive", "shop/web", "shop/mailer"),
     EDGE: ("field/sensors", "field/uplink"),
 }
+STAGES = {SERVER: ("main/hooks", "main/counts", "main/archive"), EDGE: ("field/sensors", "field/uplink")}
 
 
 @dataclass(frozen=True)
@@ -191,6 +195,19 @@ def kill(world: World, random: Random, node: str) -> None:
     wait_for(lambda: box.run("kill", "-9", str(box.pid(process))).good(), f"the {process} process")
 
 
+def kill_worker(world: World, random: Random, node: str) -> None:
+    """Kill the process that the stages of one app share."""
+    box, stage = world.machines[node], random.choice(STAGES[node])
+
+    def killed() -> Done:
+        (pid,) = (unit["pid"] for unit in world.units(node) if f"{unit['app']}/{unit['name']}" == stage)
+        worker = re.findall(rf"{WORKER_ARGUMENT}(\d+)", box.run("cat", f"/proc/{pid}/cmdline").good().out)
+        return box.run("kill", "-9", *worker).good()
+
+    world.trace(f"  {node}: kill -9 the worker of {stage}")
+    wait_for(killed, f"the worker of {stage}")
+
+
 def power_cut(world: World, random: Random, node: str) -> None:
     world.machines[node].cut(journal=random.random() < 0.5)
     world.boot(node)
@@ -220,6 +237,7 @@ ACTIONS = {
     "roll back": Action(roll_back, not_during=("full disk",)),
     "restart": Action(restart, NODES, not_during=("full disk",)),
     "kill": Action(kill, NODES),
+    "kill the worker": Action(kill_worker, NODES, not_during=("full disk",)),
     "power cut": Action(power_cut, NODES),
     "weeks running": Action(weeks_running),
     "weeks off": Action(weeks_off, NODES),

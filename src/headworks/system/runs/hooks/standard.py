@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from headworks.home import Layout
 from headworks.host.clock import Clock
 from headworks.host.data_directories import prepare_data_dir
 from headworks.host.service_data import check_programs
+from headworks.host.stage_workers import DIRECTORY_VARIABLE
 from headworks.model.leases import StartPermit
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Run, State, request_chain
@@ -53,6 +55,14 @@ class RedactionHook(RunHook):
 
     def prepare(self, run: PendingRun) -> None:
         spawn_request.note_private(run.installation, run.unit, run.launch)
+
+
+class StageWorkerHook(RunHook):
+    """Lets a stage join a worker (`stage/worker.py`). The digest omits this, so an update restarts no stage."""
+
+    def prepare(self, run: PendingRun) -> None:
+        if shares_worker(run.unit):
+            run.request.env[DIRECTORY_VARIABLE] = f"{run.installation.home}/{Layout.STAGE_WORKERS}"
 
 
 class InputHook(RunHook):
@@ -123,6 +133,16 @@ class LeaseHook(RunHook):
     async def cleanup(self, runs: Sequence[str]) -> None:
         for run in runs:
             self._permits.pop(run, None)
+
+
+def shares_worker(unit: UnitSpec) -> bool:
+    """Whether the unit is a stage that runs only built-in code and has no setting that applies to a whole process."""
+    if unit.stage is None or unit.own_process or unit.stage.program or unit.stage.plugin or unit.stage.instances > 1:
+        return False
+    has_identity = unit.user or unit.group or unit.umask is not None or unit.tty or unit.stdin != "null"
+    has_limits = unit.needs_cgroup or unit.limits or unit.nice or unit.cpus or unit.watchdog_s
+    has_signals = unit.stop.signal.upper().removeprefix("SIG") not in ("TERM", "INT") or unit.reload_signal
+    return not (has_identity or has_limits or has_signals)
 
 
 def request_variables(state: State, unit: UnitSpec, run: Run) -> dict[str, str]:

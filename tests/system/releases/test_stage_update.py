@@ -1,0 +1,110 @@
+"""A running 0.2.0 platform with stages is updated to this version and rolled back while numbered records flow."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sqlite3
+import subprocess
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from headworks.host.processes import arguments, family
+from headworks.host.stage_workers import worker_of
+from headworks.streams.address import bootstrap_of
+from support import platform_versions as versions
+from support.cli import Site, site
+from support.ports import free_port
+from support.stages import values
+from support.waiting import wait_for
+
+RELEASE = "bd649225"
+STAGES = ("copy", "double", "store")
+UNITS = """
+topics: {numbers: {}}
+services:
+  write: {command: [python, write.py], ready: spawned, restart: never}
+stages:
+  copy: {from: numbers, to: copies}
+  double: {from: copies, to: doubled, sql: "select n, 2 * n as twice from records"}
+  store: {from: doubled, to: "sqlite:numbers.db?table=numbers"}
+"""
+WRITE = """
+import itertools, pathlib, time
+from headworks.unit import topics
+
+for n in itertools.count():
+    topics.write("numbers", {"n": n})
+    if pathlib.Path("finish").exists():
+        break
+    time.sleep(0.02)
+pathlib.Path("count").write_text(str(n + 1))
+"""
+
+
+def rows(here: Site) -> list[tuple[int, int]]:
+    with closing(sqlite3.connect(f"file:{here.folder}/numbers.db?mode=ro", uri=True)) as database:
+        return database.execute("select n, twice from numbers order by rowid").fetchall()
+
+
+def await_records(here: Site) -> None:
+    goal = len(wait_for(lambda: rows(here), "the first row")) + 20
+    wait_for(lambda: len(rows(here)) > goal, "further rows")
+
+
+def stage_pids(here: Site) -> list[int]:
+    return [here.until(name, "ready")["pid"] for name in STAGES]
+
+
+def replace_broker(here: Site, *command: str) -> None:
+    """Run a command that changes the version, and wait for records through the broker of that version."""
+    broker, pids = here.pid("broker"), stage_pids(here)
+    offline = {"PIP_INDEX_URL": f"http://127.0.0.1:{free_port()}", "PIP_RETRIES": "0", "PIP_NO_COMPILE": "0"}
+    here.hw(*command, env=offline).good()
+    wait_for(lambda: here.pid("broker") != broker, "the next broker")
+    await_records(here)
+    assert stage_pids(here) == pids
+
+
+@pytest.mark.long
+def test_stages_update_and_roll_back_without_a_lost_or_duplicated_record(tmp_path: Path) -> None:
+    if not versions.earlier(tmp_path / "earlier", RELEASE):
+        pytest.skip("a shallow clone does not have the earlier commit")
+    versions.present(tmp_path / "present")
+    old_python = versions.install(versions.build(tmp_path / "earlier", "0.2.0", tmp_path), tmp_path / "old")
+    new_wheel = versions.build(tmp_path / "present", "0.2.99", tmp_path)
+    with site() as here:
+        (here.folder / "write.py").write_text(WRITE)
+        here.write(UNITS)
+        up = [old_python, "-c", "from headworks.cli.main import run; run()", "up", here.folder, "--wait"]
+        subprocess.run(up, env=here.environment(), cwd=here.folder, check=True)
+        await_records(here)
+
+        replace_broker(here, "self-update", str(new_wheel), "--healthy-for", "0")
+        for name in STAGES:  # in between, stages of both versions form the chain
+            here.hw("restart", name).good()
+            await_records(here)
+        (worker,) = {worker_of(pid) for pid in stage_pids(here)}
+        assert worker is not None
+
+        replace_broker(here, "rollback", "headworks")
+        assert here.hw("versions", "--json").good().json["headworks"] == "0.2.0"
+        here.hw("restart", "double").good()
+        await_records(here)
+        assert [worker_of(pid) for pid in stage_pids(here)] == [worker, None, worker]
+        os.kill(worker, signal.SIGKILL)
+        await_records(here)
+        here.hw("restart", "copy", "store").good()
+        await_records(here)
+        assert not any(map(worker_of, stage_pids(here)))
+        wait_for(lambda: not any(b"headworks.stage.worker" in arguments(pid) for pid in family(here.pid("boot"))))
+
+        (here.folder / "finish").touch()
+        count = int(wait_for((here.folder / "count").read_text, "the last record"))
+        wait_for(lambda: rows(here)[-1][0] == count - 1, "the last row")
+        assert rows(here) == [(n, 2 * n) for n in range(count)]
+        for topic in ("numbers", "copies", "doubled"):
+            assert [value["n"] for value in values(bootstrap_of(str(here.home), "embedded"), topic)] == [*range(count)]
+        assert "incident" not in here.hw("status").good().out
