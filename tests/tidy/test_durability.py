@@ -44,7 +44,7 @@ UNSYNCED = {
         "cli/topics/manage.py:repair_topic", "host/boot_process.py:__init__", "host/launcher.py:locked",
         "operations/releases/git_hooks.py:_one_at_a_time", "sockets.py:listen", "stage/parquet.py:open",
         "stage/positions/parquet_slots.py:swap_claim",
-        "streams/log/journal.py:_take_folder", "streams/log/log.py:open",
+        "streams/log/journal.py:_take_folder", "streams/log/log.py:open", "*/redo_replay.py:recover",
         "system/api/sockets.py:close", "cli/topics/migrate.py:_paused",
     ),
     "logs and histories, which may lose their newest lines": (

@@ -3,7 +3,7 @@
 The position only counts records. A batch stays in memory until the topic has it, so a failed write neither loses nor
 duplicates it.
 
-Each commit costs several syncs, here and in every later stage. So records are held until the commit interval has passed
+Each commit costs a sync, here and in every later stage. So records are held until the commit interval has passed
 since the previous batch, which delays none after a quiet period. Receiving continues meanwhile.
 """
 

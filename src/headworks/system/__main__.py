@@ -112,6 +112,7 @@ async def main(home: Path) -> None:
         with suppress(asyncio.CancelledError):
             await turning
         context.version.keep_launcher()
+        context.version.hand_over()
 
 
 async def rehearse(home: Path) -> None:

@@ -71,6 +71,7 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     close_to_others(home)
     version = OwnVersion(home)
+    version.guard_topics()
     store, lost = await store_repair.open_store_of(home, keep_format=version.on_trial)
     closing.push_async_callback(store.close)
     with suppress(OSError):  # a full disk: programs that look for this process ask boot

@@ -10,14 +10,12 @@ def commit(throttle: CommitThrottle, source: str, target: str, at_ms: int, took_
 def test_a_single_stage_never_waits() -> None:
     throttle = CommitThrottle()
     assert [commit(throttle, "raw", "a", at_ms) for at_ms in (2, 4, 6)] == [0, 0, 0]
-    assert not throttle.has_several
 
 
 def test_only_the_first_stage_of_a_chain_waits() -> None:
     throttle, chain = CommitThrottle(), [("raw", "a", 1), ("a", "b", 2), ("b", "c", 3)]
     waits = [[commit(throttle, *topics, at_ms, took_ms) for *topics, took_ms in chain] for at_ms in (10, 20, 30)]
     assert waits == [[0, 0, 0], [10, 0, 0], [10, 0, 0]]
-    assert throttle.has_several
 
 
 def test_links_into_one_topic_wait_although_their_positions_are_in_it() -> None:

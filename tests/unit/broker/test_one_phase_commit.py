@@ -17,16 +17,17 @@ from headworks.streams.broker import maintenance, one_phase_commit, transaction_
 from headworks.streams.broker.coordinator.transaction import Transaction, TransactionState
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import END, Move, Transactions
+from headworks.streams.log import redo_log
 from headworks.streams.log.committed_reader import CommittedReader
 from headworks.streams.log.partition import Partition
 from headworks.streams.log.partition_sync import PartitionSync
 from headworks.streams.log.record_batch import Record
 from headworks.streams.log.recovery.inventory import POINT_NAME
 from headworks.streams.log.recovery.recovery_point import decode_point
+from headworks.streams.log.recovery.redo_replay import suspend
 from headworks.streams.log.segment import ActiveSegment
 from support.inside import Inside
 from support.sizes import FIRST_SEED, size
-from support.waiting import wait_for
 
 SOURCE, PLACES = ("in", 0), [("out", 0), ("out", 1)]
 KEYS = (b"0", b"1")  # one for each partition
@@ -40,15 +41,17 @@ NEVER_MS = 3_600_000
 def nothing_in_the_background(monkeypatch: pytest.MonkeyPatch) -> None:
     """Timers would repair what a commit itself must get right."""
     monkeypatch.setattr(transaction_log, "SYNC_LATE_MS", NEVER_MS)
-    monkeypatch.setattr(one_phase_commit, "PAUSE_MS", NEVER_MS)
-    monkeypatch.setattr(one_phase_commit, "FLUSH_MS_MAX", NEVER_MS)
+    monkeypatch.setattr(one_phase_commit, "FLUSH_MS", NEVER_MS)
+    monkeypatch.setattr(redo_log, "SIZE_BYTES_MAX", redo_log.SIZE_BYTES_MIN)  # it is copied for each moment
     monkeypatch.setattr(maintenance, "BETWEEN_MS", NEVER_MS)
     for name in ("fsync", "fdatasync"):  # the recovery points say what would be on the disk
         monkeypatch.setattr(os, name, lambda _: None)
 
 
-@pytest.fixture
-def home(tmp_path: Path) -> Path:
+@pytest.fixture(params=["redo log", "segments"])
+def home(tmp_path: Path, request: pytest.FixtureRequest) -> Path:
+    if request.param == "segments":
+        suspend(tmp_path / "home")
     with Inside(tmp_path / "home") as inside, inside.cluster(0.0) as client:
         client.create_topic("in", 1, {})
         client.create_topic("out", 2, {})
@@ -152,6 +155,18 @@ def test_a_power_failure_at_any_moment_loses_and_repeats_nothing(home: Path, mon
                 assert seen(client) == after(len(STEPS)), copy
 
 
+@pytest.mark.parametrize("home", ["redo log"], indirect=True)
+def test_a_small_commit_takes_one_sync(client: EmbeddedClient, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    writer, synced = client.transactions("t"), list[str]()
+    take(writer, 2)
+    for name in ("fsync", "fdatasync"):
+        monkeypatch.setattr(os, name, lambda fd: synced.append(os.readlink(f"/proc/self/fd/{fd}")))
+    for step in (0, 1, 2):
+        take(writer, step)
+    assert synced == [str(home / Layout.REDO_LOG)] * 3
+
+
+@pytest.mark.parametrize("home", ["segments"], indirect=True)
 def test_a_commit_waits_for_its_records_and_its_decision_only(
     client: EmbeddedClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -180,13 +195,14 @@ def test_no_start_writes_an_offset_over_a_later_one(mover: str, client: Embedded
         assert position(later) == 77
 
 
-def test_readers_of_the_files_get_the_records_when_the_producer_pauses(
-    client: EmbeddedClient, home: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(one_phase_commit, "PAUSE_MS", 1)
-    take(client.transactions("t"), 0)
+def test_readers_of_the_files_get_the_records_before_the_marker_is_synced(client: EmbeddedClient, home: Path) -> None:
+    writer, offset = client.transactions("t"), 0
     with CommittedReader(home / Layout.TOPICS / "out-0") as reader:
-        assert [one.value for one in wait_for(lambda: reader.read(0)[0], "the marker to be synced")] == [b"0"]
+        for step in (0, 2, 5):
+            take(writer, step)
+            records, offset = reader.read(offset)
+            assert [one.value for one in records] == [b"%d" % step]
+            assert offset == records[0].offset + 1 == reader.end(), "a power cut can take the marker"
 
 
 def test_a_producer_that_was_replaced_writes_nothing(client: EmbeddedClient) -> None:

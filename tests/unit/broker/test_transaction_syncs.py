@@ -48,7 +48,7 @@ def trips(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 def is_synced(home: Path, topic: str) -> bool:
     folder = home / Layout.TOPICS / f"{topic}-0"
     point = decode_point((folder / POINT_NAME).read_bytes())
-    return point is not None and point.synced == size_of(folder)
+    return point is not None and point.written == size_of(folder)
 
 
 def test_an_append_to_several_partitions_is_one_request(cluster: EmbeddedClient, trips: list[int]) -> None:

@@ -206,7 +206,7 @@ def test_an_interrupted_deletion_ends_at_the_next_start_and_a_lost_description_i
         assert {name: topic.partitions for name, topic in log.topics.items()} == {"gone-2": 2, "kept": 2}
         assert texts(log.partition("kept", 1).records(0)) == ["kept"]
         assert texts(log.partition("gone-2", 1).records(0)) == ["gone-2"]
-    assert not list(tmp_path.glob("data/gone-[01]")) and not list(tmp_path.glob("metadata/*.gone"))
+    assert not list(tmp_path.glob("data/gone-[01]")) and not (tmp_path / "metadata/gone.gone").exists()
 
 
 def test_topics_are_created_grown_configured_and_found_again(tmp_path: Path) -> None:

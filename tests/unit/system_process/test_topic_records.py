@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,11 +22,15 @@ from headworks.model.triggers import Data
 from headworks.streams.log.journal import Journal
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record
+from headworks.streams.log.recovery import redo_replay
 from headworks.streams.log.recovery.inventory import POINT_NAME
+from headworks.streams.log.recovery.recovery_point import decode_point
 from headworks.system.runs.run_input import remove_run_input, write_run_input
 from headworks.system.triggers.streams_engine import StreamsEngine
 from headworks.system.triggers.topic_records import TopicWatch, read_again
 from headworks.system.triggers.topic_source import next_offset
+from support.log_batches import sent_by
+from support.waiting import wait_for
 
 NOW = Now(1000.0, 1_790_000_000.0)
 NOW_MS = 1_790_000_000_000
@@ -171,6 +176,34 @@ def test_a_compacted_log_is_not_taken_for_a_shorter_one(log: Log, tmp_path: Path
     folder = tmp_path / "data/raw-0"
     (folder / f"{0:020}.log").write_bytes(b"")  # as if compaction had left nothing of it
     assert next_offset(folder) == 3
+
+
+def test_a_trigger_keeps_its_position_until_the_redo_log_is_replayed(
+    log: Log, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    log.create("raw", partitions=1)
+    write(log, b"0")
+    trigger, partition = Trigger(tmp_path), log.partition("raw")
+    assert trigger.offsets() == []
+    partition.write([Record(b"k", b"1", (), NOW_MS)], now_ms=NOW_MS)
+    wait_for(lambda: trigger.offsets() == [("0", 1)], "the record in the redo log")
+    point = decode_point((partition.folder / POINT_NAME).read_bytes())
+    os.truncate(partition.folder / f"{0:020}.log", point.synced)
+    monkeypatch.setattr(redo_replay, "boot_id", lambda: bytes(16))  # after a power cut
+    trigger.restart()
+    assert trigger.look() is None and not trigger.watch.news
+
+
+def test_a_transaction_is_seen_before_its_marker_is_synced(log: Log, tmp_path: Path) -> None:
+    log.create("raw", partitions=1)
+    write(log, b"0")
+    trigger, partition = Trigger(tmp_path), log.partition("raw")
+    assert trigger.offsets() == []
+    partition.append(sent_by((7, 0), 0, [Record(b"k", b"1", (), NOW_MS)], transactional=True), now_ms=NOW_MS)
+    log.flush()
+    assert trigger.offsets() == []
+    partition.commit_decided(7, 0, now_ms=NOW_MS)
+    assert trigger.offsets() == [("0", 1)] and partition.synced_end == 2
 
 
 def test_unsynced_records_are_seen_at_once(log: Log, tmp_path: Path) -> None:

@@ -21,6 +21,7 @@ from headworks.model.resource_limits import ResourceLimits
 from headworks.model.specs import PlatformSpec, Probe, UnitSpec
 from headworks.model.state import Request
 from headworks.store.sqlite.backup import format_of
+from headworks.streams.log.recovery.redo_replay import suspend
 from headworks.system.api.requests import committed
 from headworks.system.assemble import assemble
 from support.store import FORMAT_1, asynchronous
@@ -46,6 +47,7 @@ async def test_on_trial_the_home_keeps_its_format(tmp_path: Path) -> None:
         async with AsyncExitStack() as parts:
             context = await assemble(tmp_path, parts)
             assert context.version.on_trial and context.store.limits.format == 1
+            assert (tmp_path / Layout.BROKER_REDO_OFF).exists()
             event = ConfigApplied(PlatformSpec("p", {"main/a": SMOKE}))
             with pytest.raises(Conflict, match="Probe"):
                 await committed(context, event, lambda _: True)
@@ -61,9 +63,15 @@ async def test_a_version_that_has_proved_itself_brings_its_format(tmp_path: Path
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv(launcher.VARIABLE, "2")
         home_of_format_1(tmp_path, "good")
+        suspend(tmp_path)
         async with AsyncExitStack() as parts:
             context = await assemble(tmp_path, parts)
             assert not context.version.on_trial and context.store.limits.format == FORMAT
+            context.version.hand_over()
+            assert not (tmp_path / Layout.BROKER_REDO_OFF).exists()
+            create(tmp_path, Version(1, "0.1", "bin/python", "good"), "")
+            context.version.hand_over()
+            assert (tmp_path / Layout.BROKER_REDO_OFF).exists()
 
 
 @asynchronous

@@ -48,6 +48,7 @@ from headworks.host.unit_python import is_made_for_us
 from headworks.model.releases import OF_PLATFORM
 from headworks.operations.releases.build_account import check_owner
 from headworks.store.sqlite.backup import format_of
+from headworks.streams.log.recovery import redo_replay
 
 LOOK_S = 0.2
 FORMAT_S = 30.0  # after its proof, so long the format of a new version is waited for
@@ -117,6 +118,7 @@ def roll_back(cli: CliContext, name: str | None, how: UpdateOptions) -> None:
         cli.show(answer, lambda shown, _: plan_lines(shown), lambda shown: [shown["to"]])
         return
     new = msgspec.structs.replace(chosen, state="trial", healthy_for_s=0.0, starts=0, started_at=0.0, ended_at=None)
+    redo_replay.suspend(home)  # an older version may not know the log
     switch(home, new)
     _restart(home)
     _follow(cli, answer, new, how)
@@ -208,6 +210,7 @@ def _begin(home: Path, found: Versions, running: Version, new: Version) -> None:
         path = saved_env(home).get("PATH", "")
         shared = not is_made_for_us(python.prefix, python.base_prefix, python.packages, path)
         create(home, running, os.path.dirname(running.python) if shared else "")
+    redo_replay.suspend(home)
     switch(home, new)
     _restart(home)
 

@@ -30,6 +30,7 @@ from headworks.host import processes
 from headworks.operations.backup.selection import entries
 from headworks.store.sqlite.backup import SqliteSnapshot
 from headworks.store.sqlite.folder_lock import lock_folder
+from headworks.streams.log.recovery.redo_replay import recover
 
 PAUSE_S_MAX = 5.0
 SMALL_BYTES = 4096  # files up to this size are read at once: some of them are written in place
@@ -79,6 +80,7 @@ def instant_of(home: Path) -> Iterator[Instant]:
     """The home at one instant, until the block is left."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    recover(home)  # a backup has no redo log
     found = Instant()
     try:
         with _store_locked(home):

@@ -24,7 +24,7 @@ _OF_PROCESSES = frozenset(
         Layout.BOOT_RUNS, Layout.BOOT_OUTPUT, Layout.BOOT_NOTIFY, Layout.BOOT_SOCKET, os.path.dirname(Layout.BOOT_CODE),
         f"{Layout.BOOT_FOLDER}/process_1", Layout.SYSTEM_SOCKET, os.path.dirname(Layout.CHANNEL_SOCKET),
         f"{Layout.STORE_FOLDER}/store.lock", f"{Layout.TOPIC_SETTINGS}/lock", Layout.UNIT_PYTHON,
-        Layout.STAGE_WORKERS,
+        Layout.STAGE_WORKERS, Layout.REDO_LOG,
         Layout.SESSIONS_FOLDER, Layout.PROXY_FOLDER, Layout.RESTORED_START, *STORE_FILES,
         Layout.BROKER_SOCKET, Layout.LINK_FOLDER, Layout.INSTALLATION, Layout.DISK_RESERVE, Layout.QUERY_CACHE,
         *(

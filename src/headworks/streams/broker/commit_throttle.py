@@ -51,11 +51,6 @@ class CommitThrottle:
         self._took_ms += commit.took_ms
         return wait_ms
 
-    @property
-    def has_several(self) -> bool:
-        """Whether more than one stage was busy at the last commit."""
-        return len(self._last) > 1
-
     def _forget(self, name: str) -> None:
         commit = self._last.pop(name)
         self._took_ms -= commit.took_ms

@@ -69,6 +69,7 @@ class Maintenance:
     def _report(self) -> None:
         damaged = [f"{name}: {error.message}" for name, error in sorted(self._log.undescribed.items())]
         damaged += [f"{topic}-{number}: {problem}" for (topic, number), problem in sorted(self._log.problems.items())]
+        damaged += [f"redo-log: {self._log.redo.damage}"] if self._log.redo.damage else []
         missing = [told for shortage in self.shortages if (told := shortage())]
         self._reports.write(damaged, missing, self.listener_problems(), self.rejected_clients())
 

@@ -1,13 +1,16 @@
-"""One-phase commits: a whole transaction in one request, which waits for the disk twice instead of four times.
+"""One-phase commits: a whole transaction in one request, which waits for the disk once instead of four times.
 
-    records → they are on the disk → the decision → it is on the disk → markers and offsets → the client hears of it
+    records and the decision → one sync of the redo log → markers and offsets → the response
+
+The decision is a conditional batch (`log/partition_sync.py`), so no power cut leaves it without its records. Records
+that do not fit the redo log are synced before the decision is written.
 
 Nothing is stored before the records. So the decision names the offset at which its records begin in each partition:
 after a crash, an open transaction that begins elsewhere was never decided, and is aborted.
 
 Markers and offsets count at once, because a broker that starts writes them again from the decision. So every later
 record of the transactional id repeats what is not synced yet. They are *flushed* (synced, and taken out of the record)
-when the producer pauses, and before another offset of the group is confirmed, which a start would overwrite.
+every ten seconds, and before another offset of the group is confirmed, which a start would overwrite.
 
 Ordinary transactions: `transaction_coordinator.py`. The request: `protocol/transactions.py`. How often stages
 should commit: `commit_throttle.py`.
@@ -15,13 +18,13 @@ should commit: `commit_throttle.py`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
 from headworks.errors import Error, NotFound, Refused
-from headworks.streams.broker.commit_throttle import THROTTLE_MS_MAX, CommitThrottle, FinishedCommit
+from headworks.streams.broker.commit_throttle import CommitThrottle, FinishedCommit
 from headworks.streams.broker.coordinator.transaction import PendingOffset, Transaction, TransactionState
 from headworks.streams.broker.group_coordinator import GroupCoordinator
 from headworks.streams.broker.pending_request import PendingRequest, handles
@@ -36,8 +39,7 @@ from headworks.streams.log.waiting_calls import countdown
 from headworks.streams.protocol.error_codes import code_of
 from headworks.streams.protocol.transactions import OnePhaseCommit
 
-PAUSE_MS = 10  # a producer that is silent for so long is flushed: readers of the files wait for its markers
-FLUSH_MS_MAX = 500  # one that never pauses, too
+FLUSH_MS = 10_000  # only consumers of `__consumer_offsets` wait for it
 RETRY_MS = 1000
 PartitionKey = tuple[str, int]
 Positions = dict[tuple[str, str, int], PendingOffset]
@@ -87,7 +89,7 @@ class OnePhaseCommits:
     def __init__(self, log: Log, loop: EventLoop, stored: TransactionLog, groups: GroupCoordinator) -> None:
         self._log, self._loop, self._stored, self._groups = log, loop, stored, groups
         self._unflushed: dict[str, Unflushed] = {}
-        self._committed_ms: dict[str, int] = {}  # of those that have a timer
+        self._will_flush = False
         self._throttle = CommitThrottle()
 
     def load(self) -> None:
@@ -148,8 +150,12 @@ class OnePhaseCommits:
         except Error as error:
             self._abort(commit, error)
             return
-        synced = countdown(len(commit.batches), lambda: self._decide(commit))
-        for partition, _ in commit.batches.values():
+        partitions = [partition for partition, _ in commit.batches.values()]
+        if self._log.redo.is_on and all(partition.fits_redo_log for partition in partitions):
+            self._decide(commit, after=partitions)
+            return
+        synced = countdown(len(partitions), lambda: self._decide(commit))
+        for partition in partitions:
             partition.when(partition.end, synced)
 
     def end_left_open(self, transaction: Transaction, place: PartitionKey, partition: Partition) -> None:
@@ -167,22 +173,27 @@ class OnePhaseCommits:
         transaction.is_committing = False
         commit.pending.answer(OnePhaseCommit.Response(error=code_of(error), message=str(error)))
 
-    def _decide(self, commit: Commit) -> None:
+    def _decide(self, commit: Commit, after: Sequence[Partition] = ()) -> None:
+        """`after`: the partitions whose records are not durable yet."""
         transaction = commit.transaction
         before = transaction.firsts, transaction.moved
         transaction.firsts = self._unsynced(transaction) | commit.firsts
         transaction.moved, transaction.changed_ms = transaction.moved | commit.positions, self._loop.wall_ms()
         answer = partial(self._answer, commit)
+        durable = countdown(
+            1 + len(after), lambda: self._carry_out(transaction, commit.firsts, commit.positions, answer)
+        )
         try:
             for (topic, number), (partition, _) in commit.batches.items():
                 if partition.closed:
                     raise NotFound(f"cannot write to {topic}-{number}: the topic was deleted", code="unknown_topic")
-            self._stored.write(
-                transaction, lambda: self._carry_out(transaction, commit.firsts, commit.positions, answer)
-            )
+            self._stored.write(transaction, durable, after=after)
         except Error as error:
             transaction.firsts, transaction.moved = before
             self._abort(commit, error)
+            return
+        for partition in after:
+            partition.when(partition.end, durable)
 
     def _unsynced(self, transaction: Transaction) -> dict[PartitionKey, int]:
         """Earlier commits whose markers a power failure may still take."""
@@ -208,7 +219,9 @@ class OnePhaseCommits:
         unflushed = self._unflushed.setdefault(transaction.name, Unflushed(transaction))
         unflushed.add(marked, logs, positions)
         transaction.is_committing = False
-        self._flush_later(transaction)
+        if not self._will_flush:
+            self._will_flush = True
+            self._loop.at(self._loop.now_ms() + FLUSH_MS, self._flush_all)
         shown = countdown(len(marked), then)
         for partition in marked.values():
             partition.when(partition.end, shown)
@@ -232,20 +245,11 @@ class OnePhaseCommits:
 
     # --- flushing ---------------------------------------------------------------------------------------------------
 
-    def _flush_later(self, transaction: Transaction) -> None:
-        now_ms, has_timer = self._loop.now_ms(), transaction.name in self._committed_ms
-        self._committed_ms[transaction.name] = now_ms
-        if not has_timer:
-            self._flush_in_pause(transaction, now_ms + FLUSH_MS_MAX)
-
-    def _flush_in_pause(self, transaction: Transaction, latest_ms: int) -> None:
-        pause_ms = PAUSE_MS + (THROTTLE_MS_MAX if self._throttle.has_several else 0)
-        due_ms = min(self._committed_ms[transaction.name] + pause_ms, latest_ms)
-        if due_ms > self._loop.now_ms():
-            self._loop.at(due_ms, lambda: self._flush_in_pause(transaction, latest_ms))
-        else:
-            del self._committed_ms[transaction.name]
-            self.flush(transaction, lambda: None)
+    def _flush_all(self) -> None:
+        """One timer serves all transactional ids, so that they share the syncs."""
+        self._will_flush = False
+        for unflushed in list(self._unflushed.values()):
+            self.flush(unflushed.transaction, lambda: None)
 
     def flush_group(self, group: str, then: Callable[[], None]) -> None:
         """Continue when no start of the broker would write earlier offsets of this group again."""

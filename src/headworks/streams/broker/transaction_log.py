@@ -8,7 +8,7 @@ not notice. Written by `transaction_coordinator.py` and `one_phase_commit.py`; t
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from headworks.streams.broker.coordinator import stored_records
 from headworks.streams.broker.coordinator.transaction import Transaction
@@ -57,8 +57,17 @@ class TransactionLog:
                 flush=True,
             )
 
-    def write(self, transaction: Transaction, then: Callable[[], None] | None, *, forget: bool = False) -> None:
-        """Continue when it is on the disk. Without `then` nothing waits for it, and it needs no sync of its own."""
+    def write(
+        self,
+        transaction: Transaction,
+        then: Callable[[], None] | None,
+        *,
+        forget: bool = False,
+        after: Sequence[Partition] = (),
+    ) -> None:
+        """Continue when it is on the disk. Without `then` nothing waits for it, and it needs no sync of its own.
+        `after`: as in `Partition.write`.
+        """
         now_ms = self._loop.wall_ms()
         if TOPIC not in self._log.topics:
             self._log.create(TOPIC, configs=CONFIGS, internal=True, now_ms=now_ms)
@@ -67,7 +76,7 @@ class TransactionLog:
         assert isinstance(partition, Partition)
         self._partition = partition
         record = Record(stored_records.transaction_key(transaction.name), value, (), now_ms)
-        written = partition.write([record], now_ms=now_ms, coordinator=True, sync=then is not None)
+        written = partition.write([record], now_ms=now_ms, coordinator=True, sync=then is not None, after=after)
         if then is not None:
             partition.when(written.last_offset + 1, then)
         elif not self._will_sync:

@@ -6,6 +6,7 @@
 It sees what a client with `read_committed` sees: records that are on the disk and belong to no transaction that is
 open or aborted. Whether a transaction counts is said by its marker, which comes after its records, so it
 looks ahead until it finds the markers of what it has read, and gives out what lies before the first that is missing.
+A marker counts before it is synced, because it only repeats a durable decision.
 It keeps nothing but open files; the offset is the caller's.
 """
 
@@ -20,7 +21,7 @@ from headworks.streams.log.record_batch import Record, unpack
 from headworks.streams.log.recovery.inventory import POINT_NAME
 from headworks.streams.log.recovery.recovery_point import RecoveryPoint, decode_point
 from headworks.streams.log.recovery.scan import CHUNK_BYTES, ScannedBatch
-from headworks.streams.log.segment import base_offsets
+from headworks.streams.log.segment import base_offsets, boot_id
 from headworks.streams.log.transaction_marker import read_end_marker
 
 
@@ -55,7 +56,7 @@ class CommittedReader:
             for batch in reversed(block):
                 base = max(base for base in segments if base <= batch.header.base_offset)
                 if base < point.base_offset or (
-                    base == point.base_offset and batch.position + batch.header.size <= point.synced
+                    base == point.base_offset and batch.position + batch.header.size <= self._durable_bytes(point)
                 ):
                     return batch.header.last_offset + 1
         return point.base_offset
@@ -71,9 +72,13 @@ class CommittedReader:
             found += more
             following = more[-1].header.last_offset + 1
             settled, end = decided_records(found, offset)
-            if end > offset:
+            if settled or end == following:
                 return settled, end
-        return [], offset
+        if not found:
+            return [], offset
+        markers = [batch for batch in self._reader.batches(following, bytes_max) if batch.header.attributes & CONTROL]
+        settled, end = decided_records([*found, *markers], offset)
+        return settled, min(end, following)  # a power cut could take a later offset back
 
     def _synced(self, offset: int, bytes_max: int) -> list[ScannedBatch]:
         """Batches that are on the disk. The broker writes the recovery point after each sync."""
@@ -84,9 +89,12 @@ class CommittedReader:
         base = self._reader.segment
         if base < point.base_offset:
             return found
-        return [
-            batch for batch in found if base == point.base_offset and batch.position + batch.header.size <= point.synced
-        ]
+        size = self._durable_bytes(point) if base == point.base_offset else 0
+        return [batch for batch in found if batch.position + batch.header.size <= size]
+
+    def _durable_bytes(self, point: RecoveryPoint) -> int:
+        """The broker counts bytes as written only when the redo log has them."""
+        return point.trusted(point.base_offset, boot_id())
 
     def _point(self) -> RecoveryPoint | None:
         try:

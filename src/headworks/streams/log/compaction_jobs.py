@@ -77,7 +77,7 @@ class CompactionJob:
         state.cleaned_to = cleaning.cleaned_to
         state.producers.forget_markers(cleaning.markers_gone)
         partition.snapshot()
-        state.save(partition.high_watermark)
+        partition.save_state()
         return cleaning.removed_bytes
 
 

@@ -17,7 +17,8 @@ must stop.
 
 One partition: `partition.py`; a journal of another process as one: `journal_partition.py`. Read-only, in other
 processes and without the broker: `committed_reader.py`. Settings and their Kafka names: `topic_settings.py`.
-Idempotence and transactions: `producer_state.py` (pure). The syncing threads: `sync_threads.py`.
+Idempotence and transactions: `producer_state.py` (pure). The syncing threads: `sync_threads.py`. Small
+appends share one sync: `redo_log.py`.
 """
 
 from __future__ import annotations
@@ -44,7 +45,9 @@ from headworks.streams.log.partition import Partition
 from headworks.streams.log.partition_sync import LogEnd
 from headworks.streams.log.producer_state import OpenTransaction
 from headworks.streams.log.reader import Reader
+from headworks.streams.log.recovery.redo_replay import LOCK_NAME
 from headworks.streams.log.recovery.repair import REQUEST_NAME, RepairJob
+from headworks.streams.log.redo_log import RedoLog
 from headworks.streams.log.retention import NO_READERS, apply_retention, apply_size_limit
 from headworks.streams.log.segment import base_offsets, sync_folder
 from headworks.streams.log.sync_threads import SyncThreads
@@ -54,7 +57,7 @@ from headworks.timeline import Moment
 
 Call = Callable[[], None]
 Guard = Callable[[str, bool], bool]  # whether a topic may be used, by name, and whether the platform writes it itself
-LOCK_NAME, IDS_NAME = "lock", "producer-ids"
+IDS_NAME = "producer-ids"
 CARED_AT_ONCE = 50  # partitions
 SEGMENTS_PER_LOW_SPACE = 4  # with the default retention, so that a small disk can be trimmed in time
 PRODUCER_IDS = 1000  # reserved at once
@@ -90,7 +93,8 @@ class Log:
         for name, note in topic_metadata.unfinished_deletions(self._metadata).items():
             self._remove_folders(name, note)
         self._adopt()
-        self._sync_threads = SyncThreads(wake)
+        self.redo = RedoLog(home)
+        self._sync_threads = SyncThreads(wake, self.redo)
         self._soon = soon
         self._unsynced: list[Partition] = []
 
@@ -117,7 +121,7 @@ class Log:
     def _request_sync(self, partition: Partition) -> None:
         """It has something to sync: at once, or with `soon` after all that has arrived together."""
         if self._soon is None:
-            self._sync_threads.request_sync(partition)
+            self._sync_threads.request_sync([partition])
             return
         if not self._unsynced:
             self._soon(self._sync)
@@ -125,11 +129,7 @@ class Log:
 
     def _sync(self) -> None:
         partitions, self._unsynced = self._unsynced, []
-        is_calm = all(partition.is_calm for partition in partitions)
-        left = self._sync_threads.sync_quickly(partitions) if is_calm else partitions
-        for partition in left:
-            self._sync_threads.request_sync(partition)
-        if len(left) < len(partitions):
+        if self._sync_threads.request_sync(partitions, may_block=all(partition.is_calm for partition in partitions)):
             self.advance()
 
     def advance(self) -> None:
@@ -137,7 +137,7 @@ class Log:
         for partition, written, error in self._sync_threads.take():
             if error:
                 self._break(error)
-            elif written and not partition.broken:
+            elif partition and written and not partition.broken:
                 self._raise(partition, written)
 
     def _raise(self, partition: Partition, written: LogEnd) -> None:
@@ -172,7 +172,10 @@ class Log:
         try:
             for partition in self._partitions.values():
                 partition.close()
+            if not self._broken:
+                self.redo.checkpoint()
         finally:
+            self.redo.close()
             self._partitions.clear()
             os.close(self._lock_fd)
 
@@ -378,6 +381,11 @@ class Log:
         if (name, number) in self._damaged:
             raise self._damaged[name, number].with_traceback(None)
         folder = self._folder(name, number)
+        try:
+            self.redo.forget(folder.name)
+        except OSError as error:
+            self._sync_threads.report(error)
+            self._break(error)
         gone = None if folder.exists() else topic_metadata.folder_removed(folder)
         try:
             if gone and not topic.internal:
@@ -420,6 +428,7 @@ class Log:
             topics = [topic for topic in self._topics.values() if not topic.read_only]
             self._due = [(topic.name, number) for topic in topics for number in range(topic.partitions)]
             self.shortage = ""
+            self._refresh_redo()
         turn, self._due = self._due[:CARED_AT_ONCE], self._due[CARED_AT_ONCE:]
         jobs: list[MaintenanceJob] = []
         for place in turn:
@@ -437,6 +446,14 @@ class Log:
                 else:
                     self.problems[place] = error.message if isinstance(error, Error) else str(error)
         return jobs
+
+    def _refresh_redo(self) -> None:
+        try:
+            self.redo.refresh()
+        except Unavailable as error:
+            self.shortage = str(error)
+        except OSError as error:
+            self._sync_threads.report(error)
 
     def _care_for(self, name: str, number: int, now_ms: int, now: Moment) -> MaintenanceJob | None:
         folder = self._folder(name, number)

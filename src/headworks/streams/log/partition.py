@@ -1,6 +1,6 @@
 """A partition: one ordered stretch of records, written by one thread and read by many clients.
 
-Appends go to the page cache at once; the *high watermark* follows when they are on the disk (but see `commit_decided`),
+Appends go to the page cache at once; the *high watermark* follows when they are durable (but see `commit_decided`),
 and clients see nothing above it. `durability = group` lets all appends that wait share the next sync; `each` syncs
 inside of `append`; `none` does not wait at all. After kill -9 everything that was acknowledged is there; after a power
 cut too, except with `none`.
@@ -29,7 +29,7 @@ from headworks.streams.log.joined_writes import (
 from headworks.streams.log.log_cleaner import finish_replacement
 from headworks.streams.log.open_files import exhausted, is_exhausted
 from headworks.streams.log.partition_state import PartitionState
-from headworks.streams.log.partition_sync import LogEnd, PartitionSync
+from headworks.streams.log.partition_sync import MAGIC_POSITION, ConditionalBatch, LogEnd, PartitionSync
 from headworks.streams.log.producer_state import LogPosition, OpenTransaction
 from headworks.streams.log.record_batch import BatchHeader, Buffer, Record, pack, read_header, seal
 from headworks.streams.log.recovery.inventory import Inventory
@@ -94,8 +94,8 @@ class Partition:
         self._hw = self._stable = (0, LogPosition(-1, 0))
         place = self.segments.end_place
         known = point and (point.base_offset, point.synced) == place
-        if known or place == (0, 0):  # an empty partition has nothing to sync yet
-            self.disk.synced = self._written
+        if (known or place == (0, 0)) and not self.truncation:  # an empty partition has nothing to sync yet
+            self.disk.synced = self.disk.durable = self._written
         else:
             self.sync()
         self._show(self._written)
@@ -106,6 +106,12 @@ class Partition:
     def snapshot(self) -> None:
         """Remember what is known now, once it is on the disk."""
         self.state.snapshot(self.segments, self.damage)
+
+    def save_state(self) -> None:
+        """Write the snapshot now if the segments are synced that far, otherwise after the sync that this requests."""
+        self.state.save(self.high_watermark if self.settings.durability == "none" else self.segments_end)
+        if self.state.is_unsaved:
+            self.request_sync()
 
     # --- state ------------------------------------------------------------------------------------------------------
 
@@ -125,8 +131,19 @@ class Partition:
 
     @property
     def synced_end(self) -> int:
-        """Records below it are on the disk."""
+        """Records below it are on the disk, in their segment or in the redo log."""
+        return self.disk.durable.end if self.disk.durable else 0
+
+    @property
+    def segments_end(self) -> int:
+        """Records below it are synced in their segments. Only those may be described by `state.json`."""
         return self.disk.synced.end if self.disk.synced else 0
+
+    @property
+    def fits_redo_log(self) -> bool:
+        """Whether the next sync may go through the redo log."""
+        is_waiting = self.settings.durability != "group" or self.state.is_unsaved  # for a sync of the segment
+        return not is_waiting and self.disk.has_small_tail(self._written)
 
     @property
     def last_stable_offset(self) -> int:
@@ -152,8 +169,10 @@ class Partition:
         """Write whole record batches as a producer sent them; a writable buffer is patched in place."""
         return self._append_one(self.validate(batches, now_ms=now_ms), now_ms, sync=True)
 
-    def _append_one(self, batches: ValidatedBatches, now_ms: int, *, sync: bool) -> AppendResult:
-        (outcome,) = self._append([batches], now_ms, sync=sync)
+    def _append_one(
+        self, batches: ValidatedBatches, now_ms: int, *, sync: bool, after: Sequence[Partition] = ()
+    ) -> AppendResult:
+        (outcome,) = self._append([batches], now_ms, sync=sync, after=after)
         if isinstance(outcome, Error):
             raise outcome
         return outcome
@@ -174,7 +193,9 @@ class Partition:
         bytes_max = 0 if self.settings.durability == "each" else min(WRITE_BYTES_MAX, self.settings.segment_bytes)
         return [outcome for group in group_batches(writes, bytes_max) for outcome in self._append(group, now_ms)]
 
-    def _append(self, group: list[ValidatedBatches], now_ms: int, *, sync: bool = True) -> list[AppendResult | Error]:
+    def _append(
+        self, group: list[ValidatedBatches], now_ms: int, *, sync: bool = True, after: Sequence[Partition] = ()
+    ) -> list[AppendResult | Error]:
         time_ms = now_ms if self.settings.append_time else -1
         try:
             self._check_writable()
@@ -182,7 +203,7 @@ class Partition:
             if headers:
                 self._make_room(len(data), now_ms)
                 place = self.segments.end_place
-                self._write(data, headers)
+                self._write(data, headers, after)
                 for header in headers:
                     self.state.add(header, place, now_ms)
                     place = LogPosition(place.base, place.position + header.size)
@@ -193,17 +214,24 @@ class Partition:
         return outcomes
 
     def write(
-        self, records: Sequence[Record], *, now_ms: int, coordinator: bool = False, sync: bool = True
+        self,
+        records: Sequence[Record],
+        *,
+        now_ms: int,
+        coordinator: bool = False,
+        sync: bool = True,
+        after: Sequence[Partition] = (),
     ) -> AppendResult:
         """Write records as one batch. `coordinator`: the broker itself writes, as only it may in internal topics. Only
-        the size is checked then, and without `sync` they wait for the next write, or for `request_sync`.
+        the size is checked then, and without `sync` they wait for the next write, or for `request_sync`. The batch
+        survives a power cut only together with the present records of the partitions in `after`.
         """
         data = memoryview(bytearray(seal(pack(records), 0)))
         if not coordinator:
             return self.append(data, now_ms=now_ms)
         header = read_header(data) if len(data) <= self.settings.max_message_bytes else None
         headers = [header] if header else validate(data, self.settings, now_ms)
-        return self._append_one(ValidatedBatches(data, headers), now_ms, sync=sync)
+        return self._append_one(ValidatedBatches(data, headers), now_ms, sync=sync, after=after)
 
     def end_transaction(
         self, producer_id: int, epoch: int, *, commit: bool, now_ms: int, coordinator_epoch: int = COORDINATOR_EPOCH
@@ -257,6 +285,8 @@ class Partition:
         """Begin a new segment now, unless the newest is empty."""
         if not self.segments.active.size:
             return
+        if self.disk.conditional:  # readers would report an invalid batch in a finished segment as corrupt
+            self._sync_or_break()
         try:
             self.disk.rolled(self.segments.roll())
         except OSError as error:
@@ -267,12 +297,17 @@ class Partition:
         self.request_sync()
         self.request_late_sync()
 
-    def _write(self, data: memoryview, headers: list[BatchHeader]) -> None:
+    def _write(self, data: memoryview, headers: list[BatchHeader], after: Sequence[Partition] = ()) -> None:
         self.in_use = True
+        if after:
+            data[MAGIC_POSITION] = 0
         try:
             self.segments.active.extend(data, headers)
         except OSError as error:
             raise self._disk(error) from error
+        if after:
+            prerequisites = {other.disk: other.end for other in after}
+            self.disk.conditional.append(ConditionalBatch(self.segments.active, self._written.place, prerequisites))
         self._written = LogEnd(headers[-1].last_offset + 1, self.segments.end_place, self.segments.active)
 
     def _disk(self, error: OSError, what: str = "write to") -> Unavailable:
@@ -301,8 +336,11 @@ class Partition:
 
     def flush(self) -> None:
         """Bring everything to the disk now."""
+        self.advance(self._sync_or_break())
+
+    def _sync_or_break(self) -> LogEnd:
         try:
-            self.advance(self.sync())
+            return self.sync()
         except OSError as error:
             self.broken = f"fsync failed ({error.strerror})"
             raise Unavailable(f"cannot sync {self.folder}: {error.strerror}", code="broken") from error
@@ -345,9 +383,9 @@ class Partition:
         """A sync has ended."""
         if (written.end, written.place) > self._hw:
             self._show(written)
-        self.state.save(written.end)
+        self.state.save(self.segments_end)
         if not self.broken:
-            self.state.checkpoint(self.segments, self.damage, written.end)
+            self.state.checkpoint(self.segments, self.damage, self.segments_end)
         self._waiting_for_disk.reached(written.end)
 
     def _show(self, written: LogEnd) -> None:
@@ -452,7 +490,7 @@ class Partition:
             raise self._out_of_range(before)
         try:
             if before > self.log_start:
-                self.state.start_at(before, durable=True)
+                self.state.start_at(before)
                 self.log_start = before
             self.drop_unused_segments()  # first, in case the next segment needs their inodes
             if self.log_start == self.end and self.size_bytes:
@@ -466,8 +504,8 @@ class Partition:
     def drop_unused_segments(self) -> None:
         """Remove segments that lie before the start of the log."""
         bases = self.segments.bases
-        self.state.save(self.high_watermark)  # what it knows cannot be read again
-        self.state.start_at(self.log_start, durable=False)  # first, or they would be missed
+        self.save_state()  # what it knows cannot be read again
+        self.state.start_at(self.log_start)  # first, or they would be reported as lost
         while len(bases) > 1 and bases[1] <= self.log_start and bases[0] < self.safe_base:
             self.state.counts.pop(bases[0], None)
             self.damage.pop(bases[0], None)

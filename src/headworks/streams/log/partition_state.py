@@ -108,6 +108,11 @@ class PartitionState:
                     hidden += min(header.records, log_start - header.base_offset)
         return sum(count for base, count in self.counts.items() if base not in segments.lost) - hidden
 
+    @property
+    def is_unsaved(self) -> bool:
+        """Whether a view waits for a sync of the segments."""
+        return self._snapshot is not None or self._checkpoint is not None
+
     def snapshot(self, segments: LogSegments, damaged: Iterable[int] = ()) -> None:
         """Keep the view at the end of the log until `save` may write it."""
         self._snapshot, self._checkpoint = self._view(segments, damaged), None
@@ -147,13 +152,13 @@ class PartitionState:
             except OSError:
                 return  # the next start will read more headers
 
-    def start_at(self, offset: int, *, durable: bool) -> None:
-        """Records below `offset` are deleted. OSError leaves the start as it was."""
+    def start_at(self, offset: int) -> None:
+        """Records below `offset` are deleted, durably. OSError leaves the start as it was."""
         if offset == self.log_start:
             return
         path, data = self.folder / START_NAME, str(offset).encode()
         try:
-            replace(path, data, durable=durable)
+            replace(path, data, durable=True)
         except OSError as error:
             if error.errno not in DISK_FULL:
                 raise
@@ -162,7 +167,7 @@ class PartitionState:
                     file.write(data.ljust(size))
                     os.fdatasync(file.fileno())
             else:
-                disk_reserve.replace(path, data, durable=durable)
+                disk_reserve.replace(path, data, durable=True)
         self.log_start = offset
 
     def allocate_start(self) -> None:

@@ -4,7 +4,12 @@ A sync runs beside the thread that owns the partition, which keeps writing. They
 replaced and never changed, and `_rolled`, the old segments, from which only a sync removes entries. The lock keeps
 files open during a sync. Files that were closed because too many are open (`open_files.py`) are reopened briefly.
 
-After each sync the recovery point records how much of the partition is on the disk: `recovery/scan.py`.
+A small tail can become durable through the redo log instead (`redo_log.py`). So there are two ends: `durable`, up to
+which records survive a power cut, and `synced`, up to which the segments alone hold them. The recovery point records
+both: `recovery/scan.py`.
+
+A *conditional batch* must not survive a power cut without certain records of other partitions. The kernel may write it
+back at any time, so its magic byte stays invalid until those are durable. Recovery truncates it like a torn write.
 """
 
 from __future__ import annotations
@@ -12,7 +17,7 @@ from __future__ import annotations
 import os
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,7 +26,11 @@ from headworks.streams.log.open_files import open_file
 from headworks.streams.log.producer_state import LogPosition
 from headworks.streams.log.recovery.inventory import POINT_NAME
 from headworks.streams.log.recovery.recovery_point import RecoveryPoint
+from headworks.streams.log.redo_format import Extent
 from headworks.streams.log.segment import ActiveSegment, base_offsets, boot_id, sync_folder
+
+TAIL_BYTES_MAX = 32 * 1024  # writing more than this twice costs more than a commit of the file system's journal
+MAGIC_POSITION, MAGIC = 16, b"\2"  # in a record batch
 
 
 class LogEnd(NamedTuple):
@@ -32,17 +41,28 @@ class LogEnd(NamedTuple):
     active: ActiveSegment
 
 
+class ConditionalBatch(NamedTuple):
+    """A batch that is invalid until other partitions are durable up to these offsets."""
+
+    active: ActiveSegment
+    place: LogPosition
+    prerequisites: Mapping[PartitionSync, int]
+
+
 class PartitionSync:
     """The syncs of one `Partition`."""
 
     def __init__(self, folder: Path, written: Callable[[], LogEnd]) -> None:
-        self.folder = folder
+        self.folder, self.name = folder, folder.name
         self.lock = threading.Lock()
         self.closed = False
         self.new_names = not base_offsets(folder)  # files were made since the folder was synced
         self.point_base = -1  # the segment that the recovery point names: neither it nor later ones may be rewritten
-        self._written = written
-        self.synced: LogEnd | None = None  # the part that is certainly on the disk
+        self.written = written
+        self.synced: LogEnd | None = None
+        self.durable: LogEnd | None = None
+        self.conditional: deque[ConditionalBatch] = deque()  # added before `written()` includes them
+        self._failure: OSError | None = None
         self._rolled: deque[ActiveSegment] = deque()
         folder.mkdir(parents=True, exist_ok=True)
         self._point_fd = self._open_point()
@@ -60,35 +80,96 @@ class PartitionSync:
         be opened, so nothing was done.
         """
         with self.lock:
-            if self.closed:
-                return self._written()
-            if self._written() is self.synced and not self._rolled:
-                return self.synced
-            rolled = False
-            while True:
-                written = self._written()
-                if not self._rolled:
-                    break
-                self._rolled[0].sync()
-                self._rolled.popleft().close()
-                rolled = True
-            written.active.sync_records()
-            if self.new_names:
-                self.new_names = False
-                try:
-                    sync_folder(self.folder)
-                    sync_folder(self.folder.parent)
-                except Unavailable:
-                    self.new_names = True
-                    raise
-            self._write_point(written, durable=rolled)
-            self.synced = written
-            return written
+            if self._failure:
+                raise self._failure  # a second attempt could succeed without writing anything
+            if self.closed or (self.written() is self.synced and not self._rolled):
+                return self.written()
+            try:
+                return self._sync()
+            except OSError as error:
+                self._failure = None if isinstance(error, FileNotFoundError) else error
+                raise
 
-    def _write_point(self, written: LogEnd, *, durable: bool) -> None:
+    def _sync(self) -> LogEnd:
+        rolled = False
+        while True:
+            written = self.written()
+            self._validate_conditional(written)
+            if not self._rolled:
+                break
+            self._rolled[0].sync()
+            self._rolled.popleft().close()
+            rolled = True
+        written.active.sync_records()
+        if self.new_names:
+            self.new_names = False
+            try:
+                sync_folder(self.folder)
+                sync_folder(self.folder.parent)
+            except Unavailable:
+                self.new_names = True
+                raise
+        self._write_point(written, written, durable=rolled)
+        self.synced = self.durable = written
+        return written
+
+    def _validate_conditional(self, written: LogEnd) -> None:
+        while self.conditional and (batch := self.conditional[0]).place < written.place:
+            for other, end in batch.prerequisites.items():
+                if other.durable is None or other.durable.end < end:
+                    other.sync()
+            batch.active.overwrite(batch.place.position + MAGIC_POSITION, MAGIC)
+            self.conditional.popleft()
+
+    # --- the redo log -------------------------------------------------------------------------------------------------
+
+    def has_small_tail(self, written: LogEnd) -> bool:
+        """Whether the redo log may take the records up to `written`. Their segment must exist durably."""
+        synced, durable = self.synced, self.durable
+        if synced is None or durable is None or synced.active is not written.active or not synced.place.position:
+            return False
+        return written.place.position - durable.place.position <= TAIL_BYTES_MAX
+
+    def prerequisites(self, written: LogEnd) -> list[PartitionSync]:
+        """The partitions that must become durable no later than the records up to `written`."""
+        batches = self.conditional.copy()
+        return [other for batch in batches if batch.place < written.place for other in batch.prerequisites]
+
+    def read_tail(self, written: LogEnd) -> Extent | None:
+        """The batches up to `written` that are not durable, all valid. None if the segment must be synced instead."""
+        with self.lock:
+            if self.closed or self._failure or self.durable is None or not self.has_small_tail(written):
+                return None
+            base, start = self.durable.place
+            size = max(0, written.place.position - start)
+            data = bytearray(written.active.read_back(start, size))
+            if len(data) < size:
+                return None
+            for batch in self.conditional.copy():
+                if batch.place < written.place:
+                    data[batch.place.position - start + MAGIC_POSITION] = MAGIC[0]
+            return Extent(self.name, base, start, written.end, bytes(data))
+
+    def logged(self, written: LogEnd) -> None:
+        """The redo log has made the records up to `written` durable. Call it for their prerequisites first."""
+        with self.lock:
+            if not self.closed and self.synced and self.durable and self.durable.place < written.place:
+                self._validate_conditional(written)
+                self._write_point(written, self.synced, durable=False)
+                self.durable = written
+
+    def start_writeback(self) -> None:
+        """Start writing the segment, so that the syncs of several partitions can share a journal commit."""
+        with self.lock:
+            if not self.closed and self.written() is not self.synced:
+                self.written().active.start_writeback()
+
+    # --- the recovery point -------------------------------------------------------------------------------------------
+
+    def _write_point(self, written: LogEnd, synced: LogEnd, *, durable: bool) -> None:
         """`durable`: sync it, so that after a power failure it names one of the last segments."""
         base, position = written.place
-        point = RecoveryPoint(base, position, position, boot_id(), written.end)
+        point = RecoveryPoint(base, position, synced.place.position, boot_id(), written.end)
         try:
             if self._point_fd < 0:
                 self._point_fd = self._open_point()

@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple, TypeVar, cast
 
 from headworks import procfs
 from headworks.files import replace, replacing
@@ -27,6 +27,7 @@ from headworks.streams.log.recovery.scan import DamagedBatch, Read, ScannedBatch
 LOG, INDEX, TIMES = ".log", ".index", ".timeindex"
 _DIGITS = 20
 _SYNC_FILE_RANGE_WRITE = 2  # the flags that wait would take errors away from the next sync
+Result = TypeVar("Result")
 
 
 def path_of(folder: Path, base_offset: int, suffix: str = LOG) -> Path:
@@ -313,12 +314,22 @@ class ActiveSegment:
         self._sync(self._fd, LOG)
 
     def _sync(self, fd: int, suffix: str) -> None:
+        self._with_file(fd, suffix, os.fdatasync)
+
+    def read_back(self, position: int, size: int) -> bytes:
+        """Bytes that were written; in any thread, as `sync_records`."""
+        return self._with_file(self._fd, LOG, lambda fd: os.pread(fd, size, position))
+
+    def overwrite(self, position: int, data: bytes) -> None:
+        """Change bytes that were written; in any thread, as `sync_records`."""
+        self._with_file(self._fd, LOG, lambda fd: os.pwrite(fd, data, position))
+
+    def _with_file(self, fd: int, suffix: str, use: Callable[[int], Result]) -> Result:
         if fd >= 0:
-            os.fdatasync(fd)
-            return
+            return use(fd)
         fd = open_file(path_of(self.folder, self.base_offset, suffix), os.O_RDWR)
         try:
-            os.fdatasync(fd)
+            return use(fd)
         finally:
             os.close(fd)
 

@@ -5,6 +5,8 @@ one, so a slow disk means larger groups and not longer queues. A few threads let
 partitions. The owner is woken once for all results that it has not taken yet. When few writes wait and the disk is
 quick, the owner syncs them by itself: two changes of threads would take as long as the disk.
 
+Partitions with a small tail share one sync of the redo log instead (`redo_log.py`).
+
 A sync that fails ends everything: the content of the disk is unknown then, and a second try may lie.
 """
 
@@ -14,12 +16,14 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from queue import SimpleQueue
 from typing import NamedTuple
 
 from headworks.errors import Unavailable
 from headworks.streams.log.partition import Partition
 from headworks.streams.log.partition_sync import LogEnd
+from headworks.streams.log.redo_log import RedoLog
 
 THREADS = 4
 QUICK_S = 0.002  # for so long all others may wait while the owner syncs
@@ -29,7 +33,7 @@ AGAIN_S = 0.1  # between two tries to open files that are closed
 class SyncResult(NamedTuple):
     """One partition is on the disk up to `written`, or never will be."""
 
-    partition: Partition
+    partition: Partition | None
     written: LogEnd | None
     error: OSError | None
 
@@ -37,22 +41,70 @@ class SyncResult(NamedTuple):
 class SyncThreads:
     """`wake` is called from its threads."""
 
-    def __init__(self, wake: Callable[[], None]) -> None:
-        self._wake = wake
+    def __init__(self, wake: Callable[[], None], redo: RedoLog) -> None:
+        self._wake, self._redo = wake, redo
+        self._small: deque[Partition] = deque()  # waiting for the redo log
+        self._is_commit_queued = False
+        self._commit_took_s = QUICK_S
         self._woken = False
         self._took_s = QUICK_S  # the last sync
         self._ending = threading.Event()
         self._done: deque[SyncResult] = deque()
-        self._requested: SimpleQueue[Partition | None] = SimpleQueue()
+        self._requested: SimpleQueue[Callable[[], bool] | None] = SimpleQueue()
         self._threads = [threading.Thread(target=self._run, name="syncing", daemon=True) for _ in range(THREADS)]
         for thread in self._threads:
             thread.start()
 
-    def request_sync(self, partition: Partition) -> None:
-        """Sync this partition soon. `partition.sync_requested` is set until that begins."""
-        self._requested.put(partition)
+    def request_sync(self, partitions: list[Partition], *, may_block: bool = False) -> bool:
+        """Sync these partitions soon; `sync_requested` is set until that begins. With `may_block`, quick syncs run in
+        this thread. Returns whether that has left results to take.
+        """
+        small, large = list[Partition](), list[Partition]()
+        for partition in partitions:
+            (small if self._redo.is_on and partition.fits_redo_log else large).append(partition)
+        self._small += small
+        left = self._sync_quickly(large) if may_block else large
+        for partition in left:
+            self._requested.put(partial(self.sync, partition))
+        is_committed = bool(small) and may_block and not left and self._commit_quickly()
+        if small and not is_committed and not self._is_commit_queued:
+            self._is_commit_queued = True
+            self._requested.put(self._commit_queued)
+        return is_committed or len(left) < len(large)
 
-    def sync_quickly(self, partitions: list[Partition]) -> list[Partition]:
+    def _commit_quickly(self) -> bool:
+        if self._commit_took_s >= QUICK_S or self._redo.is_nearly_full or not self._redo.lock.acquire(blocking=False):
+            return False
+        try:
+            return self._commit()
+        finally:
+            self._redo.lock.release()
+
+    def _commit_queued(self) -> bool:
+        with self._redo.lock:  # partitions gather while the previous commit holds it
+            self._is_commit_queued = False
+            return self._commit()
+
+    def _commit(self) -> bool:
+        """Like `sync`, for all partitions that wait for the redo log. The caller holds its lock."""
+        partitions = [self._small.popleft() for _ in range(len(self._small))]
+        if not partitions:
+            return True
+        for partition in partitions:
+            partition.sync_requested = False
+        began_at = time.perf_counter()
+        try:
+            ends = self._redo.commit([partition.disk for partition in partitions])
+            self._done += [SyncResult(partition, ends[partition.disk], None) for partition in partitions]
+        except OSError as error:
+            self._done.append(SyncResult(None, None, error))
+        except Unavailable:
+            self._small += partitions
+            return False
+        self._commit_took_s = time.perf_counter() - began_at
+        return True
+
+    def _sync_quickly(self, partitions: list[Partition]) -> list[Partition]:
         """Sync in this thread, as long as all will probably be done within `QUICK_S`; those that are left."""
         until = time.perf_counter() + QUICK_S
         if len(partitions) > 1 and len(partitions) * self._took_s < QUICK_S:  # the disk works on all at once
@@ -63,14 +115,19 @@ class SyncThreads:
                 return partitions[done:]
         return []
 
+    def report(self, error: OSError) -> None:
+        """Pass on the failure of a sync that ran elsewhere, so that it ends the broker like any other."""
+        self._done.append(SyncResult(None, None, error))
+        self._wake()
+
     def take(self) -> list[SyncResult]:
         """What was finished since the last time."""
         self._woken = False  # first: what is finished from here on wakes again
         return [self._done.popleft() for _ in range(len(self._done))]
 
     def _run(self) -> None:
-        while (partition := self._requested.get()) is not None:
-            while not self.sync(partition) and not self._ending.wait(AGAIN_S):
+        while (attempt := self._requested.get()) is not None:
+            while not attempt() and not self._ending.wait(AGAIN_S):
                 pass
             if not self._woken:
                 self._woken = True

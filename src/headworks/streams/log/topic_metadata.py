@@ -117,7 +117,8 @@ def mark_deleted(folder: Path, name: str) -> Path:
 
 def unfinished_deletions(folder: Path) -> dict[str, Path]:
     """Deletions that did not come to their end: names and what `mark_deleted` left."""
-    return {path.name.removesuffix(DELETED): path for path in folder.glob(f"*{DELETED}")}
+    notes = {path.name.removesuffix(DELETED): path for path in folder.glob(f"*{DELETED}")}
+    return {name: path for name, path in notes.items() if _NAME.fullmatch(name)}  # not the redo log
 
 
 def folders_of(data: Path, name: str) -> list[Path]:

@@ -2,7 +2,7 @@
 
 The launcher starts it at most three times (`host/launcher.py`), and writes that down before each start. This process
 notes when it was ready for long enough. Until then it keeps the home in the format that it found, so that the version
-before it can continue at any moment (`model/home_format.py`).
+before it can continue at any moment (`model/home_format.py`). For the same reason the broker's redo log is suspended.
 
 Who calls this: `__main__.py`; `api/platform.py` for a command of another installation that has changed the settings of
 boot.
@@ -27,6 +27,7 @@ from headworks.model.conditions import Condition
 from headworks.model.events import HistoryEvent
 from headworks.model.home_format import FORMAT
 from headworks.model.releases import OF_PLATFORM
+from headworks.streams.log.recovery import redo_replay
 from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.controller import Controller
 from headworks.timeline import timeline_of
@@ -43,6 +44,20 @@ class OwnVersion:
         is_current = found is not None and found.current == self.number
         self.on_trial = is_current and self._own is not None and self._own.state == "trial"
         self._settings_at = 0
+
+    def guard_topics(self) -> None:
+        """Suspend the redo log during a trial: after a power cut, the launcher may start a version without one."""
+        if self.on_trial:
+            redo_replay.suspend(self._home)
+        else:
+            redo_replay.resume(self._home)
+
+    def hand_over(self) -> None:
+        """Suspend the redo log if another version starts next. The `hw` that has switched to it may be too old to."""
+        with suppress(OSError, Error):
+            found = platform_versions.versions_of(self._home)
+            if found is not None and found.current != self.number:
+                redo_replay.suspend(self._home)
 
     def keep_launcher(self) -> None:
         """Boot shall start the launcher, also after the command of an older installation has written its own Python
@@ -77,6 +92,8 @@ class OwnVersion:
         controller.die("before_proof")
         if self.on_trial and await asyncio.to_thread(platform_versions.prove, self._home, self.number):
             controller.die("after_proof")
+        if self.on_trial and self._has_passed():  # also if `hw self-update` has recorded that
+            redo_replay.resume(self._home)
         await asyncio.to_thread(self._report_versions, controller)
         await asyncio.to_thread(renew_code, self._home)
         with suppress(Error):  # boot is away: the next system process does it
@@ -86,6 +103,11 @@ class OwnVersion:
             if self.on_trial and format < FORMAT:
                 log(f"the next system process will migrate the home directory from format {format} to {FORMAT}")
                 await boot_connection.boot.call("system", action="restart")
+
+    def _has_passed(self) -> bool:
+        found = platform_versions.versions_of(self._home)
+        version = found.get(self.number) if found is not None and found.current == self.number else None
+        return version is not None and version.state == "good"
 
     def _report_versions(self, controller: Controller) -> None:
         """Report what has become of each version, unless an event has told it already."""

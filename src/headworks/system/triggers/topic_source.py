@@ -22,6 +22,8 @@ from headworks.streams.log.journal_reader import JournalReader
 from headworks.streams.log.reader import Reader
 from headworks.streams.log.record_batch import Record
 from headworks.streams.log.recovery.inventory import POINT_NAME
+from headworks.streams.log.recovery.recovery_point import RecoveryPoint, decode_point
+from headworks.streams.log.recovery.redo_replay import needs_replay
 from headworks.streams.log.recovery.scan import ScannedBatch
 from headworks.streams.log.segment import base_offsets, path_of
 
@@ -139,7 +141,7 @@ class FileTopic:
             log = folder.stat().st_ino, (folder / POINT_NAME).stat().st_ino
         except OSError:
             return
-        if self._logs.get(partition) == log:
+        if self._logs.get(partition) == log or needs_replay(self._home):  # the broker is about to restore the end
             return
         self.close()
         try:
@@ -154,11 +156,16 @@ class FileTopic:
         self._logs[partition] = log
 
     def point(self, partition: str) -> bytes:
-        """The recovery point is written with every sync, and tells of every record where writers wait for one."""
+        """The recovery point is written with every sync, and tells of every record where writers wait for one. A
+        transaction marker only changes the size of the segment.
+        """
         if self._kind is UnsyncedFollower:
             return b""
+        folder = self._follower(partition).folder
         try:
-            return (self._follower(partition).folder / POINT_NAME).read_bytes()
+            data = (folder / POINT_NAME).read_bytes()
+            point = decode_point(data)
+            return data + b"%d" % path_of(folder, point.base_offset).stat().st_size if point else data
         except OSError:
             return b""
 
@@ -187,6 +194,9 @@ class JournalFollower(CommittedReader):
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
         self._reader = JournalReader(folder)
+
+    def _durable_bytes(self, point: RecoveryPoint) -> int:
+        return point.synced
 
 
 class EventsTopic(FileTopic):

@@ -1,0 +1,167 @@
+"""Replays the redo log: restores the acknowledged appends that a power cut took from the segments.
+
+Replay is idempotent and creates no files, because the log only refers to segments that exist durably. The broker
+replays when it starts. Programs that need complete segments without a broker call `recover`.
+
+Version 0.2.0 does not know the log. It removes the file when it starts (see `Layout.REDO_LOG`), so nothing is replayed
+over its data. It would also lose what only the log holds, so `suspend` turns the log off before a change of version.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import time
+import zlib
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from headworks import files
+from headworks.disk_space import DISK_FULL
+from headworks.errors import Unavailable
+from headworks.home import Layout
+from headworks.streams.log.recovery.inventory import POINT_NAME, Inventory
+from headworks.streams.log.recovery.recovery_point import RecoveryPoint
+from headworks.streams.log.recovery.scan import ScannedBatch, scan
+from headworks.streams.log.redo_format import (
+    FRAMES_START,
+    GENERATION_BYTES,
+    Extent,
+    RedoContent,
+    RedoHeader,
+    decode,
+    decode_header,
+)
+from headworks.streams.log.segment import boot_id, path_of, reading
+
+LOCK_NAME = "lock"
+BROKER_WAIT_S, POLL_S = 30.0, 0.05
+DAMAGE = "records acknowledged shortly before the broker last stopped may be missing; restarting it clears this report"
+
+
+def new_header(home: Path) -> RedoHeader:
+    """The header for a new generation."""
+    return RedoHeader(os.urandom(GENERATION_BYTES), boot_id(), _restore_checksum(home))
+
+
+def _restore_checksum(home: Path) -> int:
+    try:
+        return zlib.crc32((home / Layout.RESTORE_ID).read_bytes())
+    except FileNotFoundError:
+        return 0
+
+
+def needs_replay(home: Path) -> bool:
+    """Whether the log has frames from an earlier boot, so that segments may lack acknowledged records."""
+    try:
+        with (home / Layout.REDO_LOG).open("rb") as file:
+            data = file.read(FRAMES_START + GENERATION_BYTES)
+    except FileNotFoundError:
+        return False
+    header = decode_header(data)
+    return header is not None and header.boot_id != boot_id() and data[FRAMES_START:] == header.generation
+
+
+def recover(home: Path) -> None:
+    """Complete the segments after a power cut, or wait for a starting broker to do so. Raises Unavailable."""
+    deadline = time.monotonic() + BROKER_WAIT_S
+    while needs_replay(home):
+        with (home / Layout.TOPIC_SETTINGS / LOCK_NAME).open("ab") as lock, suppress(BlockingIOError):
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            replay(home)
+            return
+        if time.monotonic() > deadline:
+            raise Unavailable(f"cannot read the topics in {home}: the broker is still recovering", hint="try again")
+        time.sleep(POLL_S)
+
+
+def suspend(home: Path) -> None:
+    """Make the segments durable by themselves, and keep them so until `resume`.
+
+    A running broker looks for the flag at the end of each commit, so this sync covers every commit that missed it.
+    """
+    (home / Layout.BROKER_FOLDER).mkdir(mode=0o700, parents=True, exist_ok=True)
+    (home / Layout.BROKER_REDO_OFF).touch()
+    files.sync(home / Layout.BROKER_FOLDER)
+    recover(home)
+    if (home / Layout.REDO_LOG).exists():
+        files.sync_file_system(home / Layout.TOPICS)
+
+
+def resume(home: Path) -> None:
+    """Let the broker use the log again, from its next round of maintenance."""
+    files.remove(home / Layout.BROKER_REDO_OFF)
+
+
+def replay(home: Path) -> str:
+    """Write the log's extents to their segments, durably. Returns a description of the damage, if the log has any.
+
+    The caller holds the lock of the log. Raises Unavailable, and can then be repeated.
+    """
+    path = home / Layout.REDO_LOG
+    try:
+        if not path.exists():
+            return ""
+        files.sync(path)  # a killed broker may have left its last frame in the page cache
+        data = path.read_bytes()
+        if (header := decode_header(data)) and header.restore != _restore_checksum(home):
+            return ""  # from a backup by an older `hw`, which copied it later than the segments
+        content = decode(data)
+        try:
+            _restore_all(home, content)
+        except OSError as error:
+            if error.errno not in DISK_FULL:
+                raise
+            os.truncate(path, content.size_bytes)  # frees the unused part
+            files.sync(path)
+            _restore_all(home, content)
+    except OSError as error:
+        hint = "check the free disk space, and do not delete this file"
+        raise Unavailable(f"cannot replay {path}: {error.strerror}", hint=hint, code="disk") from error
+    return DAMAGE if content.is_damaged else ""
+
+
+def _restore_all(home: Path, content: RedoContent) -> None:
+    by_partition: dict[str, list[Extent]] = {}
+    for extent in content.extents:
+        by_partition.setdefault(extent.partition, []).append(extent)
+    for name, extents in by_partition.items():
+        with suppress(FileNotFoundError):  # the topic or the segment was deleted
+            _restore(home / Layout.TOPICS / name, extents)
+
+
+def _restore(folder: Path, extents: Sequence[Extent]) -> None:
+    """Only the newest segment can be incomplete, since a roll syncs its predecessor.
+
+    The recovery point then covers all extents. So if a damaged frame has left a gap, the partition reports the missing
+    offsets as corrupt and does not assign them again.
+    """
+    last, point = extents[-1], Inventory(folder).point
+    base, synced = last.base_offset, (point.base_offset, point.synced) if point else (-1, 0)
+    missing = [extent for extent in extents if extent.base_offset == base and (base, extent.end_position) > synced]
+    if not missing:
+        return
+    with path_of(folder, base).open("r+b") as segment:
+        if any(_conflicts(segment.fileno(), extent) for extent in missing):
+            return
+        for extent in missing:  # also those that look complete: after a failed sync, only the page cache has them
+            segment.seek(extent.position)
+            segment.write(extent.data)
+        segment.flush()
+        os.fdatasync(segment.fileno())
+    restored = RecoveryPoint(base, last.end_position, last.end_position, boot_id(), last.end_offset)
+    with (folder / POINT_NAME).open("r+b") as file:
+        file.write(restored.encode())
+
+
+def _conflicts(fd: int, extent: Extent) -> bool:
+    """Whether the segment has other valid batches in this place, because another program has written it."""
+    if os.pread(fd, len(extent.data), extent.position) == extent.data:
+        return False
+    for batch in scan(reading(fd), extent.position, extent.base_offset):
+        if not isinstance(batch, ScannedBatch) or batch.position >= extent.end_position:
+            break
+        if not extent.data.startswith(batch.data, batch.position - extent.position):
+            return True
+    return False
