@@ -36,6 +36,15 @@ apps_directory: apps            # releases and data of deployed apps; default: i
 disk_limit: 20GiB               # old logs, releases and history are removed to stay below this total
 commit_interval: 10s            # MQTT, Modbus and polling stages commit this often, to spare flash storage
 
+# backup:                       # off-site backups; commented out, because they need a repository
+#   to: s3:https://store.example.com/plant
+#   env: {AWS_ACCESS_KEY_ID: plant, AWS_SECRET_ACCESS_KEY: "${secret:offsite}"}
+#   every: 1m
+#   keep_for: 30d
+#   exclude: [volumes/main/cache]
+#   drill_every: 7d             # restores the latest backup and starts its servers
+#   drill_directory: /mnt/spare
+
 volumes:                        # named storage, used as ${volume:NAME}
   exports:
     size: null                  # a plain directory; a size such as 20GB is enforced after `sudo hw volume apply`
@@ -88,6 +97,11 @@ classes:                        # settings that units inherit and can override
       tls: true                 # uses secrets/www.example.com.pem in the home
       max_body: 10MB            # larger requests get status 413
       drain: 1m                 # time for open requests before an instance is stopped
+  append-only:                  # unused here
+    data:
+      snapshot:                 # pause the server for each backup; `snapshot: pause` uses the defaults
+        flush: [./save]         # runs just before the pause
+        exclude: ["*.sock"]
   steady:
     restart:                    # restart policy and backoff; `restart: always` sets only the policy
       policy: always            # never on-success on-failure on-abnormal on-abort on-watchdog always

@@ -41,6 +41,7 @@ class Layout:
     SERVICE_UPGRADES = "runtime/service-upgrades"  # `NAME.json` for each unfinished `hw service upgrade`
     RESTORED = "runtime/restored"  # in a restored home: the backup's report and configuration files
     RESTORE_ID = "runtime/restore-id"  # in a restored home: a random id of the restore
+    OFFSITE = "runtime/offsite"  # off-site backups: their status, restic's cache and scratch space; not backed up
     UNIT_PYTHON = "runtime/python"  # the virtual environment of `python` in units
     STAGE_WORKERS = "runtime/workers"  # a socket for each process that stages share
     SEEN_FILES = "runtime/files"  # which files have already started a task, for triggers that have seen many

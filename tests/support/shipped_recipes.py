@@ -11,7 +11,7 @@ from typing import Any
 import psutil
 import yaml
 
-from headworks.config.recipes.programs import Programs, find_on_machine
+from headworks.config.recipes.programs import find_on_machine, programs_of
 from headworks.config.recipes.recipe import RECIPE_FILE, SHIPPED
 from headworks.errors import NotFound
 from support import conda
@@ -22,15 +22,19 @@ from support.recipes import IDLE
 WORKER = f"  worker: {{{IDLE}, bind: [server]}}\n"
 
 
-def declare(recipe: str, env: dict[str, str] | None = None, **variables: Any) -> str:
-    """The services `server`, on free ports, and `api`. Fetches the packages unless the server is installed."""
-    definition = yaml.safe_load((SHIPPED / recipe / RECIPE_FILE).read_text())
-    programs = Programs.defaults().model_copy(update=definition["programs"])
+def service_of(recipe: str, **variables: Any) -> dict[str, Any]:
+    """A declaration with free ports. Fetches the packages unless the server is installed."""
+    programs, definition = programs_of(SHIPPED / recipe), yaml.safe_load((SHIPPED / recipe / RECIPE_FILE).read_text())
     try:
         find_on_machine(programs, "", os.defpath)
     except NotFound:
         conda.channel(*programs.packages())
-    server = {"use": recipe, "vars": {name: free_port() for name in definition["ports"]} | variables, "env": env or {}}
+    return {"use": recipe, "vars": {name: free_port() for name in definition["ports"]} | variables}
+
+
+def declare(recipe: str, env: dict[str, str] | None = None, **variables: Any) -> str:
+    """The services `server` and `api`."""
+    server = service_of(recipe, **variables) | {"env": env or {}}
     return f"services:\n  server: {json.dumps(server)}\n  api: {{{IDLE}, bind: [server]}}\n"
 
 
@@ -57,8 +61,6 @@ def restore(here: Site) -> None:
     here.hw("restore", str(here.root / "backup.tar.gz")).good()
     if (secret := here.home / "secrets/server.admin.password").exists():
         secret.write_text('it\'s-"rotated"')
-    dump = here.home / "volumes/main/server.dump"
-    assert dump.exists()
+    assert any((here.home / "volumes/main/server").iterdir()) and not list(here.home.glob("volumes/main/server.dump*"))
     here.hw("up", "--wait").good()
     here.until("api", "ready")
-    assert not dump.exists()

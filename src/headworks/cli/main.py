@@ -108,8 +108,8 @@ COMMANDS: dict[str, dict[str, tuple[str, str]]] = {
         "debug": ("debug", "Inspect or restart the system process."),
     },
     "Maintenance": {
-        "backup": ("backup", "Back up a running or stopped platform to a file."),
-        "restore": ("backup", "Restore a platform from a backup."),
+        "backup": ("backup", "Back up a running or stopped platform."),
+        "restore": ("restore", "Restore a platform from an archive or a recovery kit."),
         "disk": ("disk", "Show the platform's disk usage."),
         "keep": ("disk", "Protect releases, runs, archives or backups from cleanup."),
         "archive": ("history", "Archive or restore old events and completed requests."),

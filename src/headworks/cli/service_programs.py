@@ -53,8 +53,8 @@ def install_programs(cli: CliContext, loaded: Loaded) -> None:
         _install(cli, cli.home, programs)
 
 
-def reinstall_programs(cli: CliContext, home: Path) -> None:
-    """Install pinned packages that are missing, as after a restore. A failure must not keep other units down."""
+def reinstall_nginx(cli: CliContext, home: Path) -> None:
+    """Install nginx if the home needs it. A failure is only a warning."""
     try:
         if (home / Layout.PROXY_USED).exists():
             from headworks.operations.proxy_setup import ensure_nginx
@@ -62,6 +62,11 @@ def reinstall_programs(cli: CliContext, home: Path) -> None:
             ensure_nginx(home, cli.message)
     except Error as error:
         cli.message(f"warning: nginx is missing, which `proxy:` requires\n{error}", "yellow")
+
+
+def reinstall_programs(cli: CliContext, home: Path) -> None:
+    """Install pinned packages that are missing, as after a restore. A failure must not keep other units down."""
+    reinstall_nginx(cli, home)
     if not (home / Layout.SERVICE_PINS).is_dir():
         return
     from headworks.config.recipes.pins import read_pins

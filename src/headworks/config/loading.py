@@ -200,6 +200,10 @@ class Loading:
         engines: dict[str, str] = {}
         for name in [MAIN, *(app for app in self.sources.apps if app != MAIN)]:
             app = self._app(name, self.sources.apps[name])
+            if name == MAIN and "backup" in app.tree.entries:
+                from headworks.config.recipes.backup_task import with_backup_task
+
+                app = self._app(name, with_backup_task(app.tree, self.context(app, _NOTHING, "")))
             self._declare_secrets(app)
             if name == MAIN:
                 self._expand_recipes(app)

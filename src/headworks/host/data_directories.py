@@ -2,6 +2,7 @@
 
     volumes/APP/UNIT              `${data_dir}` of a unit in platform.yaml; deployed apps use `modules/APP/data`
     volumes/APP/UNIT.dump         a restored dump that has not been loaded yet
+    volumes/APP/UNIT.dump.failed  a dump that was loaded only in part; `….failed.txt` has the reason
     runtime/volumes/APP/UNIT      the `DataRecord`, kept apart so that it survives the loss of the directory
     runtime/volumes/APP/@DIR      the same for a deployed app, whose directories outlive the names of its units
 
@@ -55,6 +56,7 @@ class DataDirectory:
         record = f"{spec.app}/@{spec.data.directory}" if spec.content else spec.full_name
         self.dump_name, self.record_name = _dump_name(spec), f"{Layout.VOLUME_RECORDS}/{record}"
         self.path, self.dump = self.home / self.name, self.home / self.dump_name
+        self.failed_dump = Path(f"{self.dump}.failed")
         self._root, self._record = self.home / root, self.home / self.record_name
         self._restore_lock = _RESTORE_LOCKS.setdefault(self.dump, threading.Lock())
 
@@ -69,6 +71,10 @@ class DataDirectory:
     def has_vanished(self) -> bool:
         """Whether the directory once held data and is now missing or empty."""
         return self._was_filled() and self.is_empty()
+
+    def filled_record(self) -> bytes:
+        """The content of a record that prevents a start on an empty directory."""
+        return msgspec.json.encode(DataRecord(self.name, self.spec.version))
 
     def record_if_filled(self) -> bool:
         """Record that the directory holds data. Returns False if it holds none yet."""
@@ -106,14 +112,19 @@ class DataDirectory:
             self._write(msgspec.structs.replace(record, load_started=True))
         return True
 
-    def commit_load(self, run: str) -> None:
-        """Delete the dump once the loaded data is durable, unless a later run has started over meanwhile."""
+    def commit_load(self, run: str, failure: str = "") -> None:
+        """Delete the dump once the loaded data is durable, unless a later run has started over meanwhile. After the
+        `failure` of a part, the dump is kept under another name.
+        """
         files.sync_file_system(self.path)
         with self._restore_lock:
             record = self._read()
             if record is None or record.restore_run != run:
                 return
-            self.dump.unlink()
+            if failure:
+                files.replace(Path(f"{self.failed_dump}.txt"), failure.encode(), durable=True)
+                self.dump.rename(self.failed_dump)
+            self.dump.unlink(missing_ok=True)
         files.sync(self.dump.parent)
         self.record_if_filled()
 

@@ -38,11 +38,17 @@ def upgrade_file(home: Path, service: str) -> Path:
     return home / Layout.SERVICE_UPGRADES / f"{service}.json"
 
 
-def record_backup(data_dir: DataDirectory, at: float) -> None:
+def is_upgrading(data_dir: DataDirectory) -> bool:
+    """Whether an unfinished upgrade has set aside the data that its dump was taken from."""
+    record = "".join(files.lines_of(upgrade_file(data_dir.home, data_dir.spec.name)))
+    return data_dir.spec.provides is not None and '"method":"dump"' in record
+
+
+def record_backup(data_dir: DataDirectory, at: float, *, durable: bool = True) -> None:
     """Record that a backup holds the directory. A failure causes only a needless warning."""
     with suppress(OSError):
         _backup_file(data_dir).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        files.replace(_backup_file(data_dir), str(at).encode(), durable=True, shared=True)
+        files.replace(_backup_file(data_dir), str(at).encode(), durable=durable, shared=True)
 
 
 def last_backup(data_dir: DataDirectory) -> float | None:
@@ -62,6 +68,8 @@ def data_conditions(home: Path, units: Iterable[UnitSpec], now: float) -> Iterat
         if unit.data is None or not unit.data.backup or unit.here == ():
             continue
         data_dir = DataDirectory(home, unit)
+        if os.path.exists(data_dir.failed_dump):
+            yield _partial_load(data_dir)
         saved_at = last_backup(data_dir)
         try:
             age_s = now - (saved_at or (home / data_dir.record_name).stat().st_mtime)
@@ -70,6 +78,13 @@ def data_conditions(home: Path, units: Iterable[UnitSpec], now: float) -> Iterat
         if age_s > BACKUP_AGE_S_MAX:
             text = f"the data of {short(unit.full_name)} has had no backup for {span(age_s)}; run `hw backup DIRECTORY`"
             yield _condition(f"backup:{unit.full_name}", text, unit)
+
+
+def _partial_load(data_dir: DataDirectory) -> Condition:
+    unit, reason = data_dir.spec, " ".join(files.lines_of(Path(f"{data_dir.failed_dump}.txt")))
+    text = f"the dump of {short(unit.full_name)} was loaded only in part: {reason}"
+    fix = f"load the rest from {data_dir.failed_dump} (see Failed loads in the backup reference), then delete that file"
+    return Condition(f"load:{unit.full_name}", text, fix, "hw service ls", (unit.full_name,), final=True)
 
 
 def _condition(id: str, text: str, unit: UnitSpec) -> Condition:

@@ -143,6 +143,14 @@ class Publish(msgspec.Struct, frozen=True):
     rate_limit: int = 1000  # their requests a second, from one address; 0: no limit
 
 
+class SnapshotSpec(msgspec.Struct, frozen=True):
+    """How a running server takes part in the instant of a backup (`operations/backup/servers.py`)."""
+
+    command: tuple[str, ...] = ()  # coordinates a base copy and a log; empty: the server is paused
+    flush: tuple[str, ...] = ()  # runs just before the pause
+    exclude: tuple[str, ...] = ()  # files that the server recreates
+
+
 class DataSpec(msgspec.Struct, frozen=True):
     """The persistent data of a unit (`host/data_directories.py`)."""
 
@@ -153,6 +161,7 @@ class DataSpec(msgspec.Struct, frozen=True):
     exclude: tuple[str, ...] = ()
     backup: bool = True
     load_at_start: bool = False  # instead of `load`, the service reads $HEADWORKS_DUMP
+    snapshot: SnapshotSpec | None = None
 
 
 class UnitSpec(msgspec.Struct, frozen=True):

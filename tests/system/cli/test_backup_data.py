@@ -95,11 +95,18 @@ def test_a_load_starts_over_after_a_failure_or_an_interruption(tmp_path: Path) -
         (data / "db/rows").write_text("one row\n")
         (data / "upload").write_text("photo")
         fail.touch()
-        failed = here.hw("backup", str(file))
-        assert failed.code == 1 and "status 4: no connection" in failed.err and list(tmp_path.iterdir()) == [fail]
+        previous, spared = file.read_bytes(), tmp_path / "backup.tar.before-incomplete"
+        for _ in range(2):
+            failed = here.hw("backup", str(file), "--overwrite")
+            assert failed.code == 3 and "status 4: no connection" in failed.err and spared.read_bytes() == previous
         assert "open-sesame" not in failed.err
+        with tarfile.open(file) as archive:
+            names = archive.getnames()
+        assert {"modules/shop/data/upload", "runtime/volumes/shop/@db"} <= set(names)
+        assert "modules/shop/data/db/rows" not in names
         fail.unlink()
-        here.hw("backup", str(file)).good()
+        here.hw("backup", str(file), "--overwrite").good()
+        assert not spared.exists()
         here.hw("down").good()
         shutil.rmtree(here.home)
 

@@ -20,8 +20,8 @@ import pytest
 
 from headworks.errors import Corrupt, Error, Refused
 from headworks.operations.backup.archive import CHECKSUMS
+from headworks.operations.backup.archive_file import back_up
 from headworks.operations.backup.restoring import restore
-from headworks.operations.backup.writing import back_up
 from headworks.store.sqlite.tables import connect, prepare
 from support.waiting import wait_for
 
@@ -81,7 +81,7 @@ def test_a_home_returns_without_its_processes(home: Path, tmp_path: Path, name: 
     expected = content(home)
     del expected["runtime/boot/runs/web.run"], expected["runtime/units/main/web/0/pid"]
     restored = content(new)
-    assert restored.pop("runtime/restore-id")
+    assert restored.pop("runtime/restore-id") and restored.pop("runtime/restored/origin") == bytes(home)
     assert restored == {**expected, "runtime/boot/platform_start": b"7"}
     assert new.stat().st_mode & 0o777 == 0o711, "units of other users reach their files through it"
     assert (new / "secrets/password").stat().st_mode & 0o777 == 0o600

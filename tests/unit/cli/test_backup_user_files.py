@@ -16,12 +16,12 @@ import pytest
 
 from headworks.home import Layout
 from headworks.operations.backup.archive import Archive
+from headworks.operations.backup.archive_file import back_up
 from headworks.operations.backup.exclusions import Exclusions
 from headworks.operations.backup.instant import SavedFile
 from headworks.operations.backup.report import Report
 from headworks.operations.backup.restoring import restore
 from headworks.operations.backup.user_files import UserFiles
-from headworks.operations.backup.writing import back_up
 from headworks.store.move_state import StoreEndpoint
 from headworks.system.nodes.store_location import StoreLocation, save_store_location
 

@@ -58,12 +58,12 @@ def test_without_a_rule_nothing_goes(tmp_path: Path) -> None:
     ) == [0, 1, 2]
 
 
-def test_the_last_complete_backup_outlives_incomplete_ones(tmp_path: Path) -> None:
+def test_incomplete_backups_displace_no_complete_one(tmp_path: Path) -> None:
     backups = folder_with(tmp_path, 6)
     for backup in backups[:4]:
         mark_incomplete(backup)
     list(remove_old(tmp_path / new_name("plant", NOW), "plant", 2, DAY, Moment.at(NOW)))
-    assert left(tmp_path, backups) == [0, 1, 4]
+    assert left(tmp_path, backups) == [0, 1, 4, 5]
     assert len(list(tmp_path.glob("*.incomplete"))) == 2
 
 

@@ -1,12 +1,11 @@
-"""`hw backup` and `hw restore`: a whole platform in one file, and back.
+"""`hw backup`: archives, off-site backups, recovery kits and drills.
 
-Read next: `operations/backup/`.
+Read next: `operations/backup/`, `operations/offsite/`, `restore.py`.
 """
 
 from __future__ import annotations
 
-import os
-import shlex
+import sys
 import time
 from pathlib import Path
 from typing import Any
@@ -15,23 +14,25 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
-from headworks.cli.service_programs import reinstall_programs
-from headworks.cli.text import Display, clock, many
+from headworks.cli.text import Display, clock, columns, many
 from headworks.cli.times import seconds_of
 from headworks.client import Answer
-from headworks.client.find_home import command, home_named, home_of, not_running, platforms_folder, shown_name
+from headworks.client.find_home import not_running, shown_name
 from headworks.errors import Refused
 from headworks.exit_codes import Exit
 from headworks.home import Layout
 from headworks.model.escaping import escape
 from headworks.names import short
+from headworks.operations.backup.progress import Progress
 from headworks.sizes import size
 
 LISTED_MAX = 20
+ARCHIVE_OPTIONS = ("overwrite", "keep", "keep_for", "exclude")
+OFFSITE_ACTIONS = ("kit", "list", "drill", "force")
 
 
 @click.command()
-@click.argument("file", type=click.Path())
+@click.argument("file", type=click.Path(allow_dash=True), required=False)
 @click.option("--overwrite", is_flag=True, help="Replace the file if it exists.")
 @click.option(
     "--keep", type=click.IntRange(1), metavar="N", help="If FILE is a directory, keep only the N newest backups in it."
@@ -42,47 +43,119 @@ LISTED_MAX = 20
 @click.option(
     "--exclude", multiple=True, metavar="PATTERN", help="Skip user data; a glob relative to the home. Repeatable."
 )
+@click.option("--kit", is_flag=True, help="Print the recovery kit: the repository's address, credentials and key.")
+@click.option("--list", is_flag=True, help="List the off-site backups.")
+@click.option("--drill", is_flag=True, help="Restore the latest off-site backup in a sandbox, and start its servers.")
+@click.option("--if-due", is_flag=True, help="With --drill: do nothing unless `drill_every` has passed.")
+@click.option("--force", is_flag=True, help="Take over the repository from another copy, or create it again.")
 @answer_options
 @click.pass_obj
-def backup(cli: CliContext, /, file: str, keep: int | None, keep_for: str | None, **options: Any) -> None:
-    """Back up a running or stopped platform to a file.
+def backup(cli: CliContext, /, file: str | None, **options: Any) -> None:
+    """Back up a running or stopped platform.
 
-    FILE is a tar archive, compressed if its name ends in .gz or .tgz. If FILE is a directory, the archive is created
-    there and named after the platform and the current time. It contains the store, topics, consumer offsets, values,
-    shared data, apps, unit data or dumps, configuration files, history and logs. It also contains all secrets in plain
-    text and is readable only by you; store it securely.
+    Without FILE, sends a backup to the repository that `backup:` names in platform.yaml.
+
+    FILE is a tar archive, compressed if its name ends in .gz or .tgz; `-` is stdout. If FILE is a directory, the
+    archive is created there and named after the platform and the current time. It contains the store, topics, consumer
+    offsets, values, shared data, apps, unit data, configuration files, history and logs. It also contains all secrets
+    in plain text and is readable only by you; store it securely.
 
     Omitted data and files that changed during the copy are listed on stderr. An incomplete backup is written, but the
     command exits with status 3.
 
-    Expired backups are deleted after the new one is written. The last complete backup and backups marked with `hw keep
-    backup` are always retained. With both --keep and --keep-for, a backup is retained if either applies.
+    Expired archives are deleted after the new one is written. The last complete one and those marked with `hw keep
+    backup` are always retained. With both --keep and --keep-for, an archive is retained if either applies.
     """
-    from headworks.operations.backup.old_backups import new_name, remove_old
-    from headworks.operations.backup.writing import back_up
-    from headworks.timeline import timeline_of
-
-    home, now, keep_s = cli.home, time.time(), _keep_s(keep_for)
-    if not (home / Layout.RUNTIME).is_dir():
-        raise not_running(home)
-    platform, target = shown_name(home), Path(file)
-    if target.is_dir():
-        target /= new_name(platform, now)
-    elif keep is not None or keep_s is not None or file.endswith("/"):
-        if target.exists():
-            raise Refused(
-                f"cannot back up into {file}: it is not a directory",
-                hint="specify a directory when using --keep or --keep-for",
-            )
-        raise Refused(f"cannot back up into {file}: the directory does not exist", hint="create it, or mount its disk")
-    answer = back_up(home.absolute(), target.absolute(), **options)
-    removed = [str(path) for path in remove_old(target.absolute(), platform, keep, keep_s, timeline_of(home).now())]
-    cli.show({**answer, "removed": removed}, backup_lines, lambda shown: [shown["file"]])
-    _print_gaps(cli, answer)
+    actions = [name for name in OFFSITE_ACTIONS if options[name]]
+    for name in ARCHIVE_OPTIONS if file is None else OFFSITE_ACTIONS:
+        if options[name]:
+            raise click.UsageError(f"--{name.replace('_', '-')} {'requires' if file is None else 'takes no'} FILE")
+    if len(actions) > 1:
+        raise click.UsageError(f"--{actions[0]} cannot be combined with --{actions[1]}")
+    keep_s = _keep_s(options["keep_for"])
+    if not (cli.home / Layout.RUNTIME).is_dir():
+        raise not_running(cli.home)
+    if file is None:
+        answer = _offsite(cli, options)
+    elif file == "-":
+        answer = _to_stdout(cli, options)
+    else:
+        answer = _to_file(cli, file, keep_s, options)
+    if answer is None:
+        return
+    print_gaps(cli, answer)
     if not answer["complete"]:
-        advice = "keep data in `${data_dir}`, give databases `data: {dump, load}`, and --exclude expendable files"
+        advice = "keep data in `${data_dir}`, repair failing servers, and exclude expendable files"
         cli.message(f"the backup is incomplete; {advice}", "red")
         raise click.exceptions.Exit(Exit.UNMET)
+
+
+def _to_file(cli: CliContext, file: str, keep_s: float | None, options: dict[str, Any]) -> Answer:
+    from headworks.operations.backup.archive_file import back_up
+    from headworks.operations.backup.old_backups import new_name, remove_old
+    from headworks.timeline import timeline_of
+
+    home, platform, target, keep = cli.home, shown_name(cli.home), Path(file), options["keep"]
+    if "://" in file and not target.parent.is_dir():
+        hint = "add `backup: {to: REPOSITORY}` to platform.yaml, or pipe `hw backup -` into an upload command"
+        raise Refused("cannot write an archive to a URL", hint=hint)
+    if target.is_dir():
+        target /= new_name(platform, time.time())
+    elif keep is not None or keep_s is not None or file.endswith("/"):
+        if target.exists():
+            hint = "specify a directory when using --keep or --keep-for"
+            raise Refused(f"cannot back up into {file}: it is not a directory", hint=hint)
+        raise Refused(f"cannot back up into {file}: the directory does not exist", hint="create it, or mount its disk")
+    settings = {name: options[name] for name in ("overwrite", "exclude")}
+    answer = back_up(home.absolute(), target.absolute(), progress=Progress(cli.message), **settings)
+    removed = [str(path) for path in remove_old(target.absolute(), platform, keep, keep_s, timeline_of(home).now())]
+    cli.show({**answer, "removed": removed}, backup_lines, lambda shown: [shown["file"]])
+    if "spared" in answer:
+        cli.message(f"the archive from before the first incomplete one is kept as {answer['spared']}", "yellow")
+    return answer
+
+
+def _to_stdout(cli: CliContext, options: dict[str, Any]) -> Answer:
+    from headworks.operations.backup.archive_file import back_up_to_stream
+
+    if sys.stdout.isatty():
+        raise Refused("cannot write an archive to a terminal", hint="redirect stdout, or specify a file")
+    if not cli.is_person or options["keep"] or options["keep_for"]:
+        raise click.UsageError("`-` cannot be combined with --json, --output, --keep or --keep-for")
+    answer = back_up_to_stream(cli.home.absolute(), sys.stdout.buffer, options["exclude"], Progress(cli.message))
+    cli.message(f"saved {_subject(answer)}: {content(answer)}")
+    return answer
+
+
+def _offsite(cli: CliContext, options: dict[str, Any]) -> Answer | None:
+    """Returns the report if a backup was made."""
+    import msgspec
+
+    from headworks.host.offsite_status import KitStatus, write_status
+    from headworks.operations.offsite.kit import offsite_of
+
+    home, progress = cli.home.absolute(), Progress(cli.message)
+    offsite = offsite_of(home)
+    if options["kit"]:
+        print(offsite.kit.text(), flush=True)
+        write_status(home, KitStatus(offsite.kit.digest))
+        cli.message("the kit unlocks all backups; store it securely, and not on this machine")
+    elif options["list"]:
+        from headworks.operations.offsite.fetching import catalog_of
+
+        show_backups(cli, msgspec.to_builtins(catalog_of(offsite.restic).cuts))
+    elif options["drill"]:
+        from headworks.operations.offsite.drill import drill, is_due
+
+        if not options["if_due"] or is_due(home, offsite):
+            cli.show(drill(home, offsite, progress), _drill_lines)
+    else:
+        from headworks.operations.offsite.shipping import ship
+
+        answer = ship(home, offsite, progress, force=options["force"])
+        cli.show(answer, _shipped_lines, lambda shown: [shown["snapshot"]])
+        return answer
+    return None
 
 
 def _keep_s(text: str | None) -> float | None:
@@ -93,38 +166,28 @@ def _keep_s(text: str | None) -> float | None:
     return keep_s
 
 
-@click.command()
-@click.argument("file", type=click.Path(path_type=Path, exists=True, dir_okay=False))
-@answer_options
-@click.pass_obj
-def restore(cli: CliContext, file: Path) -> None:
-    """Restore a platform from a backup.
+def show_backups(cli: CliContext, cuts: list[Answer]) -> None:
+    """Print the backups of a repository, oldest first."""
 
-    Restores into the original home directory, or the one given by --home, which must be empty. The whole archive is
-    verified before anything is written. Run `hw up` afterwards to start the platform.
-    """
-    from headworks.operations.backup.restoring import description_of, restore
+    def lines(answer: Answer, display: Display) -> list[str]:
+        rows = [
+            [cut["id"], exact_time(cut["at"]), size(cut["size_bytes"]), "complete" if cut["complete"] else "INCOMPLETE"]
+            for cut in answer["backups"]
+        ]
+        return columns(["ID", "TIME", "SIZE", "STATE"], rows, display)
 
-    home = _home_for(cli, description_of(file))
-    answer = restore(file, home)
-    cli.show(answer, restored_lines, lambda shown: [shown["restored"]])
-    _print_gaps(cli, answer)
-    _print_missing_config(cli, home, answer)
-    if home.stat().st_uid == os.geteuid():  # otherwise `hw up` installs them as the owner
-        reinstall_programs(cli, home)
-    if answer["dumps"]:
-        cli.message(f"dumps are loaded when their services start: {', '.join(map(short, answer['dumps']))}")
-    cli.message(f"run `{command(home)} up -d` to start the platform")
-    if answer["complete"] is False:
-        cli.message("the backup was incomplete; check the data listed above before you start the platform", "red")
-        raise click.exceptions.Exit(Exit.UNMET)
+    backups = [{name: cut[name] for name in ("id", "at", "size_bytes", "complete")} for cut in reversed(cuts)]
+    cli.show({"schema": "hw.backups/1", "backups": backups}, lines, lambda shown: [cut["id"] for cut in backups])
 
 
-def _print_gaps(cli: CliContext, answer: Answer) -> None:
+def print_gaps(cli: CliContext, answer: Answer) -> None:
+    """List the data that a backup lacks, or holds as of another time."""
     for expected, label, colour in ((True, "skipped", ""), (False, "not saved", "red")):
         omissions = [omission for omission in answer["omitted"] if omission["expected"] is expected]
         _print_list(cli, [f"{label}: {omission['name']} ({omission['reason']})" for omission in omissions], colour)
     _print_list(cli, [f"changed during the copy: {name}" for name in answer["changed"]], "red")
+    later = [(name, max(0.0, at - answer["at"])) for name, at in answer["saved_at"].items()]
+    _print_list(cli, [f"saved {delay_s:.1f} s after the rest: {name}" for name, delay_s in later], "yellow")
 
 
 def _print_list(cli: CliContext, lines: list[str], colour: str) -> None:
@@ -134,47 +197,37 @@ def _print_list(cli: CliContext, lines: list[str], colour: str) -> None:
         cli.message(f"and {len(lines) - LISTED_MAX} more; --json lists all of them", colour)
 
 
-def _print_missing_config(cli: CliContext, home: Path, answer: Answer) -> None:
-    from headworks.config.reading.applied_from import applied_from
-
-    root = applied_from(home).folder
-    missing = [path for path in answer["config_files"] if not os.path.exists(path)]
-    directories = {root if Path(path).is_relative_to(root) else os.path.dirname(path) for path in missing}
-    if directories:
-        cli.message("configuration files are missing on this machine; units need them, so copy them back:", "yellow")
-    for directory in sorted(directories):
-        source, target = shlex.quote(f"{answer['config_copy']}{directory}"), shlex.quote(directory)
-        cli.message(f"  `mkdir -p {target} && cp -rn {source}/. {target}`", "yellow")
-
-
-def _home_for(cli: CliContext, description: Answer) -> Path:
-    """The home that the user names; else the one of the same name among the homes of this user."""
-    if word := cli.home_given or os.environ.get("HEADWORKS_HOME"):
-        return home_named(word)
-    from headworks.model.limits import NAME
-
-    old = Path(description["home"])
-    name = old.name if old.parent.name == platforms_folder().name else description["platform"]
-    if not NAME.fullmatch(name):
-        raise Refused("cannot choose a home directory: the backup has no valid platform name", hint="use --home NAME")
-    return home_of(name)
+def exact_time(at: float) -> str:
+    """Local time in a form that `--at` accepts."""
+    return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at))
 
 
 def backup_lines(answer: Answer, display: Display) -> list[str]:
     """`hw.backup/1`: what was saved."""
-    subject = answer["platform"] if answer["complete"] else f"an INCOMPLETE backup of {answer['platform']}"
-    saved = f"saved {subject} in {answer['file']} ({size(answer['size_bytes'])}): {_content(answer)}"
+    saved = f"saved {_subject(answer)} in {answer['file']} ({size(answer['size_bytes'])}): {content(answer)}"
     return [saved, *(f"removed {path}" for path in answer["removed"])]
 
 
-def restored_lines(answer: Answer, display: Display) -> list[str]:
-    """`hw.backup/1`: what was restored."""
-    at = clock(answer["at"], now=display.now)
-    return [f"restored {answer['platform']} as of {at} to {answer['restored']}: {_content(answer)}"]
+def _shipped_lines(answer: Answer, display: Display) -> list[str]:
+    sizes = f"{size(answer['size_bytes'])}, {size(answer['added_bytes'])} new"
+    return [f"saved {_subject(answer)} off-site as {answer['snapshot']} ({sizes}): {content(answer)}"]
 
 
-def _content(answer: Answer) -> str:
-    counts = [many(len(answer[what]), what[:-1]) for what in ("topics", "apps", "secrets")]
-    counts += [many(len(answer["dumps"]), "dump")] if answer["dumps"] else []
+def _drill_lines(answer: Answer, display: Display) -> list[str]:
+    backup = f"{answer['snapshot']} of {clock(answer['at'], now=display.now)} ({size(answer['size_bytes'])})"
+    lines = [f"restored {backup} in a drill; the store and {many(len(answer['topics']), 'topic')} are intact"]
+    for label, units in (("started", answer["started"]), ("restored but not started", answer["not_started"])):
+        lines += [f"{label}: {', '.join(map(short, units))}"] if units else []
+    return lines
+
+
+def _subject(answer: Answer) -> str:
+    return str(answer["platform"]) if answer["complete"] else f"an INCOMPLETE backup of {answer['platform']}"
+
+
+def content(answer: Answer) -> str:
+    """A summary of a backup's content."""
+    counts = [many(len(answer[name]), name[:-1]) for name in ("topics", "apps", "secrets")]
+    counts += [many(len(answer[name]), name[:-1]) for name in ("snapshots", "dumps") if answer[name]]
     is_external = any(omission["name"] == "shared store" for omission in answer["omitted"])
     return f"{'local store' if is_external else 'store'}, history, output, {', '.join(counts)}"

@@ -181,6 +181,7 @@ def platform_view(answer: Answer, display: Display, more: Answer) -> list[str]:
         more_words = f"; its units share {', '.join(map(short, shared))}" if shared else ""
         lines.append(display.paint(f"  listening on {answer['socket']}{more_words}", "dim"))
     lines += _fault_tolerance(answer.get("fault_tolerance"), display)
+    lines += _offsite(answer.get("offsite") or [], display)
     lines += _pools(answer.get("pools") or [], len(instances or ()) > 1)
     lines += _unmet(answer, display) + _stage_problems(answer.get("stage_problems") or [], display)
     lines += _stage_problems(answer.get("stage_warnings") or [], display)
@@ -211,6 +212,20 @@ def _fault_tolerance(tolerance: Answer | None, display: Display) -> list[str]:
         f"  fault tolerance: {summary}",
         *(part for text in details for part in wrapped(text, display.width, hang=6)),
     ]
+
+
+def _offsite(summaries: list[Answer], display: Display) -> list[str]:
+    """`last off-site backup 40s ago, last drill 2d ago`; the oldest first."""
+
+    def ago(at: float | None) -> str:
+        return "never" if at is None else f"{age(at, display)} ago"
+
+    lines = []
+    for summary in sorted(summaries, key=lambda summary: summary["backup_at"] or 0)[:POOLS_MAX]:
+        node = f" of {summary['node']}" if summary["node"] else ""
+        drill = f", last drill {ago(summary['drill_at'])}" if summary["has_drills"] else ""
+        lines.append(f"  last off-site backup{node} {ago(summary['backup_at'])}{drill}")
+    return lines
 
 
 def _degraded(answer: Answer) -> int:

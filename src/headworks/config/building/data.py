@@ -9,10 +9,10 @@ import msgspec
 
 from headworks.config.building.declared import Declared
 from headworks.config.reading.yaml_nodes import MappingNode, ScalarNode
-from headworks.config.schema.data import EXCLUDES_MAX
+from headworks.config.schema.data import EXCLUDES_MAX, DataSnapshot
 from headworks.model.limits import NAME
 from headworks.model.placement import may_move
-from headworks.model.specs import DataSpec, UnitSpec
+from headworks.model.specs import DataSpec, SnapshotSpec, UnitSpec
 
 
 def declares_data(unit: MappingNode) -> bool:
@@ -40,7 +40,20 @@ def build_data(declared: Declared) -> DataSpec | None:
         declared.refuse(("data", "timeout"), "the timeout must be positive", "for example `1h`")
     dump = declared.words(data.dump, "data", "dump") if data.dump else ()
     load = declared.words(data.load, "data", "load") if data.load else ()
-    return data.to_spec(DataSpec, dump=dump, load=load, exclude=exclude)
+    return data.to_spec(DataSpec, dump=dump, load=load, exclude=exclude, snapshot=_snapshot(declared, data.snapshot))
+
+
+def _snapshot(declared: Declared, snapshot: DataSnapshot | None) -> SnapshotSpec | None:
+    if snapshot is None:
+        return None
+    if snapshot.command and snapshot.flush:
+        message, hint = "`flush` and `command` are mutually exclusive", "a server with `command` is not paused"
+        declared.refuse(("data", "snapshot", "flush"), message, hint, key=True)
+    return SnapshotSpec(
+        declared.words(snapshot.command, "data", "snapshot", "command") if snapshot.command else (),
+        declared.words(snapshot.flush, "data", "snapshot", "flush") if snapshot.flush else (),
+        tuple(pattern.rstrip("/") for pattern in snapshot.exclude),
+    )
 
 
 def check_data(units: Iterable[tuple[Declared, UnitSpec]], shared_dir: str) -> None:
@@ -58,7 +71,9 @@ def check_data(units: Iterable[tuple[Declared, UnitSpec]], shared_dir: str) -> N
             declared.refuse(("node",), "a unit with `data:` cannot move between nodes", hint)
         if not shared_dir and "data_dir" in declared.context.vars:
             declared.refuse(("data",), "`data:` and `vars:` both define `data_dir`", "rename your variable", key=True)
-        if problem := _hook_problem(spec, spec.data, is_shared=bool(shared_dir)):
+        is_shared = bool(shared_dir)
+        problem = _hook_problem(spec, spec.data, is_shared=is_shared)
+        if problem := problem or _snapshot_problem(spec, spec.data, is_shared=is_shared):
             declared.refuse(("data",), *problem, key=True)
     for (first, first_data), (second, second_data) in combinations(owners if shared_dir else (), 2):
         if _replaces(first_data, second_data) or _replaces(second_data, first_data):
@@ -72,7 +87,21 @@ def _mentions(spec: UnitSpec, path: str) -> bool:
 
 def _replaces(data: DataSpec, other: DataSpec) -> bool:
     """Whether `data` keeps the files of `other` out of backups."""
-    return data.directory in ("", other.directory) and (bool(data.dump) or (not data.backup and other.backup))
+    has_hooks = bool(data.dump or data.snapshot)
+    return data.directory in ("", other.directory) and (has_hooks or (not data.backup and other.backup))
+
+
+def _snapshot_problem(spec: UnitSpec, data: DataSpec, *, is_shared: bool) -> tuple[str, str] | None:
+    if data.snapshot is None:
+        return None
+    if spec.kind != "service" or (spec.instances or 1) > 1 or (spec.upgrade is not None and spec.upgrade.surge):
+        return "`snapshot` requires a service with one instance", "set it on the server that owns the data"
+    if spec.container is not None:
+        return "`snapshot` is not supported with `image`", "use `dump` and `load`"
+    if is_shared and not data.directory:
+        hint = f"keep this unit's files in `${{data_dir}}/{spec.name}` and add `directory: {spec.name}`"
+        return "the snapshot would cover all of `${data_dir}`, which the app's units share", hint
+    return None
 
 
 def _hook_problem(spec: UnitSpec, data: DataSpec, *, is_shared: bool) -> tuple[str, str] | None:

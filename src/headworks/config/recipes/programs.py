@@ -10,11 +10,14 @@ import re
 import subprocess
 from collections.abc import Sequence
 from glob import glob
+from pathlib import Path
 
+import yaml
 from pydantic import Field
 
 from headworks.config.building.host_checks import Checks
 from headworks.config.recipes.pins import PinnedPrograms
+from headworks.config.recipes.recipe import RECIPE_FILE
 from headworks.config.recipes.versions import major, reported_version
 from headworks.config.run_environment import find_program
 from headworks.config.schema.field_types import Constant
@@ -49,6 +52,12 @@ class Programs(Section):
         """The command that prints the server's version, if a system update can replace the server."""
         is_replaceable = self.commands and self.version_option and pinned.version and not pinned.packages
         return (self.commands[0], self.version_option) if is_replaceable and not self.jars else ()
+
+
+def programs_of(recipe: Path) -> Programs:
+    """The `programs:` of a recipe that has been validated before, without its `when:` sections."""
+    declared = yaml.load((recipe / RECIPE_FILE).read_bytes(), yaml.BaseLoader).get("programs") or {}
+    return Programs.defaults().model_copy(update=declared)
 
 
 def check_packages(packages: Sequence[str]) -> None:

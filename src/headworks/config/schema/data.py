@@ -2,15 +2,39 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
-from pydantic import Field
+from pydantic import BeforeValidator, Field
 
 from headworks.config.reading.yaml_nodes import TypedText
 from headworks.config.schema.field_types import Boolean, Command, Constant, Duration
 from headworks.config.schema.section import Section, one_or_many
 
 EXCLUDES_MAX = 100
+
+
+class DataSnapshot(Section):
+    """How a running server takes part in the instant of a backup. `pause` is shorthand for `{}`. See
+    [snapshots](backups.md#snapshots).
+    """
+
+    flush: Command | None = Field(
+        default=None, description="A command that makes the server save its state just before it is paused."
+    )
+    command: Command | None = Field(
+        default=None,
+        description="For a server with a write-ahead log, which is not paused: a command that implements the snapshot "
+        "protocol.",
+    )
+    exclude: Annotated[list[Constant], one_or_many] = Field(
+        default=[], description="Glob patterns of the files that a snapshot omits because the server recreates them."
+    )
+
+
+def _as_snapshot(value: Any) -> Any:
+    if isinstance(value, TypedText) and str(value) != "pause":
+        raise ValueError("expected `pause` or a map, such as `{flush: [./save]}`")
+    return {} if isinstance(value, TypedText) else value
 
 
 class Data(Section):
@@ -21,10 +45,17 @@ class Data(Section):
         description="The subdirectory of `${data_dir}` that holds this unit's data. Default: all of `${data_dir}`. "
         "Required with `dump` in a deployed app, whose units share `${data_dir}`.",
     )
+    snapshot: Annotated[
+        DataSnapshot | None, BeforeValidator(_as_snapshot, json_schema_input_type=Literal["pause"] | DataSnapshot)
+    ] = Field(
+        default=None,
+        description="Back up the directory at the same instant as the topics and other servers. `pause` suits a server "
+        "that only appends to its files or replaces them by rename.",
+    )
     dump: Command | None = Field(
         default=None,
-        description="A command that writes a dump of the running service to stdout. `hw backup` saves the dump instead "
-        "of the directory. It runs with the unit's user, working directory and environment.",
+        description="A command that writes a dump of the running service to stdout. Without `snapshot`, `hw backup` "
+        "saves the dump instead of the directory. It runs with the unit's user, working directory and environment.",
     )
     load: Command | None = Field(
         default=None,
@@ -36,7 +67,9 @@ class Data(Section):
         description="Replaces `load` for a server that can only load a dump at startup. After `hw restore`, "
         "`$HEADWORKS_DUMP` is the path of the dump, which is deleted once the `ready` check passes.",
     )
-    timeout: Duration = Field(default=3600.0, description="Time limit for `dump`, and for `load`.")
+    timeout: Duration = Field(
+        default=3600.0, description="Time limit for each of `dump`, `load` and the `snapshot` commands."
+    )
     exclude: Annotated[list[Constant], one_or_many] = Field(
         default=[],
         description=f"Up to {EXCLUDES_MAX} glob patterns that backups skip, relative to the directory: "

@@ -26,11 +26,12 @@ from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.value_parsers import size_text
 from headworks.config.reading.yaml_nodes import ScalarNode, SequenceNode
 from headworks.config.schema.alerts import Alerts
+from headworks.config.schema.backup import Backup
 from headworks.config.schema.bindings import Bind
 from headworks.config.schema.broker import Broker, BrokerUser, ListenerTls
 from headworks.config.schema.console import Console, Proxy
 from headworks.config.schema.containers import ContainerMount
-from headworks.config.schema.data import Data
+from headworks.config.schema.data import Data, DataSnapshot
 from headworks.config.schema.data_triggers import DataTrigger, FileTrigger
 from headworks.config.schema.field_lookup import choices, fields_of, section_of, type_below, union_members
 from headworks.config.schema.field_types import Duration, Lifetime, Percentage, Size
@@ -328,6 +329,7 @@ def page() -> str:
         ("`broker:`", Broker, None), ("`tls:` of the broker", ListenerTls, None),
         ("`users:` of the broker", BrokerUser, None),
         ("`health:` of the machine", MachineHealth, None), ("`alerts:`", Alerts, None),
+        ("`backup:`", Backup, None),
         ("`console:`", Console, None), ("`proxy:` of the console", Proxy, None),
         ("`topics:`", Topic, None), ("`retention:` of a topic", Retention, None),
         ("`schema:` of a topic", RecordSchema, None), ("`volumes:`", Volume, None),
@@ -342,7 +344,8 @@ def page() -> str:
         ("`ready:`", Ready, None), ("`health:` of a unit", Health, None),
         ("`restart:`", Restart, None), ("`stop:`", Stop, None), ("`finish_by:`", FinishBy, None),
         ("`watch:`", Watch, None), ("`logs:`", Logs, None), ("`needs:`", Needs, None), ("`access:`", Access, None),
-        ("`publish:`", Publish, None), ("`data:` of a unit", Data, None), ("`bind:`", Bind, None),
+        ("`publish:`", Publish, None), ("`data:` of a unit", Data, None),
+        ("`snapshot:` of data", DataSnapshot, None), ("`bind:`", Bind, None),
         ("`limits:`", UnitLimits, None), ("`mounts:`", ContainerMount, None),
         ("`proxy:`", HttpProxy, None), ("`upgrade:`", Upgrade, None), ("`smoke:` of an upgrade", SmokeTest, None),
     )  # fmt: skip

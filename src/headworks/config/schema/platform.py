@@ -20,6 +20,7 @@ from pydantic import BeforeValidator, Field
 
 from headworks.config.reading.yaml_nodes import TypedText, typed_text
 from headworks.config.schema.alerts import Alerts
+from headworks.config.schema.backup import Backup
 from headworks.config.schema.broker import Broker
 from headworks.config.schema.console import AnyConsole
 from headworks.config.schema.field_types import (
@@ -192,6 +193,7 @@ class Platform(ConfigFile):
         "most two concurrent runs in total on this node.",
     )
     alerts: Alerts = Field(default=Alerts.defaults(), description="Alert delays and reminders.")
+    backup: Backup | None = Field(default=None, description="Off-site backups. Default: none.")
     apps_directory: Constant | None = Field(
         default=None,
         description="Directory for the releases and data of deployed apps, such as `/srv/apps`. Default: `modules` in "

@@ -67,6 +67,8 @@ def _save(path: str, source: str, archive: Archive, report: Report) -> None:
 def _files_of(unit: UnitSpec, home: Path, root: str) -> Iterator[str]:
     yield from (file.path for files in env_files_of(unit, str(home)) for file in files)
     arguments = [*unit.command, *unit.stop.command, *((*unit.data.dump, *unit.data.load) if unit.data else ())]
+    if unit.data is not None and unit.data.snapshot is not None:
+        arguments += (*unit.data.snapshot.command, *unit.data.snapshot.flush)
     for probe in (unit.ready.probe, unit.health):
         arguments += probe.target if probe is not None and probe.kind == "exec" else ()
     for text in (*arguments, *unit.env.values()):

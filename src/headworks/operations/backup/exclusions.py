@@ -33,12 +33,14 @@ class Exclusions:
         self.paths = {Layout.PLATFORM_VERSIONS}
         self._patterns = [pattern.rstrip("/") for pattern in patterns]
         self._data_dirs: dict[str, list[DataDirectory]] = {}  # by directory; the units of an app may share one
-        self._report = report
+        self.report = report
         self._matched: set[str] = set()
 
     def add_data_dir(self, data_dir: DataDirectory) -> None:
         """Apply a unit's `exclude:` to its directory, but not to the files that another unit declares."""
-        self._data_dirs.setdefault(data_dir.name, []).append(data_dir)
+        owners = self._data_dirs.setdefault(data_dir.name, [])
+        if all(owner.spec.full_name != data_dir.spec.full_name for owner in owners):
+            owners.append(data_dir)
 
     def skips(self, name: str) -> bool:
         """Whether to skip this file or directory."""
@@ -50,7 +52,7 @@ class Exclusions:
             pattern, origin = matches[0] if all(matches) else "", short(owners[0].spec.full_name)
         if pattern and pattern not in self._matched:
             self._matched.add(pattern)
-            self._report.omit(pattern, f"excluded by {origin}", expected=True)
+            self.report.omit(pattern, f"excluded by {origin}", expected=True)
         return bool(pattern)
 
     def skips_tree(self, directory: str) -> bool:
@@ -122,12 +124,13 @@ def report_unmanaged(home: Path, state: State, exclusions: Exclusions, report: R
                 report.omit(path.name, "in the home, but not in a `${data_dir}`", expected=expected)
 
 
-def report_external(home: Path, state: State, report: Report) -> None:
+def report_external(home: Path, state: State, exclusions: Exclusions, report: Report) -> None:
     """Report data that other servers hold. Their addresses may contain passwords, so only the scheme is shown."""
     engines = state.spec.engines if state.spec is not None else {}
     addresses = {"topics": engines.get("streams", ""), "values": engines.get("values", "")}
     if (home / Layout.NODE_IDENTITY).exists():
-        addresses["topics"] = topic_location.read(home).engine(addresses["topics"] or "embedded")
+        if has_hosted_topics(home, state) and not exclusions.skips("topics"):
+            report.omit("topics", "held by the cluster's hosted Kafka; accept this with `--exclude topics`")
         reason = "each node holds its own data; run `hw backup` on every node"
         report.omit("other nodes", reason, expected=True)
         try:
@@ -144,3 +147,9 @@ def report_external(home: Path, state: State, report: Report) -> None:
         if address and not address.startswith("embedded"):
             reason = f"held by an external {address.partition(':')[0]} server; back it up with that server's tools"
             report.omit(name, reason, expected=True)
+
+
+def has_hosted_topics(home: Path, state: State) -> bool:
+    """Whether `hw topic migrate` has moved this node's topics, so that their files in the home are obsolete."""
+    engine = (state.spec.engines if state.spec is not None else {}).get("streams") or "embedded"
+    return (home / Layout.NODE_IDENTITY).exists() and topic_location.read(home).engine(engine) != engine

@@ -1,17 +1,17 @@
-"""Everything that a platform has on the disk at one instant, while it continues to write.
+"""Captures the files of a running platform at one instant.
 
-The store, the journals and the topics refer to each other: positions of consumers to records, transactions to several
-partitions, events to requests. So the system process and the broker are stopped (SIGSTOP) for some milliseconds. In
-this time the files are only opened: afterwards each is read up to the size that it had. That works since files of
-journals and topics only grow or are replaced, and since SQLite keeps what an open transaction sees. The result is what
-a power failure would have left at this instant, and starts know how to continue from that.
+The store, journals, topics and servers refer to each other: consumer positions to records, rows to objects, events to
+requests. So their processes are paused with SIGSTOP while the files are opened, and each file is later read up to the
+size that it had. This works because the files are only appended to or replaced, and because SQLite preserves the view
+of an open transaction. The result is what a crash at that instant would have left.
 
-A guard continues both processes if this one is killed meanwhile.
+A guard process resumes the paused processes if this one is killed.
 """
 
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import math
 import os
 import resource
@@ -22,6 +22,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Protocol
 
 from headworks.client.boot import pid_of
 from headworks.errors import Unavailable
@@ -48,6 +49,7 @@ class SavedFile:
     size: int
     data: bytes | None = None
     descriptor: int = -1
+    is_overwritten: bool = False  # the rest of the file, beyond `size`, is modified in place
 
     def close(self) -> None:
         """Close the descriptor, if there is one."""
@@ -65,6 +67,14 @@ class Instant:
     folders: list[tuple[str, os.stat_result]] = field(default_factory=list)
     files: list[SavedFile] = field(default_factory=list)
     store: SqliteSnapshot | None = None
+    unreadable: dict[str, str] = field(default_factory=dict)  # by name: the error
+
+    def add(self, name: str, path: str) -> None:
+        """Open a file."""
+        try:
+            self.files.append(open_file(name, path))
+        except PermissionError as error:
+            self.unreadable[name] = error.strerror or str(error)
 
     def close(self) -> None:
         """Let go of all files."""
@@ -75,28 +85,52 @@ class Instant:
             self.store = None
 
 
+class Participants(Protocol):
+    """Other writers that take part in the instant; see `servers.py`."""
+
+    def pids(self) -> list[int]:
+        """The processes to pause."""
+
+    def capture(self, instant: Instant, deadline: float) -> None:
+        """Add their files during the pause. `deadline` is on the monotonic clock."""
+
+
 @contextmanager
-def instant_of(home: Path) -> Iterator[Instant]:
+def instant_of(home: Path, others: Participants | None = None) -> Iterator[Instant]:
     """The home at one instant, until the block is left."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     recover(home)  # a backup has no redo log
-    found = Instant()
+    instant = Instant()
     try:
-        with _store_locked(home):
+        with _one_pause_at_a_time(home), _store_locked(home):
             if (home / Layout.STORE_FILE).exists():
-                found.store = SqliteSnapshot(home / Layout.STORE_FILE)
-            pids = _writers(home)
-            with stopped(home, list(pids.values())):
-                if _writers(home) != pids:
+                instant.store = SqliteSnapshot(home / Layout.STORE_FILE)
+            writers = _writers(home)
+            pids, began = [*writers.values(), *(others.pids() if others else ())], time.monotonic()
+            with stopped(home, pids):
+                if _writers(home) != writers:
                     raise _restarts(home)
-                found.at, began = time.time(), time.monotonic()
-                _scan_home(home, found, began + PAUSE_S_MAX if pids else math.inf)
-                found.paused_s = time.monotonic() - began if pids else 0.0
-        yield found
+                instant.at, deadline = time.time(), time.monotonic() + PAUSE_S_MAX if pids else math.inf
+                if others is not None:
+                    others.capture(instant, deadline)
+                _scan_home(home, instant, deadline)
+                instant.paused_s = time.monotonic() - began if pids else 0.0
+        yield instant
     finally:
-        found.close()
+        instant.close()
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+
+
+@contextmanager
+def _one_pause_at_a_time(home: Path) -> Iterator[None]:
+    """Otherwise one backup could resume the processes while another is still opening their files."""
+    lock = os.open(home, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(lock)
 
 
 def _writers(home: Path) -> dict[str, int]:
@@ -117,19 +151,24 @@ def _store_locked(home: Path) -> Iterator[None]:
         os.close(lock)
 
 
-def _scan_home(home: Path, found: Instant, until: float) -> None:
-    if found.store is not None:
-        found.store.take()
+def _scan_home(home: Path, instant: Instant, deadline: float) -> None:
+    if instant.store is not None:
+        instant.store.take()
     for name, entry in entries(home, loose=False):
-        if time.monotonic() > until:
-            raise Unavailable(
-                f"cannot back up {home}: its files could not be opened within {PAUSE_S_MAX:g} s",
-                hint="the platform is not affected; try again when the disk is less busy, or after `hw down`",
-            )
+        check_deadline(home, deadline)
         if entry.is_dir():
-            found.folders.append((name, entry.stat()))
+            instant.folders.append((name, entry.stat()))
         elif entry.is_file():
-            found.files.append(open_file(name, entry.path))
+            instant.add(name, entry.path)
+
+
+def check_deadline(home: Path, deadline: float) -> None:
+    """Raise Unavailable if the pause has lasted too long."""
+    if time.monotonic() > deadline:
+        raise Unavailable(
+            f"cannot back up {home}: its files could not be opened within {PAUSE_S_MAX:g} s",
+            hint="the platform is not affected; try again when the disk is less busy, or after `hw down`",
+        )
 
 
 def open_file(name: str, path: str, at_once_max: int = SMALL_BYTES) -> SavedFile:
@@ -154,7 +193,8 @@ def stopped(home: Path, pids: list[int]) -> Iterator[None]:
     if not pids:
         yield
         return
-    script = 'read -r line; kill -CONT "$@" 2>/dev/null'  # `read` also ends when this process does
+    # `read` also returns when this process exits. Stopping a task signals all of its processes.
+    script = 'trap "" HUP INT TERM; read -r line; kill -CONT "$@" 2>/dev/null'
     guard = subprocess.Popen(
         ["/bin/sh", "-c", script, "sh", *map(str, pids)], stdin=subprocess.PIPE, start_new_session=True
     )
@@ -185,6 +225,6 @@ def _is_stopped(pid: int) -> bool:
 
 def _restarts(home: Path) -> Unavailable:
     return Unavailable(
-        f"cannot back up {home}: a platform process is being replaced or is blocked on disk I/O",
+        f"cannot back up {home}: a process of the platform is being replaced or is blocked on disk I/O",
         hint="nothing was written; try again",
     )

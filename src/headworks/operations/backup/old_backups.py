@@ -1,8 +1,9 @@
 """Old backups: `hw backup DIRECTORY --keep 7 --keep-for 30d` names the new file itself, and removes older ones.
 
 Only files with names that this module gives are removed, and none with a mark (`FILE.keep`, from `hw keep backup`). A
-backup stays if one of the two rules keeps it. The new backup always stays, and so does the newest complete one:
-incomplete backups have a marker `FILE.incomplete`. Ages and order follow the home's timeline, because the clock may
+backup stays if one of the two rules keeps it. The new backup always stays. Incomplete backups, which have a marker
+`FILE.incomplete`, never displace complete ones, and the newest complete one stays whatever its age.
+Ages and order follow the home's timeline, because the clock may
 have been wrong when a name was chosen.
 """
 
@@ -66,10 +67,10 @@ def remove_old(new: Path, platform: str, count: int | None, keep_s: float | None
     if count is None and keep_s is None:
         return
     backups = sorted(backups_in(new.parent, platform), key=lambda backup: (backup[1] != new, now.age_s(backup[0])))
-    last_complete = next((path for _, path in backups if not _incomplete_marker(path).exists()), None)
+    complete = [path for _, path in backups if not _incomplete_marker(path).exists()][: count or 1]
     for place, (at, path) in enumerate(backups):
         is_kept = place < max(1, count or 0) or (keep_s is not None and now.age_s(at) <= keep_s)
-        if not is_kept and path != last_complete and not mark_of(path).exists():
+        if not is_kept and path not in complete and not mark_of(path).exists():
             path.unlink(missing_ok=True)
             files.remove(_incomplete_marker(path))
             yield path

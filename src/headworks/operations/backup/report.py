@@ -9,6 +9,7 @@ import msgspec
 from headworks.home import Layout
 
 REPORT = f"{Layout.RESTORED}/report.json"
+FALLBACK_SUFFIX = ".fallback"
 
 
 class Omission(msgspec.Struct, frozen=True):
@@ -19,6 +20,18 @@ class Omission(msgspec.Struct, frozen=True):
     expected: bool = False
 
 
+class PhysicalCopy(msgspec.Struct):
+    """The physical files of a server with a write-ahead log. Only the same server on the same CPU type reads them."""
+
+    unit: str
+    directory: str
+    dump: str  # where a dump is loaded from; the fallback has this name with `FALLBACK_SUFFIX`
+    machine: str
+    libc: str
+    dump_at: float | None = None  # of the fallback, if there is one
+    has_log: bool = False  # otherwise the files are unusable
+
+
 class Report(msgspec.Struct):
     """Filled in while the backup is written. Paths are relative to the home, or absolute."""
 
@@ -26,6 +39,9 @@ class Report(msgspec.Struct):
     changed: list[str] = []  # user files that were modified or deleted during the copy
     dumps: list[str] = []  # units
     config_files: list[str] = []
+    snapshots: list[str] = []  # units whose running servers were saved at the instant of the backup
+    bases: list[PhysicalCopy] = []
+    saved_at: dict[str, float] = {}  # the parts that represent another time than that instant
 
     @property
     def is_complete(self) -> bool:

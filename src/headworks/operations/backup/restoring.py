@@ -18,8 +18,8 @@ import shutil
 import tarfile
 import tempfile
 import zlib
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -30,14 +30,15 @@ from headworks.errors import Corrupt, Refused, Unavailable
 from headworks.home import Layout
 from headworks.host.releases.folders import keep_results
 from headworks.model.escaping import escape
-from headworks.operations.backup.archive import CHECKSUMS, CHUNK_BYTES, DESCRIPTION
+from headworks.operations.backup.archive import CHECKSUMS, CHUNK_BYTES, DESCRIPTION, FINAL_DESCRIPTION, REFERENCES
 from headworks.operations.backup.config_files import CONFIG
-from headworks.operations.backup.report import REPORT, Report
+from headworks.operations.backup.report import FALLBACK_SUFFIX, REPORT, PhysicalCopy, Report
 from headworks.operations.backup.selection import TOPS, USER_TOPS
 from headworks.operations.backup.writing import SCHEMA
 from headworks.sizes import size
 
 DESCRIPTION_BYTES_MAX = 64 << 20
+ORIGIN = f"{Layout.RESTORED}/origin"  # the path of the home that was backed up
 GZIP = b"\x1f\x8b"  # a compressed file begins so
 DAMAGED = (tarfile.TarError, EOFError, zlib.error, gzip.BadGzipFile, ValueError)
 
@@ -48,12 +49,18 @@ def description_of(file: Path) -> dict[str, Any]:
         return _description(file, archive)
 
 
-def restore(file: Path, home: Path) -> dict[str, Any]:
-    """Write the home that a backup holds. Raises Refused when there is one already."""
-    _check_empty(home)
+def restore(file: Path, home: Path, fetch: Callable[[Path], None] | None = None) -> dict[str, Any]:
+    """Write the home that a backup holds. Raises Refused when there is one already.
+
+    `fetch` adds the content that an off-site backup stores outside its archive to the new directory.
+    """
+    check_empty(home)
     with _opened(file) as archive:
         description = _description(file, archive)
-        needed = _check(file, archive)
+        needed, has_references = _check(file, archive)
+    if has_references and fetch is None:
+        hint = "restore it with a recovery kit"
+        raise Refused(f"cannot restore {file}: it is only the index of an off-site backup", hint=hint)
     home.parent.mkdir(parents=True, exist_ok=True)
     is_disk = os.path.ismount(home)
     place = home if is_disk else home.parent
@@ -65,17 +72,24 @@ def restore(file: Path, home: Path) -> dict[str, Any]:
     new = Path(tempfile.mkdtemp(prefix=f".{home.name}.", dir=place))
     try:
         with _opened(file) as archive:
-            _write(archive, new)
+            _write(archive, new, fetch)
         report = _report(file, new)
+        with suppress(FileNotFoundError):
+            description |= json.loads((new / FINAL_DESCRIPTION).read_bytes())
+        for base in report.bases if report is not None else ():
+            if not base.has_log:
+                discard_base(new, base)
         keep_results(new / Layout.APPS)
         _write_restore_id(new)
+        if (new / ORIGIN).parent.is_dir():
+            files.replace(new / ORIGIN, os.fsencode(description["home"]), durable=False, mode=0o644)
         mode, top = description.get("mode"), home if is_disk else new
         top.chmod(mode & 0o755 if isinstance(mode, int) else 0o700)  # units of other users reach their files through it
         match description.get("owner"):
             case [int(user), int(group)] if os.geteuid() == 0:
                 os.chown(top, user, group)
         files.sync_file_system(new)
-        _check_empty(home, new)
+        check_empty(home, new)
         if is_disk:
             for path in sorted(new.iterdir(), key=lambda path: path.name == Layout.RUNTIME):  # the state comes last
                 path.rename(home / path.name)
@@ -89,6 +103,17 @@ def restore(file: Path, home: Path) -> dict[str, Any]:
         raise
     fields = report.fields() if report is not None else {**Report().fields(), "complete": None}
     return {**description, **fields, "file": str(file), "restored": str(home), "config_copy": str(home / CONFIG)}
+
+
+def discard_base(home: Path, base: PhysicalCopy) -> None:
+    """Delete the physical files of a server, and let it load the fallback dump if there is one."""
+    paths = [home / base.directory, home / base.dump]
+    if not all(any(home.resolve() / top in path.resolve().parents for top in USER_TOPS) for path in paths):
+        raise Refused(f"cannot restore {escape(base.directory)[:200]}: the path leads out of the home")
+    shutil.rmtree(paths[0], ignore_errors=True)
+    with suppress(FileNotFoundError):
+        (home / f"{base.dump}{FALLBACK_SUFFIX}").rename(paths[1])
+    files.sync_file_system(home)
 
 
 def _write_restore_id(home: Path) -> None:
@@ -111,7 +136,8 @@ def _report(file: Path, home: Path) -> Report | None:
         raise _damaged(file, f"its report is invalid ({error})") from error
 
 
-def _check_empty(home: Path, *own: Path) -> None:
+def check_empty(home: Path, *own: Path) -> None:
+    """Raise Refused unless a home can be restored at this path."""
     allowed = {home / "lost+found", *own} if os.path.ismount(home) else set()
     if home.is_symlink() or (home.exists() and (not home.is_dir() or set(home.iterdir()) - allowed)):
         raise Refused(
@@ -164,8 +190,8 @@ def _read(archive: tarfile.TarFile, entry: tarfile.TarInfo) -> bytes:
     return source.read()
 
 
-def _check(file: Path, archive: tarfile.TarFile) -> int:
-    """Read all that follows the description. The result is how many bytes the home needs."""
+def _check(file: Path, archive: tarfile.TarFile) -> tuple[int, bool]:
+    """Verify the entries after the description. Returns their size, and whether they refer to other content."""
     found: dict[str, str] = {}
     folders, needed, sums = {""}, 0, None
     for entry in _entries(archive):
@@ -189,7 +215,7 @@ def _check(file: Path, archive: tarfile.TarFile) -> int:
     if found != expected:
         wrong = min(name for name in {*found, *expected} if found.get(name) != expected.get(name))
         raise _damaged(file, f"checksum mismatch for `{escape(wrong)[:200]}`")
-    return needed
+    return needed, REFERENCES in found
 
 
 def _entries(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
@@ -222,7 +248,7 @@ def _digest(archive: tarfile.TarFile, entry: tarfile.TarInfo) -> str:
     return digest.hexdigest()
 
 
-def _write(archive: tarfile.TarFile, home: Path) -> None:
+def _write(archive: tarfile.TarFile, home: Path, fetch: Callable[[Path], None] | None) -> None:
     """Write the checked entries to an empty folder."""
     folders = []
     for entry in _entries(archive):
@@ -242,6 +268,8 @@ def _write(archive: tarfile.TarFile, home: Path) -> None:
             _set(path, entry)
         if entry.issym() and os.geteuid() == 0:
             os.lchown(path, entry.uid, entry.gid)
+    if fetch is not None:
+        fetch(home)
     for path, entry in reversed(folders):  # a folder may be closed for writing
         _set(path, entry)
 

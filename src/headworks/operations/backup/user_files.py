@@ -7,21 +7,21 @@ SQLite databases are copied under a read transaction instead.
 
 from __future__ import annotations
 
+import math
 import os
 import stat
+import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 from headworks.home import Layout
-from headworks.operations.backup.archive import CHUNK_BYTES, Archive
+from headworks.operations.backup.archive import CHUNK_BYTES, Archive, Entry
 from headworks.operations.backup.exclusions import Exclusions
 from headworks.operations.backup.instant import open_file
 from headworks.operations.backup.report import Report
 from headworks.operations.backup.selection import USER_TOPS
 from headworks.store.sqlite.live_copy import HEADER, SIDECARS, copy_database
-
-Entry = tuple[str, os.stat_result]
 
 
 class UserFiles:
@@ -34,17 +34,25 @@ class UserFiles:
         self._exclusions, self._data_dirs = exclusions, data_dirs
         self._sidecars: set[str] = set()  # journals of the databases that were copied
         self._links: list[str] = []
+        self._changed_at = 0.0  # the latest change in the current tree
         self._saved_roots = [os.path.realpath(home)]
 
-    def save(self) -> None:
-        """Add all apps and volumes to the archive."""
+    def save(self, instant_at: float = math.inf) -> None:
+        """Add all apps and volumes to the archive, and report the data that has changed since the instant."""
         roots = [top for top in USER_TOPS if os.path.lexists(self._home / top)]
         while roots:
-            for name, status in list(self._list(roots.pop(), roots)):
+            root = roots.pop()
+            entries = list(self._list(root, roots))
+            self._changed_at, listed_at = max((status.st_ctime for _, status in entries), default=0.0), time.time()
+            for name, status in entries:
                 try:
                     self._save(name, status)
                 except FileNotFoundError:
                     self._changed(name)
+                except PermissionError as error:
+                    self._unreadable(name, error)
+            if _is_data(root) and _is_root(root) and self._changed_at >= instant_at:
+                self._report.saved_at[root] = listed_at
         for name in self._links:
             self._check_link(name)
 
@@ -63,6 +71,9 @@ class UserFiles:
                     self._report.omit(name, f"broken symlink to {os.readlink(self._home / name)}")
                 elif not name.endswith(SIDECARS):
                     self._changed(name)
+                continue
+            except OSError as error:
+                self._unreadable(name, error)
                 continue
             yield name, status
             for child in sorted(children, reverse=True):
@@ -83,7 +94,7 @@ class UserFiles:
         elif stat.S_ISLNK(status.st_mode):
             self._archive.add_link(name, status, os.readlink(self._home / name))
             self._links.append(name)
-        elif stat.S_ISREG(status.st_mode) and name not in self._sidecars:
+        elif stat.S_ISREG(status.st_mode) and name not in self._sidecars and not self._archive.refer(name, status):
             self._save_file(name, status)
 
     def _save_file(self, name: str, listed: os.stat_result) -> None:
@@ -93,7 +104,7 @@ class UserFiles:
             if head.startswith(HEADER) and self._save_database(name, file.stat):
                 return
             self._archive.add_file(file, may_shrink=True)
-        if _signature(path.stat()) != _signature(listed):
+        if signature(path.stat()) != signature(listed):
             self._changed(name)
 
     def _save_database(self, name: str, status: os.stat_result) -> bool:
@@ -103,14 +114,17 @@ class UserFiles:
             return False
         self._archive.add_copy(name, copy, status)
         self._sidecars.update(name + suffix for suffix in SIDECARS)
+        for path in (self._home / name, self._home / f"{name}-wal"):
+            with suppress(FileNotFoundError):
+                self._changed_at = max(self._changed_at, path.stat().st_ctime)
         return True
 
     def _changed(self, name: str) -> None:
-        """Headworks' own build logs, repositories and records tolerate changes, and so does a pruned release."""
-        parts = name.split("/")
-        is_in_release = len(parts) > 4 and parts[2] == "version" and self._home.joinpath(*parts[:4]).exists()
-        if _is_data(name) or (is_in_release and "__pycache__" not in parts):
+        if change_matters(self._home, name):
             self._report.changed.append(name)
+
+    def _unreadable(self, name: str, error: OSError) -> None:
+        self._report.omit(name, f"cannot be read ({error.strerror})")
 
     def _check_link(self, name: str) -> None:
         target = Path(os.path.realpath(self._home / name))
@@ -119,6 +133,13 @@ class UserFiles:
         is_program = os.access(target, os.X_OK) and target.parent.name == "bin"  # the interpreter of a virtualenv
         if os.path.isdir(target) or not os.path.exists(target) or (os.path.isfile(target) and not is_program):
             self._report.omit(name, f"symlink to {target}; only the link is saved", expected=not _is_data(name))
+
+
+def change_matters(home: Path, name: str) -> bool:
+    """Headworks' own build logs, repositories and records tolerate changes, and so does a pruned release."""
+    parts = name.split("/")
+    is_in_release = len(parts) > 4 and parts[2] == "version" and home.joinpath(*parts[:4]).exists()
+    return _is_data(name) or (is_in_release and "__pycache__" not in parts)
 
 
 def _is_data(name: str) -> bool:
@@ -132,5 +153,6 @@ def _is_root(name: str) -> bool:
     return len(parts) == 3 if _is_data(name) else len(parts) == 4 and parts[2] == "version"
 
 
-def _signature(status: os.stat_result) -> tuple[int, ...]:
+def signature(status: os.stat_result) -> tuple[int, ...]:
+    """Differs after any change to a file, except through `mmap`."""
     return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns

@@ -1,24 +1,23 @@
-"""Writes a backup: a tar file with a description first, then the home, then the checksums of all that.
+"""Writes the content of a backup: a description, the home, and the checksums of both.
 
-    headworks-backup.json     what it holds, see `describe`
+    headworks-backup.json     see `describe`
     secrets/… data/… …        the files of the home
-    runtime/restored/…        the configuration files and the report (`report.py`)
+    runtime/restored/…        the configuration files, the report (`report.py`), and a later description, if any
     headworks-checksums       a line of JSON for each entry: [name, SHA-256 of a file, or the target of a link]
 
-Read next: `restoring.py`.
+Read next: `archive_file.py`, which calls this, and `restoring.py`.
 """
 
 from __future__ import annotations
 
-import gzip
 import json
+import math
 import stat
-import tarfile
-import tempfile
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager, suppress
+import time
+from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
-from typing import IO, Any, cast
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -27,91 +26,84 @@ from headworks.client import AWAY_S, Client
 from headworks.client.boot import pid_of
 from headworks.client.find_home import shown_name
 from headworks.core.apply_config import with_derived
-from headworks.errors import Error, Refused
-from headworks.files import creating
+from headworks.errors import Error
 from headworks.home import Layout
-from headworks.host.service_data import record_backup
+from headworks.host.data_directories import DataDirectory
 from headworks.model.codec import decode_state
 from headworks.model.keys import OUTBOX, OWN
 from headworks.model.limits import NAME
 from headworks.model.releases import OF_PLATFORM
 from headworks.model.state import State
-from headworks.operations.backup.archive import CHUNK_BYTES, DESCRIPTION, Archive
+from headworks.operations.backup.archive import CHUNK_BYTES, Archive
 from headworks.operations.backup.config_files import save_config
 from headworks.operations.backup.dumps import data_dirs_of, save_data_dir
-from headworks.operations.backup.exclusions import Exclusions, exclude_unused_builds, report_external, report_unmanaged
+from headworks.operations.backup.exclusions import (
+    Exclusions,
+    exclude_unused_builds,
+    has_hosted_topics,
+    report_external,
+    report_unmanaged,
+)
 from headworks.operations.backup.instant import Instant, instant_of, open_file
-from headworks.operations.backup.old_backups import mark_incomplete
 from headworks.operations.backup.report import REPORT, Report
 from headworks.operations.backup.selection import entries
+from headworks.operations.backup.servers import Servers
 from headworks.operations.backup.user_files import UserFiles
 from headworks.operations.backup.volumes import select_volumes
+from headworks.store.sqlite.backup import SqliteSnapshot
 from headworks.system.loop.large_entries import Chunks
 
 SCHEMA = "hw.backup/1"
 VALUES, VALUES_AT_ONCE = f"{Layout.STORE_FOLDER}/values.json", 10_000
-COMPRESSED = (".gz", ".tgz")
+TICK_S = 0.01  # file times lag behind the clock by up to one kernel tick
 
 
-def back_up(home: Path, target: Path, *, overwrite: bool, exclude: Sequence[str] = ()) -> dict[str, Any]:
-    """Write the backup of a home; returns its description and report. The target appears atomically."""
-    if target.is_dir():
-        raise Refused(
-            f"cannot write the backup {target}: it is a directory", hint="specify a file name, such as plant.tar"
-        )
-    if not target.parent.is_dir():
-        raise Refused(
-            f"cannot write the backup {target}: the directory {target.parent} does not exist", hint="create it first"
-        )
-    if target.parent.resolve().is_relative_to(home.resolve()):
-        raise Refused(
-            f"cannot write the backup {target}: the path is inside the home being backed up",
-            hint="choose a path outside the home, preferably on another disk",
-        )
-    if target.exists() and not overwrite:
-        raise exists(target)
+class Written(NamedTuple):
+    """The result of `write_backup`."""
+
+    description: dict[str, Any]
+    report: Report
+    covered: list[DataDirectory]  # for `record_backup`, once the backup is durable
+
+
+def write_backup(home: Path, archive: Archive, exclude: Sequence[str] = ()) -> Written:
+    """Fill and finish an archive."""
     report = Report()
     exclusions = Exclusions(report, exclude)
-    try:
-        with creating(target, overwrite=overwrite) as file, instant_of(home) as instant:
-            description = describe(home, instant)
-            with _archive(file, target) as archive:
-                archive.add_bytes(DESCRIPTION, json.dumps(description, indent=1).encode())
-                state = _state_at(instant, report)
-                _save_platform(home, instant, archive)
-                instant.close()  # dumps may take long, and the open snapshot keeps the store from checkpointing
-                _save_user_data(home, state, archive, exclusions, report)
-                archive.add_bytes(REPORT, json.dumps(report.fields(), indent=1).encode())
-                archive.finish()
-            if not report.is_complete:
-                mark_incomplete(target)
-    except OSError as error:
-        if isinstance(error, FileExistsError) and error.filename == str(target):
-            raise exists(target) from None
-        about = f": {error.filename}" if error.filename else ""
-        raise Error(
-            f"cannot write the backup {target}{about}: {(error.strerror or str(error)).lower()}",
-            hint="no backup was created, and existing backups are unchanged",
-        ) from error
-    for data_dir in data_dirs_of(home, state):
-        if report.covers(data_dir.name) and not exclusions.skips_tree(data_dir.name):
-            record_backup(data_dir, instant.at)
-    return {**description, **report.fields(), "file": str(target), "size_bytes": target.stat().st_size}
+    with closing(Servers(home, stored_state(home), archive, exclusions, report)) as servers:
+        servers.prepare(lambda: archive.describe(describe(home, Instant(time.time()))))
+        with instant_of(home, servers) as instant:
+            state, description = _state_in(instant.store, report), describe(home, instant)
+            if has_hosted_topics(home, state):
+                description["topics"] = []
+            archive.describe(description)
+            archive.progress.begin("saving the platform")
+            _save_platform(home, instant, archive)
+            instant.close()  # dumps may take long, and the open snapshot keeps the store from checkpointing
+            servers.save_logs()
+            exclusions.paths |= servers.saved
+            instant_at = instant.at - TICK_S if instant.paused_s else math.inf
+            _save_user_data(home, state, archive, exclusions, instant_at)
+            archive.store_references(report)
+    for name, error in (instant.unreadable | archive.unreadable).items():
+        report.omit(name, f"cannot be read ({error})")
+    data_dirs = data_dirs_of(home, state)
+    for data_dir in data_dirs:
+        if any(base.directory == data_dir.name and not base.has_log for base in report.bases):
+            archive.add_bytes(data_dir.record_name, data_dir.filled_record())  # the restore discards the files
+    archive.add_bytes(REPORT, json.dumps(report.fields(), indent=1).encode())
+    archive.finish()
+    covered = [item for item in data_dirs if report.covers(item.name) and not exclusions.skips_tree(item.name)]
+    return Written(description, report, covered)
 
 
-@contextmanager
-def _archive(file: IO[bytes], target: Path) -> Iterator[Archive]:
-    with ExitStack() as stack:
-        if target.name.endswith(COMPRESSED):
-            file = cast(IO[bytes], stack.enter_context(gzip.GzipFile("", "wb", 1, file)))
-        scratch = stack.enter_context(tempfile.TemporaryDirectory(prefix=".hw-backup-", dir=target.parent))
-        tar = stack.enter_context(tarfile.open(fileobj=file, mode="w|", format=tarfile.PAX_FORMAT))
-        yield Archive(tar, Path(scratch))
-
-
-def exists(target: Path) -> Refused:
-    """The error when there is such a file."""
-    return Refused(f"cannot write the backup {target}: the file exists", hint="use --overwrite to replace it")
+def stored_state(home: Path) -> State:
+    """The units and runs in the store of a running or stopped platform; none if it is damaged."""
+    if not (home / Layout.STORE_FILE).exists():
+        return State()
+    with closing(SqliteSnapshot(home / Layout.STORE_FILE)) as store:
+        store.take()
+        return _state_in(store, Report())
 
 
 def describe(home: Path, instant: Instant) -> dict[str, Any]:
@@ -158,12 +150,12 @@ def _names(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.iterdir()) if folder.is_dir() else []
 
 
-def _state_at(instant: Instant, report: Report) -> State:
+def _state_in(store: SqliteSnapshot | None, report: Report) -> State:
     """The units and runs in the snapshot. A damaged store must not prevent saving everything else."""
-    if instant.store is None:
+    if store is None:
         return State()
     try:
-        stored = Chunks(CHUNK_BYTES).read([entry for prefix in OWN for entry in instant.store.entries(prefix)])
+        stored = Chunks(CHUNK_BYTES).read([entry for prefix in OWN for entry in store.entries(prefix)])
         return with_derived(decode_state(entry for entry in stored if not entry[0].startswith(f"{OUTBOX}/")))
     except (Error, msgspec.DecodeError, LookupError, ValueError) as error:
         report.omit("dumps", f"the applied configuration cannot be read ({error})")
@@ -190,24 +182,30 @@ def _save_platform(home: Path, instant: Instant, archive: Archive) -> None:
             file.size = len(file.data)
         archive.add_file(file)
     for name, entry in entries(home, loose=True):
-        with suppress(FileNotFoundError):  # removed meanwhile
+        try:
             if entry.is_dir():
                 archive.add_directory(name, entry.stat())
             elif entry.is_file():
                 with closing(open_file(name, entry.path, CHUNK_BYTES)) as file:
                     archive.add_file(file)
+        except FileNotFoundError:
+            pass  # removed meanwhile
+        except PermissionError as error:
+            archive.unreadable[name] = error.strerror or str(error)
 
 
-def _save_user_data(home: Path, state: State, archive: Archive, exclusions: Exclusions, report: Report) -> None:
-    data_dirs = data_dirs_of(home, state)
+def _save_user_data(home: Path, state: State, archive: Archive, exclusions: Exclusions, instant_at: float) -> None:
+    data_dirs, report = data_dirs_of(home, state), exclusions.report
     for data_dir in data_dirs:
         save_data_dir(data_dir, state, archive, exclusions, report)
     select_volumes(home, state, archive, exclusions, report)
     build_records = exclude_unused_builds(home, state, archive.scratch, exclusions, report)
-    UserFiles(home, archive, report, exclusions, {data_dir.name for data_dir in data_dirs}).save()
+    archive.progress.begin("saving apps and volumes")
+    user_files = UserFiles(home, archive, report, exclusions, {data_dir.name for data_dir in data_dirs})
+    user_files.save(instant_at)
     for name in build_records:
         archive.add_copy(name, archive.scratch / name)
     archive.add_directory(Layout.RESTORED, mode=0o700)
     save_config(home, state, archive, report)
     report_unmanaged(home, state, exclusions, report)
-    report_external(home, state, report)
+    report_external(home, state, exclusions, report)

@@ -30,6 +30,9 @@ service:
   reload: HUP
   incident_log: messages (are being|were) dropped|^damaged data was set aside
   data:
+    snapshot:
+      flush: [sh, "${recipe_dir}/server.sh", dump]
+      exclude: [mosquitto.db.new, mosquitto.pid]
     dump: [sh, "${recipe_dir}/server.sh", dump]
     load_at_start: true
 accounts: [sh, "${recipe_dir}/server.sh", accounts]

@@ -9,6 +9,7 @@ users: [postgres]
 ports: {port: 5432}
 vars:
   max_connections: 100
+  max_slot_wal_keep_size: 2GB
   shared_buffers: auto
   pgbouncer: false
 service:
@@ -16,6 +17,7 @@ service:
     - sh
     - ${recipe_dir}/run.sh
     - --max_connections=${max_connections}
+    - --max_slot_wal_keep_size=${max_slot_wal_keep_size}
     - --shared_buffers=${shared_buffers}
   env:
     PGDATA: ${data_dir}/pgdata
@@ -31,6 +33,11 @@ service:
   restart: {prevent: [78]}
   reload: HUP
   data:
+    snapshot:
+      command: [sh, "${recipe_dir}/snapshot.sh"]
+      exclude: [pgdata/pg_wal, pgdata/pg_replslot/*, pgdata/pg_dynshmem/*, pgdata/pg_stat_tmp/*, "*/pgsql_tmp*",
+                "*/pg_internal.init*", pgdata/postmaster.*, pgdata/postgresql*.conf, pgdata/pg_hba.conf,
+                pgdata/pg_ident.conf, pgdata/admin_password.sha256]
     dump: [pg_dumpall, -w]
     load: [sh, "${recipe_dir}/load.sh"]
 accounts: [sh, "${recipe_dir}/accounts.sh"]

@@ -23,6 +23,16 @@ server_version=$(postgres -V | sed -E 's/[^0-9]*([0-9]+).*/\1/')
 [ "$server_version" = "$data_version" ] ||
     refuse "cannot start PostgreSQL $server_version on data of version $data_version"
 
+# A restored snapshot (snapshot.sh) needs its label and whole WAL segments. Crash recovery does the rest.
+if [ -e "$PGDATA/../snapshot-state" ]; then
+    read -r _ _ segment_bytes label <"$PGDATA/../snapshot-state"
+    echo "$label" | base64 -d >"$PGDATA/backup_label"
+    truncate -s "$segment_bytes" "$PGDATA"/pg_wal/????????????????????????
+    sync -f "$PGDATA"
+    rm "$PGDATA/../snapshot-state"
+    sync "$PGDATA/.."
+fi
+
 # After a power cut, the recorded PID may belong to another unit. A real server works in its data directory.
 old_pid=$(head -n 1 "$PGDATA/postmaster.pid" 2>/dev/null | tr -d -)
 [ -z "$old_pid" ] || [ "/proc/$old_pid/cwd" -ef "$PGDATA" ] || export PG_GRANDPARENT_PID="$old_pid"

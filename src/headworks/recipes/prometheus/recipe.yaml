@@ -38,6 +38,7 @@ service:
   stop: {to: main, grace: 5m}
   reload: HUP
   data:
+    snapshot: {exclude: [tsdb/chunks_head, "*.tmp*", tsdb/queries.active, snapshot]}
     dump: [sh, "${recipe_dir}/dump.sh"]
     load_at_start: true
 services:

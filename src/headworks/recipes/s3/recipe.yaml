@@ -46,6 +46,7 @@ service:
   restart: {prevent: [78]}
   incident_log: ^recent uploads may be lost
   data:
+    snapshot: {exclude: [run, snapshot]}
     dump: [sh, "${recipe_dir}/dump.sh"]
     load_at_start: true
 accounts: [sh, "${recipe_dir}/client.sh", accounts]

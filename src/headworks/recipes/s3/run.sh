@@ -25,6 +25,9 @@ boot_id=$(cat /proc/sys/kernel/random/boot_id)
 if [ -e run/unsynced ] && [ "$(cat run/unsynced)" != "$boot_id" ]; then
     echo "recent uploads may be lost, because the machine went down before they were synced" >&2
 fi
+for index in volumes/*.cpx; do # an interrupted vacuum has replaced a volume, but not yet its index
+    [ ! -e "$index" ] || [ -e "${index%x}d" ] || mv "$index" "${index%cpx}idx"
+done
 rm -rf run snapshot
 mkdir -p run volumes filer
 

@@ -28,6 +28,7 @@ service:
   stop: {to: main, grace: 2m}
   incident_log: ^damaged data was set aside
   data:
+    snapshot: {exclude: ["temp-*", "*/temp-*"]}
     dump: [sh, "${recipe_dir}/server.sh", dump]
     load_at_start: true
 accounts: [sh, "${recipe_dir}/server.sh", accounts]

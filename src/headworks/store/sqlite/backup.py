@@ -73,3 +73,13 @@ def format_of(path: Path) -> int:
             return int(db.execute("SELECT format FROM meta").fetchone()[0])
     except (sqlite3.Error, TypeError) as error:
         raise Unavailable(f"cannot read the store {path}: {error}") from error
+
+
+def integrity_problem(path: Path) -> str:
+    """The first defect in a store's file, or an empty string."""
+    try:
+        with closing(connect(path, read_only=True)) as db:
+            verdict = str(db.execute("PRAGMA integrity_check(1)").fetchone()[0])
+    except sqlite3.Error as error:
+        return str(error)
+    return "" if verdict == "ok" else verdict

@@ -8,15 +8,18 @@ import socket
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from itertools import islice
+from pathlib import Path
 from typing import Any
 
 import msgspec
 
 import headworks
+from headworks.host.offsite_status import OffsiteSummary, offsite_summary
 from headworks.model.conditions import Condition, Kind, merge_conditions, of_kind
 from headworks.model.fault_tolerance import FaultTolerance, Redundancy, assess
 from headworks.model.faults import Fault, faults_among, merge_faults
 from headworks.model.merged_response import MergedResponse, on_the_node
+from headworks.model.offsite import offsite_settings
 from headworks.model.state import Status
 from headworks.model.triggers import OnStart
 from headworks.names import instance_of
@@ -84,6 +87,7 @@ class Platform(MergedResponse, frozen=True):
     store_unreachable: bool = False  # a node cannot reach the shared store; `shared_store` has the details
     faults: list[Fault] = NONE  # problems that the state of no unit reveals
     data_warnings: list[str] = NONE  # overdue backups and unfinished service upgrades
+    offsite: list[OffsiteSummary] = NONE  # for each node with `backup:`
     conditions: list[Condition] = NONE  # every problem; the fields above that describe problems are views of it
     redundancy: Redundancy | None = None  # in the response of one cluster node
     fault_tolerance: FaultTolerance | None = None  # in the merged response of all nodes
@@ -113,6 +117,9 @@ class Platform(MergedResponse, frozen=True):
             stage_problems=[text for one in answers.values() for text in one.stage_problems],
             stage_warnings=[text for answer in answers.values() for text in answer.stage_warnings],
             data_warnings=of_all_nodes(lambda answer: answer.data_warnings),
+            offsite=[
+                msgspec.structs.replace(item, node=node) for node, answer in answers.items() for item in answer.offsite
+            ],
             stopped=[name for one in answers.values() for name in one.stopped],
             skipped=sorted({name for one in answers.values() for name in one.skipped}),
             topics_trouble="\n".join(of_all_nodes(lambda one: one.topics_trouble.splitlines())),
@@ -137,6 +144,7 @@ async def platform(context: ApiContext, http: Http) -> Platform:
     await context.boot_connection.refresh()
     snapshot, conditions = await context.survey.inspect()
     state, spec = snapshot.state, snapshot.state.spec
+    offsite = offsite_settings(spec)
     # Together: in a busy process each of these waits some milliseconds for its thread.
     status, (shared, bootstrap), upgrades = await asyncio.gather(
         context.store.status(),
@@ -175,6 +183,7 @@ async def platform(context: ApiContext, http: Http) -> Platform:
         upgrades=upgrades,
         pools=pool_shapes(state),
         redundancy=redundancy_of(context),
+        offsite=[await asyncio.to_thread(offsite_summary, Path(context.home), offsite)] if offsite else [],
         conditions=[msgspec.structs.replace(condition, details=()) for condition in conditions[:CONDITIONS_MAX]],
         **_problem_fields(conditions),
         skipped=sorted(name for name, unit in spec.units.items() if unit.skip) if spec is not None else [],

@@ -11,10 +11,12 @@ import msgspec
 from headworks.config.recipes.pins import Pin, read_pins
 from headworks.host.data_directories import DataDirectory
 from headworks.host.disk_usage import used_bytes
+from headworks.host.offsite_status import OffsiteSummary, offsite_summary
 from headworks.host.service_data import data_conditions, data_root, last_backup, old_data
 from headworks.model.bindings import clients_of
 from headworks.model.limits import NAME
 from headworks.model.merged_response import MergedResponse
+from headworks.model.offsite import RECIPE, offsite_settings
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.snapshot import Snapshot, found_of
@@ -41,19 +43,24 @@ class ServiceList(MergedResponse, frozen=True):
     """Response of GET /v1/services."""
 
     services: list[ServiceShape]
+    offsite: list[OffsiteSummary] = msgspec.field(default_factory=list)  # as in `GET /v1/platform`
     schema: str = "hw.services/1"
 
     @classmethod
     def joined(cls, answers: Mapping[str, ServiceList], here: str, query: Mapping[str, str]) -> ServiceList:
         """See `MergedResponse`."""
-        return cls([msgspec.structs.replace(row, node=node) for node in answers for row in answers[node].services])
+        return cls(
+            [msgspec.structs.replace(row, node=node) for node in answers for row in answers[node].services],
+            [msgspec.structs.replace(row, node=node) for node in answers for row in answers[node].offsite],
+        )
 
 
 @endpoint("GET", "/v1/services", anywhere=True)
 async def services(context: ApiContext, http: Http) -> ServiceList:
     """List provisioned services with their bindings and last backup."""
-    rows = _services(Path(context.home), await context.snapshot(), context.clock.now().wall)
-    return ServiceList(await asyncio.to_thread(lambda: list(rows)))
+    home, snapshot = Path(context.home), await context.snapshot()
+    rows, offsite = _services(home, snapshot, context.clock.now().wall), offsite_settings(snapshot.state.spec)
+    return await asyncio.to_thread(lambda: ServiceList(list(rows), [offsite_summary(home, offsite)] if offsite else []))
 
 
 def _services(home: Path, snapshot: Snapshot, now: float) -> Iterator[ServiceShape]:
@@ -62,7 +69,7 @@ def _services(home: Path, snapshot: Snapshot, now: float) -> Iterator[ServiceSha
     stored = {path.name for path in data_root(home).glob("*") if NAME.fullmatch(path.name)}
     for name in sorted({*pins, *stored, *(unit.name for unit in units.values() if unit.provides)}):
         unit, pin, directory = units.get(f"main/{name}"), pins.get(name, Pin("")), data_root(home) / name
-        if unit is not None and unit.provides is None:
+        if (unit is not None and unit.provides is None) or pin.recipe == RECIPE:
             continue
         if unit is not None and unit.here == ():  # a replicated service without a member on this node
             if name not in pins:

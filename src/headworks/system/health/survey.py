@@ -16,9 +16,11 @@ from headworks.config.certificate_conditions import certificate_conditions
 from headworks.config.known_secrets import KnownSecrets
 from headworks.errors import Error
 from headworks.host.damage_list import Damage
+from headworks.host.offsite_status import offsite_conditions
 from headworks.host.service_data import data_conditions
 from headworks.model.conditions import Condition, Kind
 from headworks.model.notifications import destination_ids
+from headworks.model.offsite import offsite_settings
 from headworks.model.stages import TargetState
 from headworks.model.state import State
 from headworks.system.api.snapshot import Snapshot
@@ -31,6 +33,7 @@ from headworks.system.health.sources.logged_incidents import LoggedIncidents
 from headworks.system.health.sources.rollbacks import rollback_conditions
 from headworks.system.health.sources.units import UnitConditions
 from headworks.system.journals.damage_scan import DamageScan
+from headworks.timeline import timeline_of
 
 EVERY_S = 60.0
 FIRST_AFTER_S = 3.0  # leaves the first seconds to the start itself
@@ -145,10 +148,12 @@ class ConditionSurvey:
         context, spec = self._context, state.spec
         home, now = Path(context.home), context.clock.now().wall
         units = [unit for unit in spec.units.values() if unit.data or unit.provides] if spec is not None else []
+        offsite = offsite_settings(spec)
         sources: dict[str, Callable[[], Iterable[Condition]]] = {
             "topics": context.topics.conditions,
             "dead-letters": lambda: self._dead_letters.examine(state),
             "backups": lambda: data_conditions(home, units, now),
+            "off-site-backups": lambda: offsite_conditions(home, offsite, timeline_of(home).now()) if offsite else (),
             "certificates": lambda: certificate_conditions(home, spec, now),
             "rollbacks": lambda: rollback_conditions(context.home, state),
         }

@@ -11,13 +11,14 @@ from collections.abc import Iterable
 
 from headworks.host.data_directories import DataDirectory
 from headworks.host.process_log import log
+from headworks.host.service_data import is_upgrading
 from headworks.model.events import LoadFailed, RunNotified, RunStatus
 from headworks.model.keys import PLATFORM_KEY, names_in
 from headworks.model.state import NOT_READY, State
 from headworks.names import instance_of
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat, start_task
-from headworks.system.runs.data_hooks import publish_installation, run_hook
+from headworks.system.runs.data_hooks import PartialLoad, publish_installation, run_hook
 from headworks.system.runs.spawn_request import Installation
 
 POLL_S = 5.0  # only while a running unit has an empty directory
@@ -74,9 +75,12 @@ class DataDirectories:
             return "the load command was interrupted"
         with await asyncio.to_thread(data_dir.dump.open, "rb") as dump:
             problem = await run_hook("load", self._installation, state, run, dump)
+        if isinstance(problem, PartialLoad) and not is_upgrading(data_dir):  # an upgrade returns to the old data
+            await asyncio.to_thread(data_dir.commit_load, run, problem)
+            return ""
         if not problem:
             await asyncio.to_thread(data_dir.commit_load, run)
-        return problem
+        return problem and f"{problem}; correct {data_dir.dump}, or move it away to start without it"
 
     def _data_dir(self, state: State, name: str) -> DataDirectory | None:
         instance = state.instances.get(name)

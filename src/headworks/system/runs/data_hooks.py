@@ -1,7 +1,7 @@
-"""Runs the `dump` and `load` commands of a unit with the user, directory and environment of its current run.
+"""Runs the commands of a unit's `data:` with the user, directory and environment of its current run.
 
 The dump is passed as stdout or stdin, so the unit's user needs no access to the file. `load` runs in the system
-process and `dump` in `hw backup`, which reads the search paths that the system process has published.
+process and the others in `hw backup`, which reads the search paths that the system process has published.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import subprocess
 import tempfile
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, Literal
+from typing import IO, Any, Literal, NamedTuple
 
 import msgspec
 
@@ -21,7 +21,7 @@ from headworks import files
 from headworks.config.known_secrets import load_redactor
 from headworks.config.run_environment import Launch
 from headworks.durations import duration_text
-from headworks.errors import Error
+from headworks.errors import Conflict, Error
 from headworks.home import Layout
 from headworks.host.containers.podman import Podman
 from headworks.host.data_directories import credentials
@@ -33,9 +33,27 @@ from headworks.system.runs import spawn_request
 from headworks.system.runs.port_conflicts import port_conflict
 from headworks.system.runs.spawn_request import Installation
 
-Hook = Literal["dump", "load"]
+Hook = Literal["dump", "load", "flush"]
+PARTIAL_LOAD = 65  # the exit status of a `load` that has restored some of the databases and disabled the others
 STDERR_BYTES_MAX = 1 << 20  # redacted before the excerpt is cut, so that no secret is split
 EXCERPT_CHARACTERS_MAX = 400
+
+
+class PartialLoad(str):
+    """The reason for a failure, if `load` has exited with `PARTIAL_LOAD`."""
+
+
+class HookProcess(NamedTuple):
+    """A command in the context of a run."""
+
+    spec: UnitSpec
+    launch: Launch
+
+    def start(self, **streams: Any) -> subprocess.Popen[bytes]:
+        """Start it in its own session."""
+        launch, umask = self.launch, -1 if self.spec.umask is None else self.spec.umask
+        options = {"env": launch.env, "cwd": launch.directory, "umask": umask, **credentials(self.spec), **streams}
+        return subprocess.Popen(launch.argv, start_new_session=True, **options)
 
 
 def publish_installation(installation: Installation) -> None:
@@ -50,7 +68,17 @@ def published_installation(home: Path) -> Installation:
     return msgspec.structs.replace(installation, secret=(home / Layout.SYSTEM_SECRET).read_bytes())
 
 
-async def run_hook(hook: Hook, installation: Installation, state: State, run: str, dump: IO[bytes]) -> str:
+def hook_process(installation: Installation, state: State, run: str, command: tuple[str, ...]) -> HookProcess:
+    """Prepare a command for a running unit. Raises Error."""
+    instance = state.instances[instance_of(run)]
+    spec, platform = state.spec_of(instance), state.platform_of(instance)
+    assert spec is not None and platform is not None
+    if conflict := port_conflict(installation.home, state, spec):
+        raise Conflict(conflict)
+    return _prepared(installation, platform, spec, run, command)
+
+
+async def run_hook(hook: Hook, installation: Installation, state: State, run: str, dump: IO[bytes] | None) -> str:
     """Run a hook to completion. Returns the reason for its failure, or an empty string."""
     instance = state.instances[instance_of(run)]
     spec, platform = state.spec_of(instance), state.platform_of(instance)
@@ -61,42 +89,45 @@ async def run_hook(hook: Hook, installation: Installation, state: State, run: st
 
 
 async def run_unit_hook(
-    hook: Hook, installation: Installation, platform: PlatformSpec, spec: UnitSpec, run: str, *, dump: IO[bytes]
+    hook: Hook, installation: Installation, platform: PlatformSpec, spec: UnitSpec, run: str, *, dump: IO[bytes] | None
 ) -> str:
     """`run_hook` for callers that have the configuration but not the state."""
-    assert spec.data is not None
-    command = spec.data.dump if hook == "dump" else spec.data.load
+    data = spec.data
+    assert data is not None
+    command = {"dump": data.dump, "load": data.load, "flush": data.snapshot.flush if data.snapshot else ()}[hook]
     try:
-        hook_spec = msgspec.structs.replace(spec, command=command, stage=None)
-        launch = await asyncio.to_thread(spawn_request.expand, installation, platform, hook_spec, run)
-        if spec.container is not None:
-            argv = Podman(installation.home).exec_command(run, launch.argv, "--interactive")
-            launch = msgspec.structs.replace(launch, argv=argv)
+        process = await asyncio.to_thread(_prepared, installation, platform, spec, run, command)
         with tempfile.TemporaryFile(dir=Path(installation.home, Layout.SYSTEM_FOLDER)) as stderr:
-            async with asyncio.timeout(spec.data.timeout_s):
-                status = await _execute(hook, spec, launch, dump, stderr)
+            async with asyncio.timeout(data.timeout_s):
+                status = await _execute(hook, process, dump, stderr)
             if status == 0:
                 return ""
             outcome = f"exited with status {status}" if status > 0 else f"was killed by signal {-status}"
-            excerpt = await asyncio.to_thread(_excerpt, stderr, Path(installation.home), spec)
-            return f"the {hook} command {outcome}{excerpt}"
+            excerpt = await asyncio.to_thread(stderr_excerpt, stderr, Path(installation.home), spec)
+            reason = f"the {hook} command {outcome}{excerpt}"
+            return PartialLoad(reason) if (hook, status) == ("load", PARTIAL_LOAD) else reason
     except TimeoutError:
-        return f"the {hook} command exceeded its timeout of {duration_text(spec.data.timeout_s)}"
+        return f"the {hook} command exceeded its timeout of {duration_text(data.timeout_s)}"
     except (Error, OSError, KeyError, ValueError) as error:
         return f"the {hook} command could not be started ({error})"
 
 
-async def _execute(hook: Hook, spec: UnitSpec, launch: Launch, dump: IO[bytes], stderr: IO[bytes]) -> int:
-    process = subprocess.Popen(
-        launch.argv,
-        env=launch.env,
-        cwd=launch.directory,
+def _prepared(
+    installation: Installation, platform: PlatformSpec, spec: UnitSpec, run: str, command: tuple[str, ...]
+) -> HookProcess:
+    hook_spec = msgspec.structs.replace(spec, command=command, stage=None)
+    launch = spawn_request.expand(installation, platform, hook_spec, run)
+    if spec.container is not None:
+        argv = Podman(installation.home).exec_command(run, launch.argv, "--interactive")
+        launch = msgspec.structs.replace(launch, argv=argv)
+    return HookProcess(spec, launch)
+
+
+async def _execute(hook: Hook, prepared: HookProcess, dump: IO[bytes] | None, stderr: IO[bytes]) -> int:
+    process = prepared.start(
         stdin=dump if hook == "load" else subprocess.DEVNULL,
         stdout=dump if hook == "dump" else subprocess.DEVNULL,
         stderr=stderr,
-        start_new_session=True,
-        umask=-1 if spec.umask is None else spec.umask,
-        **credentials(spec),
     )
     try:
         await wait_for_exit(process.pid)
@@ -107,7 +138,8 @@ async def _execute(hook: Hook, spec: UnitSpec, launch: Launch, dump: IO[bytes], 
     return status
 
 
-def _excerpt(stderr: IO[bytes], home: Path, spec: UnitSpec) -> str:
+def stderr_excerpt(stderr: IO[bytes], home: Path, spec: UnitSpec) -> str:
+    """The redacted end of a command's stderr after a colon, or an empty string."""
     stderr.seek(max(0, os.fstat(stderr.fileno()).st_size - STDERR_BYTES_MAX))
     text = " ".join(load_redactor(home, [spec])(stderr.read().decode(errors="replace")).split())
     return f": {text[-EXCERPT_CHARACTERS_MAX:]}" if text else ""

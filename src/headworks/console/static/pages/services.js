@@ -25,10 +25,20 @@ function servicePanel(service) {
     h("dl", { class: "in pairs" }, Object.entries(rows).filter(([, value]) => value).map(([label, value]) => [h("dt", {}, label), h("dd", {}, h("p", {}, value))])));
 }
 
+function offsitePanel({ backup_at, drill_at, has_drills, node }) {
+  const ago = (at) => (at ? time(at, `${since(at)} ago`) : "none yet");
+  const title = node ? `Off-site backups of ${node}` : "Off-site backups";
+  const rows = { "last backup": ago(backup_at), "last drill": has_drills ? ago(drill_at) : "disabled" };
+  return h("section", { class: "panel", "data-key": title, "aria-label": title },
+    h("header", {}, h("div", { class: "tools" }, h("h2", {}, title))),
+    h("dl", { class: "in pairs" }, Object.entries(rows).map(([label, value]) => [h("dt", {}, label), h("dd", {}, h("p", {}, value))])));
+}
+
 export async function page(view) {
   view.refresh({ every_s: 10 }); // not after each event: a request measures the data directories
-  const { services, unreachable = [] } = await view.get("v1/services");
+  const { services, offsite = [], unreachable = [] } = await view.get("v1/services");
   const missing = unreachable.length ? ` Unreachable nodes are not listed: ${unreachable.map(({ node }) => node).join(", ")}.` : "";
   return [head("Services", `Databases and other servers from recipes.${missing}`, command("hw service ls")),
+    ...offsite.map(offsitePanel),
     services.length ? services.map(servicePanel) : h("section", { class: "panel" }, nothing("No service uses a recipe.", "Add one to the services in platform.yaml, such as db: {use: postgresql}."))];
 }

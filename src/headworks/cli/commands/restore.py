@@ -1,0 +1,203 @@
+"""`hw restore`: recreates a platform from an archive or a recovery kit.
+
+Read next: `operations/backup/restoring.py` and `new_machine.py`, `operations/offsite/fetching.py`.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import click
+import msgspec
+
+from headworks.cli.commands.backup import content, exact_time, print_gaps, show_backups
+from headworks.cli.context import CliContext
+from headworks.cli.options import answer_options
+from headworks.cli.service_programs import reinstall_nginx
+from headworks.cli.text import Display, clock
+from headworks.cli.times import last_moment
+from headworks.client import Answer
+from headworks.client.boot import pid_of
+from headworks.client.find_home import command, home_named, home_of, platforms_folder
+from headworks.config.reading.applied_from import applied_from
+from headworks.errors import NotFound, Refused
+from headworks.exit_codes import Exit
+from headworks.host.offsite_status import KitStatus, write_status
+from headworks.model.limits import NAME
+from headworks.names import short
+from headworks.operations.backup import new_machine, restoring
+from headworks.operations.backup.progress import Progress
+from headworks.operations.backup.report import Report
+from headworks.operations.backup.servers import libc_version
+from headworks.operations.offsite import fetching
+from headworks.operations.offsite.catalog import SHORT, Catalog, Cut
+from headworks.operations.offsite.kit import Kit, read_kit, restic_for
+
+
+@click.command()
+@click.argument("file", type=click.Path(path_type=Path, exists=True, dir_okay=False))
+@click.option("--at", metavar="WHEN", help="With a kit: the last backup up to this time, such as `09:40`, or an ID.")
+@click.option("--list", is_flag=True, help="With a kit: list the backups, and restore nothing.")
+@click.option("--no-start", is_flag=True, help="With a kit: do not start the platform.")
+@click.option("--dumps", is_flag=True, help="Load the servers' fallback dumps instead of their snapshots.")
+@answer_options
+@click.pass_obj
+def restore(cli: CliContext, /, file: Path, **options: Any) -> None:
+    """Restore a platform from an archive or a recovery kit.
+
+    Restores into the original home directory, or the one given by --home, which must be empty. Nothing is left behind
+    if the backup is damaged.
+
+    With a kit from `hw backup --kit`, the command downloads the latest off-site backup, puts the configuration files
+    back, starts the platform and waits until it is ready. After restoring an archive, run `hw up`.
+    """
+    if (kit := read_kit(file)) is not None:
+        _from_kit(cli, kit, options)
+        return
+    if options["at"] or options["list"]:
+        raise click.UsageError("--at and --list require a recovery kit")
+    home = _home_for(cli, restoring.description_of(file))
+    answer = restoring.restore(file, home)
+    start = _finish(cli, home, answer, lambda name: None, options)
+    _print_missing_config(cli, home, answer)
+    _print_next_step(cli, home, answer, start)
+
+
+def _from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> None:
+    progress, named = Progress(cli.message), cli.home_given or os.environ.get("HEADWORKS_HOME")
+    if named and not options["list"]:
+        restoring.check_empty(home_named(named))
+    with restic_for(kit, cli.message) as restic:
+        catalog = fetching.catalog_of(restic)
+        if options["list"]:
+            show_backups(cli, msgspec.to_builtins(catalog.cuts))
+            return
+        cut = _chosen(catalog, options["at"])
+        with fetching.downloaded(restic, cut, progress) as archive:
+            home = _home_for(cli, restoring.description_of(archive))
+            restoring.check_empty(home)
+            fetching.check_space(cut, next(path for path in (home, *home.absolute().parents) if path.is_dir()))
+            answer = fetching.restore_cut(restic, archive, home, progress) | {"file": "", "snapshot": cut.id}
+        start = _finish(cli, home, answer, lambda name: fetching.fetch_fallback(restic, home, name, progress), options)
+    if home.stat().st_uid == os.geteuid():
+        write_status(home, KitStatus(kit.digest))
+    has_original = answer["home"] != str(home.absolute()) and pid_of(Path(answer["home"]), "boot") is not None
+    if not has_original:
+        _put_back_config(cli, home, answer)
+    is_configured = not _print_missing_config(cli, home, answer)
+    if has_original:
+        cli.message(f"the original runs in {answer['home']}; stop it before you start this copy", "yellow")
+    if options["no_start"] or has_original or not is_configured or answer["complete"] is False or answer["fallbacks"]:
+        _print_next_step(cli, home, answer, start)
+        return
+    hw = [sys.executable, "-P", "-c", "from headworks.cli.entry_point import run; run()"]
+    up = [*hw, "--home", str(home), "up", *start, "--wait", "--timeout", "1h"]
+    sys.stdout.flush()
+    if status := subprocess.run(up, stdout=sys.stderr, check=False).returncode:
+        raise click.exceptions.Exit(status)
+
+
+def _chosen(catalog: Catalog, at: str | None) -> Cut:
+    latest, complete = catalog.cuts[0], catalog.last_complete
+    if at is None:
+        if not latest.complete and complete is not None:
+            hint = f"use `--at {complete.id}` for the complete one of {exact_time(complete.at)}, or `--at {latest.id}`"
+            raise Refused(f"the latest backup, of {exact_time(latest.at)}, is incomplete", hint=hint)
+        return latest
+    if by_id := [cut for cut in catalog.cuts if cut.id == at[:SHORT]]:
+        return by_id[0]
+    until = int(last_moment(at, time.time())) + 1  # times are listed in whole seconds
+    if earlier := [cut for cut in catalog.cuts if cut.at < until]:
+        return max(earlier, key=lambda cut: cut.at)
+    oldest = exact_time(min(cut.at for cut in catalog.cuts))
+    raise NotFound(f"there is no backup as old as {exact_time(until - 1)}", hint=f"the oldest is of {oldest}")
+
+
+def _finish(
+    cli: CliContext, home: Path, answer: Answer, fetch: Callable[[str], None], options: dict[str, Any]
+) -> list[str]:
+    """Fit the home to this machine, and print the result. Returns the arguments that `hw up` needs."""
+    report, changed = msgspec.convert(answer, Report), {}
+    if home.stat().st_uid == os.geteuid():  # otherwise `hw up` installs them as the owner
+        reinstall_nginx(cli, home)
+        changed = new_machine.find_programs(home, report, cli.message)
+    fallbacks = new_machine.choose_fallbacks(home, report, changed, always=options["dumps"])
+    new_machine.use_fallbacks(home, report, fallbacks, fetch)
+    answer["fallbacks"] = [fallback.base.unit for fallback in fallbacks]
+    answer["dumps"] = [*answer["dumps"], *answer["fallbacks"]]
+    answer["snapshots"] = [unit for unit in answer["snapshots"] if unit not in answer["fallbacks"]]
+    cli.show(answer, restored_lines, lambda shown: [shown["restored"]])
+    print_gaps(cli, answer)
+    for base, reason in fallbacks:
+        dumped = exact_time(base.dump_at or 0)
+        cli.message(f"{short(base.unit)} is restored as of {dumped}, from its dump, because {reason}", "yellow")
+    for base in report.bases:
+        if base.unit in answer["snapshots"] and base.libc != libc_version():
+            text = f"{short(base.unit)} was saved with {base.libc}, and this machine has {libc_version()}"
+            cli.message(f"warning: {text}; rebuild indexes that use a locale's collation", "yellow")
+    if answer["dumps"]:
+        cli.message(f"dumps are loaded when their services start: {', '.join(map(short, answer['dumps']))}")
+    layers = applied_from(home).layers if changed else ()
+    return [word for layer in layers for word in ("-f", layer)]
+
+
+def _print_next_step(cli: CliContext, home: Path, answer: Answer, start: list[str]) -> None:
+    cli.message(f"run `{command(home)} {shlex.join(['up', *start, '-d'])}` to start the platform")
+    if answer["complete"] is False:
+        cli.message("the backup was incomplete; check the data listed above before you start the platform", "red")
+        raise click.exceptions.Exit(Exit.UNMET)
+
+
+def _put_back_config(cli: CliContext, home: Path, answer: Answer) -> None:
+    """Existing files are replaced only for the original home; otherwise they may belong to another platform."""
+    for path in new_machine.differing_config(home, msgspec.convert(answer, Report)):
+        is_replaced = os.path.lexists(path)
+        if is_replaced and answer["home"] != str(home.absolute()):
+            continue
+        try:
+            new_machine.put_back_config(home, path)
+        except OSError as error:
+            cli.message(f"cannot restore {path}: {error.strerror}", "yellow")
+        else:
+            kept = f"; the previous file is {path}{new_machine.REPLACED_SUFFIX}" if is_replaced else ""
+            cli.message(f"restored {path}{kept}")
+
+
+def _print_missing_config(cli: CliContext, home: Path, answer: Answer) -> bool:
+    """Returns whether any configuration file is missing or differs."""
+    root, paths = applied_from(home).folder, list(new_machine.differing_config(home, msgspec.convert(answer, Report)))
+    missing = [path for path in paths if not os.path.exists(path)]
+    directories = {root if Path(path).is_relative_to(root) else os.path.dirname(path) for path in missing}
+    if directories:
+        cli.message("configuration files are missing on this machine; units need them, so copy them back:", "yellow")
+    for directory in sorted(directories):
+        source, target = shlex.quote(f"{answer['config_copy']}{directory}"), shlex.quote(directory)
+        cli.message(f"  `mkdir -p {target} && cp -rn {source}/. {target}`", "yellow")
+    for path in (path for path in paths if path not in missing):
+        copy = shlex.join(["cp", f"{answer['config_copy']}{path}", path])
+        cli.message(f"{path} differs from the backup; to restore it, run `{copy}`", "yellow")
+    return bool(paths)
+
+
+def _home_for(cli: CliContext, description: Answer) -> Path:
+    """The home that the user names; else the one of the same name among the homes of this user."""
+    if word := cli.home_given or os.environ.get("HEADWORKS_HOME"):
+        return home_named(word)
+    old = Path(description["home"])
+    name = old.name if old.parent.name == platforms_folder().name else description["platform"]
+    if not NAME.fullmatch(name):
+        raise Refused("cannot choose a home directory: the backup has no valid platform name", hint="use --home NAME")
+    return home_of(name)
+
+
+def restored_lines(answer: Answer, display: Display) -> list[str]:
+    """`hw.backup/1`: what was restored."""
+    at = clock(answer["at"], now=display.now)
+    return [f"restored {answer['platform']} as of {at} to {answer['restored']}: {content(answer)}"]

@@ -1,0 +1,75 @@
+"""Expands `backup:` into a task that uses the recipe `restic`, so that restic is installed and pinned like a server."""
+
+from __future__ import annotations
+
+import os
+
+from msgspec.structs import replace
+
+from headworks.config.reading.diagnostics import Report
+from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode
+from headworks.config.schema.backup import Backup
+from headworks.config.schema.validate import ValidationContext, validate_section
+from headworks.model.offsite import RECIPE, TASK
+
+EVERY_S_MIN = 10.0
+DRILL_CHECK_S = 3600.0  # the drill task runs this often, and does nothing unless a drill is due
+
+
+def with_backup_task(tree: MappingNode, context: ValidationContext) -> MappingNode:
+    """The platform's tree with the task, unless `backup:` is invalid."""
+    section, location = tree.get("backup"), tree.keys["backup"]
+    if not isinstance(section, MappingNode):
+        return tree
+    settings, invalid = validate_section(Backup, section, replace(context, report=Report()))  # reported with the rest
+    if invalid:
+        return tree
+    if problem := _problem(tree, section, settings):
+        key, message, hint = problem
+        context.report.add(section.entries[key].location if key else location, message, hint)
+        return tree
+
+    def mapping(entries: dict[str, Node], base: Node | None = None) -> MappingNode:
+        base = base if isinstance(base, MappingNode) else MappingNode(location)
+        return MappingNode(base.location, base.entries | entries, base.keys | dict.fromkeys(entries, location))
+
+    def scalar(value: str) -> ScalarNode:
+        return ScalarNode(location, value, value)
+
+    directory, to = context.report.folder_of(location.file), str(settings.to)
+    is_relative = ":" not in to and not to.startswith(("/", "$"))
+    variables = {
+        "every": f"{settings.every:.0f}",
+        "keep_for": f"{settings.keep_for:.0f}",
+        "exclude": "\n".join(settings.exclude),
+        "drills": str(settings.drill_every > 0).lower(),
+        "drill_every": f"{settings.drill_every:.0f}",
+        "drill_directory": settings.drill_directory and os.path.join(directory, settings.drill_directory),
+    }
+    if settings.drill_every:
+        variables["drill_check"] = f"{min(settings.drill_every, DRILL_CHECK_S):.0f}"
+    repository = scalar(os.path.normpath(os.path.join(directory, to))) if is_relative else section.entries["to"]
+    task: dict[str, Node] = {
+        "use": scalar(RECIPE),
+        "vars": mapping({name: scalar(value) for name, value in variables.items()}),
+        "env": mapping({"RESTIC_REPOSITORY": repository}, section.get("env")),
+    }
+    return mapping({"tasks": mapping({TASK: mapping(task)}, tree.get("tasks"))}, tree)
+
+
+def _problem(tree: MappingNode, section: MappingNode, settings: Backup) -> tuple[str, str, str] | None:
+    """The offending key, a message and a hint."""
+    if not settings.to:
+        return "", "`backup` has no repository", "add `to:`, such as `s3:https://store.example.com/plant`"
+    if settings.to.startswith(("s3://", "http://", "https://")):
+        return "to", "this is not a restic repository", "write `s3:https://HOST/BUCKET` or `rest:https://HOST/`"
+    for key, value in (("every", settings.every), ("drill_every", settings.drill_every or EVERY_S_MIN)):
+        if value < EVERY_S_MIN:
+            return key, "the interval is too short", f"the minimum is {EVERY_S_MIN:g}s"
+    if settings.keep_for < settings.every:
+        key = "keep_for" if "keep_for" in section.entries else "every"
+        return key, "`keep_for` is shorter than `every`", "for example `every: 1m` and `keep_for: 30d`"
+    for units in map(tree.get, ("services", "tasks", "stages")):
+        if isinstance(units, MappingNode) and TASK in units.entries:
+            return "", f"`backup:` needs the unit name `{TASK}`", "rename or remove that unit"
+    return None

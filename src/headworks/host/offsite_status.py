@@ -1,0 +1,120 @@
+"""The status of off-site backups, which the backup and drill tasks write to `runtime/offsite`, and its conditions.
+
+Losing these files costs only a new base copy and a new drill. Read next: `operations/offsite/`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+
+from headworks import files
+from headworks.durations import span
+from headworks.home import Layout
+from headworks.model.conditions import Condition, Kind
+from headworks.model.offsite import TASK, OffsiteSettings
+from headworks.timeline import Moment
+
+GRACE_S = 600.0  # in addition to two intervals
+DRILL_GRACE_S = 3 * 3600.0
+MAINTENANCE_S_MAX = 3 * 86400.0
+
+
+class Part(msgspec.Struct, frozen=True):
+    """A restic snapshot that later backups can refer to."""
+
+    snapshot: str
+    at: float
+    size_bytes: int = 0
+    state: str = ""  # of a base copy, as reported by its server
+
+
+class BackupStatus(msgspec.Struct):
+    """Written by `hw backup`."""
+
+    repository: str = ""  # a digest of its address
+    kit: str = ""  # a digest of the current recovery kit
+    lineage: str = ""  # `FIRST-RANDOM`: identifies this home among its restored copies
+    sequence: int = 0  # the highest in the repository
+    last_at: float | None = None
+    complete_at: float | None = None
+    gap: str = ""  # why the last backup is incomplete
+    error: str = ""  # why the last attempt failed
+    surveyed_at: float | None = None
+    pruned_at: float | None = None
+    maintenance_error: str = ""
+    parts: dict[str, Part] = {}  # by the path that they hold; "" for the files of the last backup
+
+
+class DrillStatus(msgspec.Struct):
+    """Written by `hw backup --drill`."""
+
+    last_at: float | None = None
+    passed_at: float | None = None
+    error: str = ""
+
+
+class KitStatus(msgspec.Struct):
+    """Written by `hw backup --kit`."""
+
+    exported: str = ""  # see `BackupStatus.kit`
+
+
+class OffsiteSummary(msgspec.Struct, frozen=True):
+    """The last complete off-site backup and the last successful drill."""
+
+    backup_at: float | None
+    drill_at: float | None
+    has_drills: bool
+    node: str = ""  # in merged responses
+
+
+Record = TypeVar("Record", BackupStatus, DrillStatus, KitStatus)
+_FILES = {BackupStatus: "backup.json", DrillStatus: "drill.json", KitStatus: "kit.json"}
+
+
+def read_status(home: Path, kind: type[Record]) -> Record:
+    """A missing or corrupt file counts as empty."""
+    try:
+        return msgspec.json.decode((home / Layout.OFFSITE / _FILES[kind]).read_bytes(), type=kind)
+    except (FileNotFoundError, msgspec.DecodeError):
+        return kind()
+
+
+def write_status(home: Path, record: Record) -> None:
+    """Store a record durably."""
+    (home / Layout.OFFSITE).mkdir(mode=0o700, exist_ok=True)
+    files.replace(home / Layout.OFFSITE / _FILES[type(record)], msgspec.json.encode(record), durable=True, shared=True)
+
+
+def offsite_summary(home: Path, settings: OffsiteSettings) -> OffsiteSummary:
+    """The times that `hw status` and the console show."""
+    backup, drill = read_status(home, BackupStatus), read_status(home, DrillStatus)
+    return OffsiteSummary(backup.complete_at, drill.passed_at, settings.drill_every_s > 0)
+
+
+def offsite_conditions(home: Path, settings: OffsiteSettings, now: Moment) -> Iterator[Condition]:
+    """A failed attempt needs no condition of its own, because its task has failed."""
+    backup, drill = read_status(home, BackupStatus), read_status(home, DrillStatus)
+    configured_at = (home / Layout.SERVICE_PINS / f"{TASK}.json").stat().st_ctime
+    age_s = now.age_s(backup.complete_at or configured_at)
+    if age_s > 2 * settings.every_s + GRACE_S:
+        cause = f": {backup.error or backup.gap}" if backup.error or backup.gap else ""
+        yield _condition("overdue", f"no complete off-site backup has been made for {span(age_s)}{cause}", TASK)
+    age_s = now.age_s(drill.passed_at or configured_at)
+    if settings.drill_every_s and drill.error:
+        yield _condition("drill", f"the last restore drill failed: {drill.error}", f"{TASK}-drill")
+    elif settings.drill_every_s and age_s > settings.drill_every_s + settings.every_s + DRILL_GRACE_S:
+        yield _condition("drill", f"no restore drill has succeeded for {span(age_s)}", f"{TASK}-drill")
+    if backup.maintenance_error and now.age_s(backup.pruned_at or configured_at) > MAINTENANCE_S_MAX:
+        yield _condition("retention", f"expired off-site backups cannot be deleted: {backup.maintenance_error}", TASK)
+    if backup.last_at is not None and backup.kit != read_status(home, KitStatus).exported:
+        text = "the off-site backups have no current recovery kit; run `hw backup --kit` and store it elsewhere"
+        yield Condition("offsite:kit", text, command="hw backup --kit", affects=(f"main/{TASK}",), kind=Kind.BACKUP)
+
+
+def _condition(name: str, text: str, task: str) -> Condition:
+    return Condition(f"offsite:{name}", text, command=f"hw logs {task}", affects=(f"main/{task}",), kind=Kind.BACKUP)

@@ -1,0 +1,106 @@
+"""Writes a backup to a file or a stream. Read next: `writing.py`."""
+
+from __future__ import annotations
+
+import gzip
+import os
+import tarfile
+import tempfile
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import IO, Any, cast
+
+from headworks import files
+from headworks.errors import Error, Refused
+from headworks.home import Layout
+from headworks.host.service_data import record_backup
+from headworks.operations.backup.archive import Archive
+from headworks.operations.backup.old_backups import mark_incomplete
+from headworks.operations.backup.progress import Progress
+from headworks.operations.backup.writing import Written, write_backup
+
+COMPRESSED = (".gz", ".tgz")
+SPARED_SUFFIX = ".before-incomplete"  # the file that an incomplete backup has replaced
+
+
+def back_up(
+    home: Path, target: Path, *, overwrite: bool, exclude: Sequence[str] = (), progress: Progress | None = None
+) -> dict[str, Any]:
+    """Write the backup of a home; returns its description and report. The target appears atomically."""
+    _check_target(home, target, overwrite=overwrite)
+    spared = target.with_name(target.name + SPARED_SUFFIX)
+    try:
+        with files.creating(target, overwrite=overwrite) as file, ExitStack() as stack:
+            is_packed = target.name.endswith(COMPRESSED)
+            output = cast(IO[bytes], stack.enter_context(gzip.GzipFile("", "wb", 1, file))) if is_packed else file
+            written = _write(home, output, target.parent, exclude, progress)
+            if not written.report.is_complete:
+                mark_incomplete(target)
+                if overwrite and target.exists() and not spared.exists():
+                    _spare(target, spared)
+    except OSError as error:
+        if isinstance(error, FileExistsError) and error.filename == str(target):
+            raise _exists(target) from None
+        raise _failed(f"the backup {target}", error) from error
+    if written.report.is_complete:
+        files.remove(spared)
+    return _result(written, str(target), target.stat().st_size) | ({"spared": str(spared)} if spared.exists() else {})
+
+
+def back_up_to_stream(home: Path, output: IO[bytes], exclude: Sequence[str], progress: Progress) -> dict[str, Any]:
+    """Like `back_up`, without compression. The scratch files are in the home."""
+    try:
+        (home / Layout.OFFSITE).mkdir(mode=0o700, exist_ok=True)
+        written = _write(home, output, home / Layout.OFFSITE, exclude, progress)
+        output.flush()
+    except OSError as error:
+        raise _failed("the backup to stdout", error) from error
+    return _result(written, "-", 0)
+
+
+def _write(home: Path, output: IO[bytes], place: Path, exclude: Sequence[str], progress: Progress | None) -> Written:
+    with (
+        tempfile.TemporaryDirectory(prefix=".hw-backup-", dir=place) as scratch,
+        tarfile.open(fileobj=output, mode="w|", format=tarfile.PAX_FORMAT) as tar,
+    ):
+        return write_backup(home, Archive(tar, Path(scratch), progress), exclude)
+
+
+def _spare(target: Path, spared: Path) -> None:
+    with suppress(OSError):
+        os.link(target, spared)
+    if not spared.exists():  # the file system has no hard links
+        target.rename(spared)
+    files.sync(target.parent)
+
+
+def _result(written: Written, file: str, size_bytes: int) -> dict[str, Any]:
+    for data_dir in written.covered:
+        record_backup(data_dir, written.description["at"])
+    return {**written.description, **written.report.fields(), "file": file, "size_bytes": size_bytes}
+
+
+def _check_target(home: Path, target: Path, *, overwrite: bool) -> None:
+    start = f"cannot write the backup {target}"
+    if target.is_dir():
+        raise Refused(f"{start}: it is a directory", hint="specify a file name, such as plant.tar")
+    if not target.parent.is_dir():
+        raise Refused(f"{start}: the directory {target.parent} does not exist", hint="create it first")
+    if target.parent.resolve().is_relative_to(home.resolve()):
+        hint = "choose a path outside the home, preferably on another disk"
+        raise Refused(f"{start}: the path is inside the home being backed up", hint=hint)
+    if target.exists() and not overwrite:
+        raise _exists(target)
+
+
+def _exists(target: Path) -> Refused:
+    return Refused(f"cannot write the backup {target}: the file exists", hint="use --overwrite to replace it")
+
+
+def _failed(subject: str, error: OSError) -> Error:
+    about = f": {error.filename}" if error.filename else ""
+    return Error(
+        f"cannot write {subject}{about}: {(error.strerror or str(error)).lower()}",
+        hint="no backup was created, and existing backups are unchanged",
+    )

@@ -1,0 +1,101 @@
+"""The restore drill: restores the latest complete backup into a scratch home, checks it, and starts its servers."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+from headworks.errors import Corrupt, Error, NotFound, Unavailable
+from headworks.home import Layout
+from headworks.host.offsite_status import BackupStatus, DrillStatus, read_status, write_status
+from headworks.names import short
+from headworks.operations.backup.dumps import data_dirs_of
+from headworks.operations.backup.progress import Progress
+from headworks.operations.backup.writing import stored_state
+from headworks.operations.offsite.fetching import catalog_of, check_space, downloaded, restore_cut
+from headworks.operations.offsite.kit import Offsite
+from headworks.operations.offsite.sandbox import can_serve
+from headworks.operations.offsite.shipping import locked
+from headworks.operations.services.removal import delete
+from headworks.store.sqlite.backup import integrity_problem
+from headworks.streams.log.recovery.damage_search import check_topics
+from headworks.timeline import timeline_of
+
+SCHEMA = "hw.drill/1"
+RETRY_S_MAX = 6 * 3600.0  # after a failed drill
+RESERVE, RESERVE_BYTES_MAX = 0.15, 20 << 30  # of the disk stays free for the running platform
+
+
+def is_due(home: Path, offsite: Offsite) -> bool:
+    """Whether the scheduled task has to run a drill now."""
+    status, every_s = read_status(home, DrillStatus), offsite.settings.drill_every_s
+    interval_s = min(every_s, RETRY_S_MAX) if status.error else every_s
+    is_recent = status.last_at is not None and 0 <= timeline_of(home).now().age_s(status.last_at) < 0.95 * interval_s
+    return read_status(home, BackupStatus).complete_at is not None and not is_recent
+
+
+def drill(home: Path, offsite: Offsite, progress: Progress) -> dict[str, Any]:
+    """Run a drill, and record its result. Raises Error if it fails."""
+    parent = Path(offsite.settings.drill_directory or home / Layout.OFFSITE)
+    scratch = parent / f"headworks-drill-{offsite.kit.host}"
+    with locked(home, "drill", progress):
+        status = read_status(home, DrillStatus)
+        status.last_at, status.error = time.time(), ""
+        try:
+            delete(scratch)
+            scratch.mkdir(mode=0o700)
+            result = _restore_and_check(home, offsite, scratch / "home", progress)
+            status.passed_at = time.time()
+        except (Error, OSError) as error:
+            status.error = error.message if isinstance(error, Error) else str(error)
+            write_status(home, status)
+            raise Error(f"the drill failed: {status.error}", hint=getattr(error, "hint", "")) from error
+        finally:
+            delete(scratch)
+        write_status(home, status)
+    return result
+
+
+def _restore_and_check(home: Path, offsite: Offsite, copy: Path, progress: Progress) -> dict[str, Any]:
+    restic = offsite.restic.without_cache(copy.parent)  # the repository alone must suffice
+    cut = catalog_of(restic).last_complete
+    if cut is None:
+        raise NotFound("the repository has no complete backup", hint="run `hw backup` to see what is missing")
+    reserve_bytes = min(RESERVE_BYTES_MAX, int(shutil.disk_usage(copy.parent).total * RESERVE))
+    try:
+        check_space(cut, copy.parent, reserve_bytes)
+    except Unavailable as error:
+        raise Unavailable(error.message, hint="set `backup.drill_directory` to a larger disk") from None
+    with downloaded(restic, cut, progress) as archive:
+        restored = restore_cut(restic, archive, copy, progress)
+    progress.begin("checking the store and the topics")
+    _check_platform(copy)
+    servers = [item.spec for item in data_dirs_of(copy, stored_state(copy)) if item.data.backup]
+    started = [spec.full_name for spec in servers if can_serve(spec)]
+    for unit in started:
+        progress.begin(f"starting {short(unit)}")
+        _start_in_sandbox(home, copy, unit)
+    not_started = [spec.full_name for spec in servers if not can_serve(spec)]
+    facts = {"at": cut.at, "snapshot": cut.id, "size_bytes": cut.size_bytes, "topics": restored["topics"]}
+    return {"schema": SCHEMA, **facts, "started": started, "not_started": not_started}
+
+
+def _check_platform(copy: Path) -> None:
+    if problem := integrity_problem(copy / Layout.STORE_FILE):
+        raise Corrupt(f"the restored store is corrupt ({problem})")
+    if stored_state(copy).spec is None:
+        raise Corrupt("the restored store has no readable configuration")
+    for damage in check_topics(copy, lambda: False).damaged:
+        raise Corrupt(damage.message.replace(f"{copy}/", ""), hint="run `hw doctor records` to check the original")
+
+
+def _start_in_sandbox(home: Path, copy: Path, unit: str) -> None:
+    command = [sys.executable, "-m", "headworks.operations.offsite.sandbox", str(home), str(copy), unit]
+    result = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    if result.returncode:
+        lines = (result.stdout or result.stderr or b"the sandbox was killed").decode(errors="replace").splitlines()
+        raise Error(f"{short(unit)} cannot start from the backup: {lines[-1]}")

@@ -1,0 +1,133 @@
+"""Chooses an off-site backup, and restores it as a home."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import stat
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from headworks.errors import Corrupt, NotFound, Unavailable
+from headworks.operations.backup.archive import REFERENCES
+from headworks.operations.backup.progress import Progress
+from headworks.operations.backup.report import FALLBACK_SUFFIX
+from headworks.operations.backup.restoring import restore
+from headworks.operations.backup.selection import TOPS
+from headworks.operations.offsite.catalog import Catalog, Cut
+from headworks.operations.offsite.cut_archive import ANY_SIZE, DUMP_FILE, References
+from headworks.operations.offsite.restic import Restic
+from headworks.operations.offsite.shipping import CUT_FILE
+from headworks.operations.services.removal import delete
+from headworks.sizes import size
+
+
+def catalog_of(restic: Restic) -> Catalog:
+    """The backups of a host. Raises NotFound if there are none."""
+    if not restic.exists():
+        raise NotFound("cannot find the repository", hint="check its address, and that its disk is mounted")
+    catalog = Catalog.of(restic.snapshots())
+    if not catalog.cuts:
+        raise NotFound(f"the repository has no backup of {restic.host}", hint="run `hw backup` to make the first")
+    return catalog
+
+
+@contextmanager
+def downloaded(restic: Restic, cut: Cut, progress: Progress) -> Iterator[Path]:
+    """The archive of a cut, as a temporary file."""
+    with tempfile.TemporaryDirectory(dir=restic.directory, prefix="cut-") as directory:
+        progress.begin("downloading the index")
+        restic.restore(cut.id, Path(directory), progress)
+        yield Path(directory, CUT_FILE)
+
+
+def check_space(cut: Cut, place: Path, reserve_bytes: int = 0) -> None:
+    """Raise Unavailable unless the backup fits into this directory."""
+    free = shutil.disk_usage(place).free - reserve_bytes
+    if cut.size_bytes > free:
+        message = f"the backup needs {size(cut.size_bytes)}, but only {size(max(0, free))} is available in {place}"
+        raise Unavailable(message, hint="nothing was written")
+
+
+def restore_cut(restic: Restic, archive: Path, home: Path, progress: Progress) -> dict[str, Any]:
+    """Like `restoring.restore`. Fallback dumps are left to `fetch_fallback`."""
+    return restore(archive, home, partial(_fetch_parts, restic, progress))
+
+
+def fetch_fallback(restic: Restic, home: Path, name: str, progress: Progress) -> None:
+    """Download the fallback dump that belongs at `name` into a restored home."""
+    with _fetched(restic, _references(home).dumps[name], home, progress) as part:
+        _move(part / DUMP_FILE, home, name)
+
+
+def _fetch_parts(restic: Restic, progress: Progress, home: Path) -> None:
+    references = _references(home)
+    if references.files:
+        progress.begin("downloading files")
+        with _fetched(restic, references.files_snapshot, home, progress) as part:
+            for parent, directories, _ in os.walk(part):  # the archive has the permissions of the directories
+                for path in (Path(parent, name) for name in directories):
+                    if not path.is_symlink():
+                        path.chmod(0o700)
+            for encoded, size_bytes, modified_ns in references.files:
+                _place(part, home, os.fsdecode(encoded), size_bytes, modified_ns)
+    for directory, snapshot in references.bases.items():
+        progress.begin(f"downloading {directory}")
+        with _fetched(restic, snapshot, home, progress) as part:
+            _merge(part, home, directory)
+    for name, snapshot in references.dumps.items():
+        if not name.endswith(FALLBACK_SUFFIX):
+            progress.begin(f"downloading {name}")
+            with _fetched(restic, snapshot, home, progress) as part:
+                _move(part / DUMP_FILE, home, name)
+
+
+def _references(home: Path) -> References:
+    return msgspec.json.decode((home / REFERENCES).read_bytes(), type=References)
+
+
+@contextmanager
+def _fetched(restic: Restic, snapshot: str, home: Path, progress: Progress) -> Iterator[Path]:
+    part = home / ".part"
+    try:
+        restic.restore(snapshot, part, progress)
+        yield part
+    finally:
+        delete(part)
+
+
+def _place(part: Path, home: Path, name: str, size_bytes: int, modified_ns: int) -> None:
+    """Move a file into the home, without what was appended to it after the instant."""
+    source = part / name
+    status = source.lstat() if os.path.lexists(source) else None
+    if status is None or not stat.S_ISREG(status.st_mode) or status.st_size < size_bytes:
+        if size_bytes == ANY_SIZE:  # the report lists it
+            return
+        raise Corrupt(f"the backup lacks {name}", hint="nothing was written; choose another backup with --at")
+    if size_bytes not in (ANY_SIZE, status.st_size):
+        os.truncate(source, size_bytes)
+        os.utime(source, ns=(modified_ns, modified_ns))
+    _move(source, home, name)
+
+
+def _merge(part: Path, home: Path, name: str) -> None:
+    """Move a tree into the home. The files of the archive are newer, and take precedence."""
+    if not os.path.lexists(home / name):
+        _move(part / name, home, name)
+    elif (part / name).is_dir() and not (part / name).is_symlink():
+        for child in os.listdir(part / name):
+            _merge(part, home, f"{name}/{child}")
+
+
+def _move(source: Path, home: Path, name: str) -> None:
+    target = home / name
+    if name.partition("/")[0] not in TOPS or target.parent.resolve() != home.resolve() / os.path.dirname(name):
+        raise Corrupt(f"the backup has the invalid path {name[:200]}", hint="nothing was written")
+    target.parent.mkdir(mode=0o711, parents=True, exist_ok=True)
+    source.rename(target)

@@ -1,0 +1,207 @@
+"""Runs restic, version 0.14 or later. All methods raise Unavailable with its redacted error message."""
+
+from __future__ import annotations
+
+import copy
+import json
+import os
+import re
+import select
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import IO, Any, NamedTuple
+
+from headworks.durations import span
+from headworks.errors import Unavailable
+from headworks.operations.backup.archive import NO_OUTPUT, Dump
+from headworks.operations.backup.progress import Progress
+from headworks.redact import Redactor
+
+CONTACT_S_MAX = 45.0  # newer versions retry an unreachable store for 15 minutes
+STALL_S_MAX = 1800.0  # without progress; long enough to upload the last packs over a slow link
+COMMAND_S_MAX = 6 * 3600.0
+UNREADABLE_FILES = 3  # restic's exit status for a snapshot that lacks some files
+MESSAGE_CHARS_MAX = 400
+FORGET_AT_ONCE = 1000
+
+
+class Upload(NamedTuple):
+    """A new snapshot. `failed` has the error for each path that is missing from it."""
+
+    snapshot: str
+    size_bytes: int
+    added_bytes: int
+    failed: dict[str, str]
+
+
+class Restic:
+    """A repository. `directory` holds the cache and temporary files."""
+
+    def __init__(self, env: Mapping[str, str], host: str, directory: Path, secrets: Sequence[str]) -> None:
+        own = {"RESTIC_CACHE_DIR": f"{directory}/cache", "TMPDIR": str(directory), "RESTIC_PROGRESS_FPS": "0.5"}
+        self._env, self._redact = own | dict(env), Redactor(secrets)
+        self.host, self.directory = host, directory
+        self.inherited: tuple[int, ...] = ()  # locks that must last as long as restic runs
+        self.tags: tuple[str, ...] = ()  # for every new snapshot
+        self.added_bytes = 0  # before compression, in versions that do not report the stored size
+
+    def without_cache(self, directory: Path) -> Restic:
+        """The same repository with an empty cache in another directory."""
+        other = copy.copy(self)
+        other.directory = directory
+        other._env = self._env | {"RESTIC_CACHE_DIR": f"{directory}/cache", "TMPDIR": str(directory)}
+        return other
+
+    def exists(self) -> bool:
+        """Whether the repository has been created. Fails quickly if it is unreachable or the key is wrong."""
+        try:
+            self._run("--no-lock", "cat", "config", timeout_s=CONTACT_S_MAX)
+        except Unavailable as error:
+            if re.search("no such file|not exist|not found|NoSuchKey|NoSuchBucket", error.message, re.IGNORECASE):
+                return False
+            raise
+        return True
+
+    def create(self) -> None:
+        """Create the repository."""
+        self._run("init", timeout_s=4 * CONTACT_S_MAX)
+
+    def snapshots(self) -> list[dict[str, Any]]:
+        """The snapshots of this host."""
+        listed = self._run("--no-lock", "snapshots", "--json", f"--host={self.host}", timeout_s=STALL_S_MAX)
+        return json.loads(listed) or []
+
+    def unlock(self) -> None:
+        """Remove the locks of processes that have died."""
+        self._run("unlock", timeout_s=STALL_S_MAX)
+
+    def forget(self, snapshots: Sequence[str]) -> None:
+        """Delete snapshots. Their data stays until `prune`."""
+        for start in range(0, len(snapshots), FORGET_AT_ONCE):
+            self._run("forget", "--quiet", *snapshots[start : start + FORGET_AT_ONCE])
+
+    def prune(self) -> None:
+        """Delete the data that no snapshot uses."""
+        self._run("prune", "--quiet")
+
+    def restore(self, snapshot: str, target: Path, progress: Progress) -> None:
+        """Write a snapshot to a directory. Reading takes no lock, so that a stale one cannot prevent a recovery."""
+        with self._started("--no-lock", "restore", "--json", snapshot, f"--target={target}") as (process, stderr):
+            self._follow(process, progress, stall_s=COMMAND_S_MAX)  # older versions report no progress
+            if process.wait():
+                raise self._failure("restore", stderr)
+
+    def upload(self, root: Path, paths: Sequence[str], tags: Sequence[str], parent: str, progress: Progress) -> Upload:
+        """Store files and directory trees. Those that are unchanged since the snapshot `parent` are not read."""
+        with tempfile.TemporaryFile(dir=self.directory) as listing:
+            listing.write(b"".join(os.fsencode(path) + b"\0" for path in paths))
+            listing.seek(0)
+            options = ("--files-from-raw=-", f"--parent={parent}" if parent else "--force")
+            with self._started(*self._backup(tags), *options, cwd=root, stdin=listing) as (process, stderr):
+                return self._result(process, stderr, self._follow(process, progress))
+
+    def upload_output(self, name: str, dump: Dump, tags: Sequence[str], progress: Progress) -> Upload | str:
+        """Store the output of a dump command as one file. Returns the reason if the command fails."""
+        options = ("--stdin", f"--stdin-filename={name}", "--force")
+        with (
+            self._started(*self._backup(tags), *options, stdin=subprocess.PIPE) as (process, stderr),
+            ThreadPoolExecutor(1) as pool,
+        ):
+            assert process.stdin is not None
+            summary = pool.submit(self._follow, process, progress)
+            with process.stdin:
+                problem = dump(process.stdin)
+            try:
+                upload = self._result(process, stderr, summary.result())
+            except Unavailable:
+                if problem and process.returncode == UNREADABLE_FILES:
+                    return problem
+                raise
+        return problem or (upload if upload.size_bytes else NO_OUTPUT)
+
+    def _backup(self, tags: Sequence[str]) -> list[str]:
+        return ["backup", "--json", f"--host={self.host}", *(f"--tag={tag}" for tag in (*self.tags, *tags))]
+
+    def _result(self, process: subprocess.Popen[bytes], stderr: IO[bytes], summary: dict[str, Any]) -> Upload:
+        if process.wait() not in (0, UNREADABLE_FILES) or not summary.get("snapshot_id"):
+            raise self._failure("backup", stderr)
+        stderr.seek(0)
+        errors = (message for message in map(_message, stderr) if message.get("message_type") == "error")
+        failed = {str(error.get("item")): _error_text(error) for error in errors}
+        added = summary.get("data_added_packed", summary["data_added"])
+        self.added_bytes += added
+        return Upload(summary["snapshot_id"], summary["total_bytes_processed"], added, failed)
+
+    def _follow(
+        self, process: subprocess.Popen[bytes], progress: Progress, stall_s: float = STALL_S_MAX
+    ) -> dict[str, Any]:
+        """Read the status messages until the end of the output, and return the summary."""
+        assert process.stdout is not None
+        poll, pending, summary = select.poll(), b"", dict[str, Any]()
+        poll.register(process.stdout, select.POLLIN)
+        position, advanced_at = (0, 0), time.monotonic()
+        while (left_s := advanced_at + stall_s - time.monotonic()) > 0 and poll.poll(left_s * 1000):
+            if not (data := os.read(process.stdout.fileno(), 1 << 16)):
+                return summary
+            *lines, pending = (pending + data).split(b"\n")
+            for message in map(_message, lines):
+                summary = message if message.get("message_type") == "summary" else summary
+                current = message.get("bytes_done", message.get("bytes_restored", 0)), message.get("files_done", 0)
+                if current > position:
+                    position, advanced_at = current, time.monotonic()
+                    progress.update(current[0], message.get("total_bytes", 0))
+        process.kill()
+        raise Unavailable(f"restic has made no progress for {span(stall_s)}", hint="check the repository's server")
+
+    def _run(self, *arguments: str, timeout_s: float = COMMAND_S_MAX) -> bytes:
+        verb = next(word for word in arguments if not word.startswith("-"))
+        with self._started(*arguments) as (process, stderr):
+            try:
+                output = process.communicate(timeout=timeout_s)[0]
+            except subprocess.TimeoutExpired:
+                raise self._failure(verb, stderr, f"no result within {span(timeout_s)}") from None
+            if process.returncode:
+                raise self._failure(verb, stderr)
+        return output
+
+    @contextmanager
+    def _started(self, *arguments: str, **options: Any) -> Iterator[tuple[subprocess.Popen[bytes], IO[bytes]]]:
+        options = {"stdin": subprocess.DEVNULL, "cwd": "/", "pass_fds": self.inherited, **options}
+        with tempfile.TemporaryFile(dir=self.directory) as stderr:
+            try:
+                command = ["restic", *arguments]
+                process = subprocess.Popen(command, env=self._env, stdout=subprocess.PIPE, stderr=stderr, **options)
+            except OSError as error:
+                hint = "run `hw up DIRECTORY` to install it"
+                raise Unavailable(f"cannot start restic: {error.strerror}", hint=hint) from None
+            with process:
+                try:
+                    yield process, stderr
+                finally:
+                    process.kill()
+
+    def _failure(self, verb: str, stderr: IO[bytes], cause: str = "") -> Unavailable:
+        stderr.seek(max(0, os.fstat(stderr.fileno()).st_size - (1 << 16)))
+        lines = (_error_text(_message(line)) or line.decode(errors="replace") for line in stderr.read().splitlines())
+        text = " ".join(self._redact(" ".join(dict.fromkeys(lines))).split()).partition("Is there a repository")[0]
+        details = "; ".join(filter(None, (cause, text.strip().removeprefix("Fatal: ")[-MESSAGE_CHARS_MAX:])))
+        subject = "open the repository" if verb == "cat" else f"run `restic {verb}`"
+        return Unavailable(f"cannot {subject}: {details or 'restic was killed'}")
+
+
+def _message(line: bytes) -> dict[str, Any]:
+    with suppress(ValueError):
+        if isinstance(message := json.loads(line[line.find(b"{") :]), dict):
+            return message
+    return {}
+
+
+def _error_text(message: dict[str, Any]) -> str:
+    error = message.get("error")
+    text = error.get("message") if isinstance(error, dict) else error
+    return str(text or message.get("message") or ("restic cannot read it" if "error" in message else ""))
