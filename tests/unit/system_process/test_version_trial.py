@@ -13,7 +13,7 @@ from headworks.errors import Conflict
 from headworks.home import Layout
 from headworks.host import launcher
 from headworks.host.boot_process import install_boot
-from headworks.host.platform_versions import Version, Versions, create, needed, prove, switch
+from headworks.host.platform_versions import Version, Versions, changed, create, needed, prove, switch
 from headworks.model.events import ConfigApplied, Requested
 from headworks.model.home_format import EXTENDED_FORMAT, FORMAT
 from headworks.model.releases import Upgrade
@@ -69,7 +69,8 @@ async def test_a_version_that_has_proved_itself_brings_its_format(tmp_path: Path
             assert not context.version.on_trial and context.store.limits.format == FORMAT
             context.version.hand_over()
             assert not (tmp_path / Layout.BROKER_REDO_OFF).exists()
-            create(tmp_path, Version(1, "0.1", "bin/python", "good"), "")
+            with changed(tmp_path) as record:
+                record["versions"][0]["number"] = record["current"] = 1
             context.version.hand_over()
             assert (tmp_path / Layout.BROKER_REDO_OFF).exists()
 
