@@ -36,11 +36,14 @@ stages:
   weather: {{from: "http://station/#every=1m", to: "c?every=0s"}}
   hooks: {{from: "webhook:/in", listen: {{http: "tcp://127.0.0.1:8080"}}, to: d}}
   copy: {{from: a, to: e}}
+  again: {{from: e, to: [f, "g?compression=none", "parquet:archive/"]}}
 """
     stages = [unit.stage for unit in loaded_from(tmp_path, text).spec.units.values()]
     intervals = [commit_interval_s(parse_address(stage.source), parse_address(stage.targets[0])) for stage in stages]
-    assert intervals == [default_s, default_s, 0.0, 0.0, 0.0]
-    assert [stage.targets for stage in stages[3:]] == [("d",), ("e",)]
+    assert intervals == [default_s, default_s, 0.0, 0.0, 0.0, 0.0]
+    codecs = [parse_address(target).options.get("compression") for stage in stages for target in stage.targets]
+    default = "gzip" if setting else None
+    assert codecs == ["zstd", default, default, None, default, default, "none", None]
     assert setting or stages[1].targets == ("b",), "the digest of an existing stage has changed"
 
 

@@ -19,7 +19,7 @@ from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import VariableError, expand
 from headworks.config.schema.stages import Stage
-from headworks.connectors.declaration import UNRESOLVED
+from headworks.connectors.declaration import COMMIT_INTERVAL_S, UNRESOLVED
 from headworks.connectors.http import WEBHOOK, listen_problem
 from headworks.connectors.modbus_fields import FIELDS_MAX, intended_address, parse_field
 from headworks.connectors.table import SOURCES, TARGETS, parse_address
@@ -292,16 +292,35 @@ def with_wiring(units: Mapping[str, UnitSpec]) -> dict[str, UnitSpec]:
 
 
 def with_commit_interval(units: Mapping[str, UnitSpec], interval_s: float) -> dict[str, UnitSpec]:
-    """The stages whose live source takes `every` but has none, each with the platform's `commit_interval`."""
+    """The stages that the platform's `commit_interval` affects, with its defaults in their targets.
+
+    Live sources get `every`. A longer interval is meant to spare the disk, so their records are also compressed, in
+    every local topic that they pass through.
+    """
+    stages = {name: unit.stage for name, unit in units.items() if unit.stage is not None}
+    live = [name for name, stage in stages.items() if SOURCES[known(stage.source).kind].commit_interval_s]
+    affected, is_longer = list(live), interval_s > COMMIT_INTERVAL_S
+    for name in affected if is_longer else ():  # the list grows
+        topics = set(map(without_topic_options, stages[name].targets))
+        readers = [other for other, stage in stages.items() if is_topic(stage.source) and stage.source in topics]
+        affected += [other for other in readers if other not in affected]
     changed = {}
-    for name, unit in units.items():
-        if unit.stage is None or not SOURCES[known(unit.stage.source).kind].commit_interval_s:
-            continue
-        (target,) = unit.stage.targets
-        if "every" not in known(target).options:
-            target += f"{'&' if '?' in target else '?'}every={duration_text(interval_s)}"
-            changed[name] = msgspec.structs.replace(unit, stage=msgspec.structs.replace(unit.stage, targets=(target,)))
+    for name in affected:
+        targets = stages[name].targets
+        if name in live:
+            targets = tuple(_with_default(target, "every", duration_text(interval_s)) for target in targets)
+        if is_longer:
+            targets = tuple(
+                _with_default(target, "compression", "gzip") if is_topic(without_topic_options(target)) else target
+                for target in targets
+            )
+        stage = msgspec.structs.replace(stages[name], targets=targets)
+        changed[name] = msgspec.structs.replace(units[name], stage=stage)
     return changed
+
+
+def _with_default(target: str, option: str, value: str) -> str:
+    return target if option in known(target).options else f"{target}{'&' if '?' in target else '?'}{option}={value}"
 
 
 def _check_columns(declared: Declared, sql: str, schema: str) -> None:

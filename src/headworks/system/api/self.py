@@ -163,7 +163,7 @@ def _topic_writers(state: State) -> dict[str, str]:
         group_of(spec.position_name(unit.app, unit.name), parse_address(target)): spec.source * is_topic(spec.source)
         for unit in units
         if (spec := unit.stage) is not None
-        for target in filter(is_topic, spec.targets)
+        for target in spec.target_topics
     }
 
 
