@@ -15,6 +15,14 @@ from support.recipes import IDLE
 from support.shipped_recipes import service_of
 from support.waiting import wait_for
 
+# pg_dump cannot reload this, because the function depends on the search path.
+UNLOADABLE = """
+create extension unaccent;
+create function slug(text) returns text language sql immutable as 'select lower(unaccent($1))';
+create table product (name text);
+create index on product (slug(name));
+insert into product values ('Café');
+"""
 APP = """
 import os, socket, time, urllib.parse
 import boto3, psycopg

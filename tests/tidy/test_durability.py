@@ -36,7 +36,7 @@ UNSYNCED = {
         "config/importers/__init__.py:_check", "host/releases/signatures.py:*",
         "operations/backup/archive.py:add_dump", "operations/releases/fetching.py:_check_signature",
         "operations/backup/exclusions.py:exclude_unused_builds", "store/sqlite/live_copy.py:*",
-        "operations/offsite/sandbox.py:*", "operations/offsite/shipping.py:_fill",
+        "operations/offsite/sandbox.py:*", "*/extraction.py:import_database", "operations/offsite/shipping.py:_fill",
         "cli/platform_upgrade/cluster.py:*", "nodes/openssh.py:start_*", "operations/releases/fetching.py:_download",
         "operations/hosted_store/dump.py:_read_local_copy", "operations/services/replicated.py:_load",
         "cli/query/tables.py:_archive", "cli/query/tables.py:_download", "cli/query/conversion.py:_add",

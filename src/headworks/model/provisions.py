@@ -54,6 +54,7 @@ class Provision(Struct, frozen=True, omit_defaults=True):
     address: str = ""  # the template for `service:NAME`
     version: str = ""  # the pinned version of the server
     version_command: tuple[str, ...] = ()  # verifies it before each start
+    databases: tuple[str, ...] = ()  # the command that exports and imports the data of one namespace
     engines: tuple[Client, ...] = ()
     remote_clients: tuple[Client, ...] = ()  # units of cluster apps; maintained by the system process
     node: str = ""  # only in the description that other nodes receive: the node that hosts the service

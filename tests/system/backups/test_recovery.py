@@ -15,13 +15,6 @@ from support.cli import Site
 from support.recipes import service_site
 
 pytestmark = pytest.mark.long
-UNLOADABLE = """
-create extension unaccent;
-create function slug(text) returns text language sql immutable as 'select lower(unaccent($1))';
-create table product (name text);
-create index on product (slug(name));
-insert into product values ('Café');
-"""
 
 
 @pytest.fixture
@@ -45,7 +38,7 @@ def test_all_stores_return_to_the_same_order(here: Site) -> None:
     here.up(f"backup: {{to: {repository}, every: 100d, keep_for: 200d, drill_every: 0}}" + orders.declare(here))
     url = orders.environment(here)["DATABASE_URL"]
     with psycopg.connect(url) as db:
-        db.execute(UNLOADABLE)
+        db.execute(orders.UNLOADABLE)
     orders.open_shop(here)
     backups, bounds = [], []
     for command in ((), (), (str(archive),), ()):

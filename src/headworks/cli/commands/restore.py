@@ -25,19 +25,21 @@ from headworks.cli.text import Display, clock
 from headworks.cli.times import last_moment
 from headworks.client import Answer
 from headworks.client.boot import pid_of
-from headworks.client.find_home import command, home_named, home_of, platforms_folder
+from headworks.client.find_home import command, home_named, home_of, not_running, platforms_folder
 from headworks.config.reading.applied_from import applied_from
 from headworks.errors import NotFound, Refused
 from headworks.exit_codes import Exit
+from headworks.home import Layout
 from headworks.host.offsite_status import KitStatus, write_status
 from headworks.model.limits import NAME
 from headworks.names import short
-from headworks.operations.backup import new_machine, restoring
+from headworks.operations.backup import extraction, new_machine, restoring
 from headworks.operations.backup.progress import Progress
 from headworks.operations.backup.report import Report
 from headworks.operations.backup.servers import libc_version
 from headworks.operations.offsite import fetching
 from headworks.operations.offsite.catalog import SHORT, Catalog, Cut
+from headworks.operations.offsite.drill import scratch_home
 from headworks.operations.offsite.kit import Kit, read_kit, restic_for
 
 
@@ -46,6 +48,8 @@ from headworks.operations.offsite.kit import Kit, read_kit, restic_for
 @click.option("--at", metavar="WHEN", help="With a kit: the last backup up to this time, such as `09:40`, or an ID.")
 @click.option("--list", is_flag=True, help="With a kit: list the backups, and restore nothing.")
 @click.option("--no-start", is_flag=True, help="With a kit: do not start the platform.")
+@click.option("--only", metavar="KIND:NAME", help=f"Restore one thing into the existing platform: {extraction.FORMS}.")
+@click.option("--as", "new_name", metavar="NAME", help="With --only: the name of the restored copy.")
 @click.option("--dumps", is_flag=True, help="Load the servers' fallback dumps instead of their snapshots.")
 @answer_options
 @click.pass_obj
@@ -58,11 +62,15 @@ def restore(cli: CliContext, /, file: Path, **options: Any) -> None:
     With a kit from `hw backup --kit`, the command downloads the latest off-site backup, puts the configuration files
     back, starts the platform and waits until it is ready. After restoring an archive, run `hw up`.
     """
-    if (kit := read_kit(file)) is not None:
+    kit = read_kit(file)
+    if kit is None and (options["at"] or options["list"]):
+        raise click.UsageError("--at and --list require a recovery kit")
+    if options["only"] is not None or options["new_name"] is not None:
+        _restore_one(cli, file, kit, options)
+        return
+    if kit is not None:
         _from_kit(cli, kit, options)
         return
-    if options["at"] or options["list"]:
-        raise click.UsageError("--at and --list require a recovery kit")
     home = _home_for(cli, restoring.description_of(file))
     answer = restoring.restore(file, home)
     start = _finish(cli, home, answer, lambda name: None, options)
@@ -102,6 +110,41 @@ def _from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> None:
     sys.stdout.flush()
     if status := subprocess.run(up, stdout=sys.stderr, check=False).returncode:
         raise click.exceptions.Exit(status)
+
+
+def _restore_one(cli: CliContext, file: Path, kit: Kit | None, options: dict[str, Any]) -> None:
+    if not (options["only"] and options["new_name"]) or options["list"] or options["dumps"]:
+        raise click.UsageError("--only and --as require each other, and cannot be combined with --list or --dumps")
+    subject, new_name = extraction.Subject.parse(options["only"], options["new_name"]), options["new_name"]
+    home, progress = cli.home.absolute(), Progress(cli.message)
+    if not (home / Layout.RUNTIME).is_dir():
+        raise not_running(home)
+    extraction.check_unused(home, subject, new_name)
+    with scratch_home(home, home / Layout.OFFSITE, progress) as copy:
+        if kit is None:
+            restored = restoring.restore(file, copy, wanted=subject.needs)
+        else:
+            with restic_for(kit, cli.message) as restic:
+                cut = _chosen(fetching.catalog_of(restic), options["at"])
+                with fetching.downloaded(restic, cut, progress) as archive:
+                    restored = fetching.restore_cut(restic, archive, copy, progress, subject.needs)
+        is_complete = subject.check(msgspec.convert(restored, Report))
+        if subject.kind == "topic":
+            from headworks.cli.topics.restored_topic import import_topic
+
+            note = import_topic(cli, copy, subject.name, new_name)
+        else:
+            steps = {"service": extraction.place_service, "volume": extraction.place_volume}
+            note = steps.get(subject.kind, extraction.import_database)(home, copy, subject, new_name)
+    at = next((restored["saved_at"][path] for path in subject.paths if path in restored["saved_at"]), restored["at"])
+    answer = {"schema": "hw.restored/1", "only": options["only"], "name": new_name, "at": at, "complete": is_complete}
+    line = f"restored {options['only']} of {exact_time(at)} as {new_name}"
+    cli.show(answer, lambda shown, display: [line], lambda shown: [new_name])
+    cli.message(note)
+    if not is_complete:
+        print_gaps(cli, restored)
+        cli.message("this part of the backup was incomplete", "red")
+        raise click.exceptions.Exit(Exit.UNMET)
 
 
 def _chosen(catalog: Catalog, at: str | None) -> Cut:

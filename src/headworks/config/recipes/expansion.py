@@ -71,6 +71,7 @@ class RecipeFile(Section):
     services: dict[str, dict[str, Any]] = Field(default={})
     tasks: dict[str, dict[str, Any]] = Field(default={})
     accounts: Command | None = None
+    databases: Command | None = None
     binding: dict[str, Text] = Field(default={})
     replication: Replication | None = None
     address: Text = ""
@@ -272,10 +273,10 @@ def _build(
         address=_template(use, main, tree.entries["address"]) if settings.address else "",
         version=programs.version,
         version_command=settings.programs.version_command(programs),
+        databases=tuple(_template(use, main, word) for word in _items(tree.get("databases"))),
     )
     if pin.member:
-        synced = _child(tree, "replication").get("synced")
-        words = synced.items if isinstance(synced, SequenceNode) else []
+        words = _items(_child(tree, "replication").get("synced"))
         data_dir = _node({"vars": {"data_dir": _data_dir(use)}}, use.location)
         provision = replace(
             provision,
@@ -443,6 +444,10 @@ def _scope(use: Use, variables: MappingNode) -> Scope:
 def _child(parent: MappingNode, key: str) -> MappingNode:
     child = parent.get(key)
     return child if isinstance(child, MappingNode) else MappingNode(parent.location)
+
+
+def _items(node: Node | None) -> list[Node]:
+    return node.items if isinstance(node, SequenceNode) else []
 
 
 def _layered(lowest: Node, *layers: Node) -> MappingNode:

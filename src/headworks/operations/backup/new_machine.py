@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from headworks import files
 from headworks.config.recipes.pins import Pin, PinnedPrograms, read_pins, write_pin
-from headworks.config.recipes.programs import Programs, find_on_machine, programs_of
+from headworks.config.recipes.programs import find_on_machine, programs_of
 from headworks.config.recipes.versions import major
 from headworks.errors import Error, NotFound
 from headworks.home import Layout
@@ -114,19 +114,20 @@ def _programs_for(home: Path, pin: Pin, output: Output, *, any_version: bool) ->
         with suppress(NotFound):
             located = find_on_machine(programs, major(pinned.version), path, pinned.directories)
             return pinned if set(located.directories) == set(pinned.directories) else located
+    same = pinned if pinned.packages else PinnedPrograms.from_packages(programs.packages(pinned.version), programs.apt)
     try:
-        return _installed(home, programs, pinned, output)
+        return _installed(home, same, output)
     except Error:
         for version in (major(pinned.version), *([""] if any_version else [])):
             with suppress(NotFound):
                 return find_on_machine(programs, version, path)
-        raise
+        if not any_version or programs.packages() == same.packages:
+            raise
+    return _installed(home, PinnedPrograms.from_packages(programs.packages(), programs.apt), output)
 
 
-def _installed(home: Path, programs: Programs, pinned: PinnedPrograms, output: Output) -> PinnedPrograms:
-    if not pinned.packages:
-        if not programs.conda:
-            raise NotFound(f"cannot find `{programs.commands[0]}`", hint="install it, then run `hw up DIRECTORY`")
-        pinned = PinnedPrograms.from_packages(programs.packages(pinned.version), programs.apt)
-    install_pinned(home, pinned, output)
-    return pinned
+def _installed(home: Path, programs: PinnedPrograms, output: Output) -> PinnedPrograms:
+    if not programs.packages:
+        raise NotFound("the recipe has no conda package", hint="install its programs, then run `hw up DIRECTORY`")
+    install_pinned(home, programs, output)
+    return programs

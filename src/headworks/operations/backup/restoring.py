@@ -42,6 +42,13 @@ ORIGIN = f"{Layout.RESTORED}/origin"  # the path of the home that was backed up
 GZIP = b"\x1f\x8b"  # a compressed file begins so
 DAMAGED = (tarfile.TarError, EOFError, zlib.error, gzip.BadGzipFile, ValueError)
 
+Wanted = Callable[[str], bool]  # takes a path relative to the home
+
+
+def everything(name: str) -> bool:
+    """The `Wanted` of a complete restore."""
+    return True
+
 
 def description_of(file: Path) -> dict[str, Any]:
     """What a backup says about itself."""
@@ -49,15 +56,18 @@ def description_of(file: Path) -> dict[str, Any]:
         return _description(file, archive)
 
 
-def restore(file: Path, home: Path, fetch: Callable[[Path], None] | None = None) -> dict[str, Any]:
+def restore(
+    file: Path, home: Path, fetch: Callable[[Path], None] | None = None, wanted: Wanted = everything
+) -> dict[str, Any]:
     """Write the home that a backup holds. Raises Refused when there is one already.
 
-    `fetch` adds the content that an off-site backup stores outside its archive to the new directory.
+    `fetch` adds the content that an off-site backup stores outside its archive to the new directory. `wanted`
+    selects the regular files.
     """
     check_empty(home)
     with _opened(file) as archive:
         description = _description(file, archive)
-        needed, has_references = _check(file, archive)
+        needed, has_references = _check(file, archive, wanted)
     if has_references and fetch is None:
         hint = "restore it with a recovery kit"
         raise Refused(f"cannot restore {file}: it is only the index of an off-site backup", hint=hint)
@@ -72,7 +82,7 @@ def restore(file: Path, home: Path, fetch: Callable[[Path], None] | None = None)
     new = Path(tempfile.mkdtemp(prefix=f".{home.name}.", dir=place))
     try:
         with _opened(file) as archive:
-            _write(archive, new, fetch)
+            _write(archive, new, fetch, wanted)
         report = _report(file, new)
         with suppress(FileNotFoundError):
             description |= json.loads((new / FINAL_DESCRIPTION).read_bytes())
@@ -190,7 +200,7 @@ def _read(archive: tarfile.TarFile, entry: tarfile.TarInfo) -> bytes:
     return source.read()
 
 
-def _check(file: Path, archive: tarfile.TarFile) -> tuple[int, bool]:
+def _check(file: Path, archive: tarfile.TarFile, wanted: Wanted) -> tuple[int, bool]:
     """Verify the entries after the description. Returns their size, and whether they refer to other content."""
     found: dict[str, str] = {}
     folders, needed, sums = {""}, 0, None
@@ -207,7 +217,7 @@ def _check(file: Path, archive: tarfile.TarFile) -> tuple[int, bool]:
         if entry.isdir():
             folders.add(entry.name)
         found[entry.name] = _digest(archive, entry)
-        needed += entry.size
+        needed += entry.size if wanted(entry.name) else 0
     if sums is None:
         raise _damaged(file, "unexpected end of file")
     expected = dict(json.loads(line) for line in sums.splitlines())
@@ -248,11 +258,11 @@ def _digest(archive: tarfile.TarFile, entry: tarfile.TarInfo) -> str:
     return digest.hexdigest()
 
 
-def _write(archive: tarfile.TarFile, home: Path, fetch: Callable[[Path], None] | None) -> None:
+def _write(archive: tarfile.TarFile, home: Path, fetch: Callable[[Path], None] | None, wanted: Wanted) -> None:
     """Write the checked entries to an empty folder."""
     folders = []
     for entry in _entries(archive):
-        if entry.name in (DESCRIPTION, CHECKSUMS):
+        if entry.name in (DESCRIPTION, CHECKSUMS) or (entry.isreg() and not wanted(entry.name)):
             continue
         path = home / entry.name
         if entry.issym():

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import shutil
-import subprocess
-import sys
 import time
+import zlib
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +20,7 @@ from headworks.operations.backup.progress import Progress
 from headworks.operations.backup.writing import stored_state
 from headworks.operations.offsite.fetching import catalog_of, check_space, downloaded, restore_cut
 from headworks.operations.offsite.kit import Offsite
-from headworks.operations.offsite.sandbox import can_serve
+from headworks.operations.offsite.sandbox import can_serve, run_in_sandbox
 from headworks.operations.offsite.shipping import locked
 from headworks.operations.services.removal import delete
 from headworks.store.sqlite.backup import integrity_problem
@@ -38,26 +40,42 @@ def is_due(home: Path, offsite: Offsite) -> bool:
     return read_status(home, BackupStatus).complete_at is not None and not is_recent
 
 
+@contextmanager
+def scratch_home(home: Path, parent: Path, progress: Progress) -> Iterator[Path]:
+    """An unused path for a restored copy, in a private directory. That of an interrupted command is deleted first."""
+    scratch = parent / f"headworks-copy-{zlib.crc32(os.fsencode(home)):08x}"
+    (home / Layout.OFFSITE).mkdir(mode=0o700, exist_ok=True)
+    with locked(home, "drill", progress):
+        _discard(scratch)
+        scratch.mkdir(mode=0o700)
+        try:
+            yield scratch / "home"
+        finally:
+            _discard(scratch)
+
+
 def drill(home: Path, offsite: Offsite, progress: Progress) -> dict[str, Any]:
     """Run a drill, and record its result. Raises Error if it fails."""
-    parent = Path(offsite.settings.drill_directory or home / Layout.OFFSITE)
-    scratch = parent / f"headworks-drill-{offsite.kit.host}"
-    with locked(home, "drill", progress):
-        status = read_status(home, DrillStatus)
-        status.last_at, status.error = time.time(), ""
-        try:
-            delete(scratch)
-            scratch.mkdir(mode=0o700)
-            result = _restore_and_check(home, offsite, scratch / "home", progress)
-            status.passed_at = time.time()
-        except (Error, OSError) as error:
-            status.error = error.message if isinstance(error, Error) else str(error)
-            write_status(home, status)
-            raise Error(f"the drill failed: {status.error}", hint=getattr(error, "hint", "")) from error
-        finally:
-            delete(scratch)
+    status = DrillStatus(time.time(), read_status(home, DrillStatus).passed_at)
+    try:
+        with scratch_home(home, Path(offsite.settings.drill_directory or home / Layout.OFFSITE), progress) as copy:
+            result = _restore_and_check(home, offsite, copy, progress)
+    except (Error, OSError) as error:
+        status.error = error.message if isinstance(error, Error) else str(error)
         write_status(home, status)
+        raise Error(f"the drill failed: {status.error}", hint=getattr(error, "hint", "")) from error
+    status.passed_at = time.time()
+    write_status(home, status)
     return result
+
+
+def _discard(directory: Path) -> None:
+    """Releases and user data may have read-only directories."""
+    for parent, names, _ in os.walk(directory):
+        for path in (Path(parent, name) for name in names):
+            if not path.is_symlink() and not os.access(path, os.R_OK | os.W_OK | os.X_OK):
+                path.chmod(0o700)
+    delete(directory)
 
 
 def _restore_and_check(home: Path, offsite: Offsite, copy: Path, progress: Progress) -> dict[str, Any]:
@@ -78,7 +96,7 @@ def _restore_and_check(home: Path, offsite: Offsite, copy: Path, progress: Progr
     started = [spec.full_name for spec in servers if can_serve(spec)]
     for unit in started:
         progress.begin(f"starting {short(unit)}")
-        _start_in_sandbox(home, copy, unit)
+        run_in_sandbox(home, copy, unit)
     not_started = [spec.full_name for spec in servers if not can_serve(spec)]
     facts = {"at": cut.at, "snapshot": cut.id, "size_bytes": cut.size_bytes, "topics": restored["topics"]}
     return {"schema": SCHEMA, **facts, "started": started, "not_started": not_started}
@@ -91,11 +109,3 @@ def _check_platform(copy: Path) -> None:
         raise Corrupt("the restored store has no readable configuration")
     for damage in check_topics(copy, lambda: False).damaged:
         raise Corrupt(damage.message.replace(f"{copy}/", ""), hint="run `hw doctor records` to check the original")
-
-
-def _start_in_sandbox(home: Path, copy: Path, unit: str) -> None:
-    command = [sys.executable, "-m", "headworks.operations.offsite.sandbox", str(home), str(copy), unit]
-    result = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
-    if result.returncode:
-        lines = (result.stdout or result.stderr or b"the sandbox was killed").decode(errors="replace").splitlines()
-        raise Error(f"{short(unit)} cannot start from the backup: {lines[-1]}")

@@ -6,7 +6,7 @@ import os
 import shutil
 import stat
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -18,8 +18,8 @@ from headworks.errors import Corrupt, NotFound, Unavailable
 from headworks.operations.backup.archive import REFERENCES
 from headworks.operations.backup.progress import Progress
 from headworks.operations.backup.report import FALLBACK_SUFFIX
-from headworks.operations.backup.restoring import restore
-from headworks.operations.backup.selection import TOPS
+from headworks.operations.backup.restoring import Wanted, everything, restore
+from headworks.operations.backup.selection import PLATFORM_TOPS, TOPS
 from headworks.operations.offsite.catalog import Catalog, Cut
 from headworks.operations.offsite.cut_archive import ANY_SIZE, DUMP_FILE, References
 from headworks.operations.offsite.restic import Restic
@@ -55,9 +55,11 @@ def check_space(cut: Cut, place: Path, reserve_bytes: int = 0) -> None:
         raise Unavailable(message, hint="nothing was written")
 
 
-def restore_cut(restic: Restic, archive: Path, home: Path, progress: Progress) -> dict[str, Any]:
+def restore_cut(
+    restic: Restic, archive: Path, home: Path, progress: Progress, wanted: Wanted = everything
+) -> dict[str, Any]:
     """Like `restoring.restore`. Fallback dumps are left to `fetch_fallback`."""
-    return restore(archive, home, partial(_fetch_parts, restic, progress))
+    return restore(archive, home, partial(_fetch_parts, restic, progress, wanted), wanted)
 
 
 def fetch_fallback(restic: Restic, home: Path, name: str, progress: Progress) -> None:
@@ -66,23 +68,31 @@ def fetch_fallback(restic: Restic, home: Path, name: str, progress: Progress) ->
         _move(part / DUMP_FILE, home, name)
 
 
-def _fetch_parts(restic: Restic, progress: Progress, home: Path) -> None:
+def _fetch_parts(restic: Restic, progress: Progress, wanted: Wanted, home: Path) -> None:
     references = _references(home)
-    if references.files:
+    names = {os.fsdecode(name): facts for name, *facts in references.files}
+    names = {name: facts for name, facts in names.items() if wanted(name)}
+    trees = (
+        ()
+        if wanted is everything
+        else {"/".join(name.split("/")[: 1 if name.startswith(PLATFORM_TOPS) else 3]) for name in names}
+    )
+    if names:
         progress.begin("downloading files")
-        with _fetched(restic, references.files_snapshot, home, progress) as part:
+        with _fetched(restic, references.files_snapshot, home, progress, trees) as part:
             for parent, directories, _ in os.walk(part):  # the archive has the permissions of the directories
                 for path in (Path(parent, name) for name in directories):
                     if not path.is_symlink():
                         path.chmod(0o700)
-            for encoded, size_bytes, modified_ns in references.files:
-                _place(part, home, os.fsdecode(encoded), size_bytes, modified_ns)
+            for name, (size_bytes, modified_ns) in names.items():
+                _place(part, home, name, size_bytes, modified_ns)
     for directory, snapshot in references.bases.items():
-        progress.begin(f"downloading {directory}")
-        with _fetched(restic, snapshot, home, progress) as part:
-            _merge(part, home, directory)
+        if wanted(directory):
+            progress.begin(f"downloading {directory}")
+            with _fetched(restic, snapshot, home, progress) as part:
+                _merge(part, home, directory)
     for name, snapshot in references.dumps.items():
-        if not name.endswith(FALLBACK_SUFFIX):
+        if wanted(name) and not name.endswith(FALLBACK_SUFFIX):
             progress.begin(f"downloading {name}")
             with _fetched(restic, snapshot, home, progress) as part:
                 _move(part / DUMP_FILE, home, name)
@@ -93,10 +103,12 @@ def _references(home: Path) -> References:
 
 
 @contextmanager
-def _fetched(restic: Restic, snapshot: str, home: Path, progress: Progress) -> Iterator[Path]:
+def _fetched(
+    restic: Restic, snapshot: str, home: Path, progress: Progress, trees: Collection[str] = ()
+) -> Iterator[Path]:
     part = home / ".part"
     try:
-        restic.restore(snapshot, part, progress)
+        restic.restore(snapshot, part, progress, trees)
         yield part
     finally:
         delete(part)

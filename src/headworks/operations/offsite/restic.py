@@ -10,7 +10,7 @@ import select
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -89,9 +89,10 @@ class Restic:
         """Delete the data that no snapshot uses."""
         self._run("prune", "--quiet")
 
-    def restore(self, snapshot: str, target: Path, progress: Progress) -> None:
-        """Write a snapshot to a directory. Reading takes no lock, so that a stale one cannot prevent a recovery."""
-        with self._started("--no-lock", "restore", "--json", snapshot, f"--target={target}") as (process, stderr):
+    def restore(self, snapshot: str, target: Path, progress: Progress, trees: Collection[str] = ()) -> None:
+        """Write a snapshot, or only these paths. Reading takes no lock, so a stale one cannot prevent a recovery."""
+        options = [f"--target={target}", *("--include=/" + re.sub(r"[*?[\\]", "?", tree) for tree in sorted(trees))]
+        with self._started("--no-lock", "restore", "--json", snapshot, *options) as (process, stderr):
             self._follow(process, progress, stall_s=COMMAND_S_MAX)  # older versions report no progress
             if process.wait():
                 raise self._failure("restore", stderr)

@@ -4,7 +4,9 @@ The process enters its own network, mount and IPC namespaces, and mounts the cop
 runs with its usual ports, paths and programs, but has no network. /tmp and /run are private too, because servers keep
 sockets there.
 
-    python -m headworks.operations.offsite.sandbox HOME COPY UNIT      prints the reason for a failure on stdout
+    python -m headworks.operations.offsite.sandbox HOME COPY UNIT [COMMAND…]
+
+COMMAND runs in the server's context once it is ready, and writes to stdout. The reason for a failure is on stderr.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
@@ -32,9 +34,16 @@ from headworks.home import Layout
 from headworks.host.data_directories import DataDirectory, prepare_data_dir
 from headworks.host.probe import ProbeContext, run_probe
 from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.names import short
 from headworks.operations.backup.writing import stored_state
 from headworks.system.runs import spawn_request
-from headworks.system.runs.data_hooks import HookProcess, published_installation, run_unit_hook, stderr_excerpt
+from headworks.system.runs.data_hooks import (
+    HookProcess,
+    prepare_hook,
+    published_installation,
+    run_unit_hook,
+    stderr_excerpt,
+)
 from headworks.system.runs.spawn_request import Installation
 
 CLONE_NEWNS, CLONE_NEWIPC, CLONE_NEWUSER, CLONE_NEWNET = 0x20000, 0x8000000, 0x10000000, 0x40000000
@@ -51,7 +60,7 @@ def can_serve(spec: UnitSpec) -> bool:
     return is_server and spec.container is None and not spec.replica_of
 
 
-def enter(home: Path, copy: Path, spec: UnitSpec) -> None:
+def _enter(home: Path, copy: Path, spec: UnitSpec) -> None:
     """Isolate this process, which must have one thread. Afterwards the path `home` leads to the copy."""
     libc, uid, gid, home = ctypes.CDLL(None, use_errno=True), os.geteuid(), os.getegid(), home.resolve()
 
@@ -83,8 +92,8 @@ def enter(home: Path, copy: Path, spec: UnitSpec) -> None:
 
 
 @contextmanager
-def serving(installation: Installation, platform: PlatformSpec, spec: UnitSpec) -> Iterator[str]:
-    """Start a server after `enter`, wait until it is ready, and load its dump. Yields the run's ID. Raises Error."""
+def _serving(installation: Installation, platform: PlatformSpec, spec: UnitSpec) -> Iterator[str]:
+    """Start a server after `_enter`, wait until it is ready, and load its dump. Yields the run's ID. Raises Error."""
     home, run = Path(installation.home), f"{spec.full_name}#0"
     launch, data_dir = spawn_request.expand(installation, platform, spec, run), DataDirectory(home, spec)
     launch.env.update(prepare_data_dir(str(home), spec, run))
@@ -131,23 +140,34 @@ def _prefix_of(program_directory: str) -> str:
     return "/" if "${" in program_directory else os.path.dirname(program_directory)
 
 
-def main(home: Path, copy: Path, unit: str) -> None:
-    """Start one server, and stop it again."""
+def run_in_sandbox(
+    home: Path, copy: Path, unit: str, command: Sequence[str] = (), output: IO[bytes] | None = None
+) -> None:
+    """Start a server of the copy in another process, run a command against it, and stop it. Raises Error."""
+    argv = [sys.executable, "-P", "-m", __name__, str(home), str(copy), unit, *command]
+    result = subprocess.run(argv, stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.PIPE, check=False)
+    if result.returncode:
+        reason = (result.stderr or b"the sandbox was killed").decode(errors="replace").splitlines()[-1]
+        raise Error(f"{short(unit)} cannot serve the backup: {reason}")
+
+
+def _main(home: Path, copy: Path, unit: str, command: tuple[str, ...]) -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     platform, installation = stored_state(copy).spec, published_installation(home)
     assert platform is not None
+    spec = platform.units[unit]
     try:
-        enter(home, copy, platform.units[unit])
+        _enter(home, copy, spec)
     except OSError as error:
-        hint = "allow user namespaces for the platform's user, or set `backup.drill_every: 0`"
-        raise Unavailable(f"the sandbox is unavailable ({error.strerror})", hint=hint) from None
-    with serving(installation, platform, platform.units[unit]):
-        pass
+        hint = "allow user namespaces for the platform's user"
+        raise Unavailable(f"the sandbox is unavailable: {error.strerror}", hint=hint) from None
+    with _serving(installation, platform, spec) as run:
+        if command:
+            prepare_hook(installation, platform, spec, run, command).complete(home, stdout=None)
 
 
 if __name__ == "__main__":
     try:
-        main(Path(sys.argv[1]), Path(sys.argv[2]), sys.argv[3])
+        _main(Path(sys.argv[1]), Path(sys.argv[2]), sys.argv[3], tuple(sys.argv[4:]))
     except (Error, OSError) as error:
-        print(" ".join(str(error).split()))
-        sys.exit(1)
+        sys.exit(" ".join(str(error).split()))

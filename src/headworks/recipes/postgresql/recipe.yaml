@@ -41,6 +41,7 @@ service:
     dump: [pg_dumpall, -w]
     load: [sh, "${recipe_dir}/load.sh"]
 accounts: [sh, "${recipe_dir}/accounts.sh"]
+databases: [sh, "${recipe_dir}/databases.sh"]
 binding:
   DATABASE_URL: &url postgresql://app_${username}:${password}@127.0.0.1:${port}/app_${namespace}
 address: *url

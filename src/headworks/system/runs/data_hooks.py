@@ -55,6 +55,13 @@ class HookProcess(NamedTuple):
         options = {"env": launch.env, "cwd": launch.directory, "umask": umask, **credentials(self.spec), **streams}
         return subprocess.Popen(launch.argv, start_new_session=True, **options)
 
+    def complete(self, home: Path, **streams: Any) -> None:
+        """Run it to its end. Raises Error with the end of its stderr."""
+        with tempfile.TemporaryFile() as stderr:
+            streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": stderr, **streams}
+            if status := self.start(**streams).wait():
+                raise Error(f"the command exited with status {status}{stderr_excerpt(stderr, home, self.spec)}")
+
 
 def publish_installation(installation: Installation) -> None:
     """Save the search paths of units for `published_installation`."""
@@ -75,7 +82,7 @@ def hook_process(installation: Installation, state: State, run: str, command: tu
     assert spec is not None and platform is not None
     if conflict := port_conflict(installation.home, state, spec):
         raise Conflict(conflict)
-    return _prepared(installation, platform, spec, run, command)
+    return prepare_hook(installation, platform, spec, run, command)
 
 
 async def run_hook(hook: Hook, installation: Installation, state: State, run: str, dump: IO[bytes] | None) -> str:
@@ -96,7 +103,7 @@ async def run_unit_hook(
     assert data is not None
     command = {"dump": data.dump, "load": data.load, "flush": data.snapshot.flush if data.snapshot else ()}[hook]
     try:
-        process = await asyncio.to_thread(_prepared, installation, platform, spec, run, command)
+        process = await asyncio.to_thread(prepare_hook, installation, platform, spec, run, command)
         with tempfile.TemporaryFile(dir=Path(installation.home, Layout.SYSTEM_FOLDER)) as stderr:
             async with asyncio.timeout(data.timeout_s):
                 status = await _execute(hook, process, dump, stderr)
@@ -112,9 +119,10 @@ async def run_unit_hook(
         return f"the {hook} command could not be started ({error})"
 
 
-def _prepared(
+def prepare_hook(
     installation: Installation, platform: PlatformSpec, spec: UnitSpec, run: str, command: tuple[str, ...]
 ) -> HookProcess:
+    """`hook_process` for callers that have the configuration but not the state."""
     hook_spec = msgspec.structs.replace(spec, command=command, stage=None)
     launch = spawn_request.expand(installation, platform, hook_spec, run)
     if spec.container is not None:

@@ -1,0 +1,45 @@
+"""Copies a topic from a restored scratch home into the running platform, for `hw restore --only topic:NAME`."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from headworks.cli.commands.topic import connected
+from headworks.cli.context import CliContext
+from headworks.cli.topics.export_import import read_files, write_files
+from headworks.errors import Error, NotFound
+from headworks.home import Layout
+from headworks.streams import address
+from headworks.streams.client.connect import connect
+from headworks.streams.log import topic_metadata
+
+UNLIMITED = {"retention.ms": "-1", "retention.bytes": "-1"}
+
+
+def import_topic(cli: CliContext, copy: Path, name: str, new_name: str) -> str:
+    """A temporary broker recovers the copy's files, and completes their transactions. Returns a note for the user."""
+    topic = topic_metadata.load(copy / Layout.TOPIC_SETTINGS)[0].get(name)
+    if topic is None:
+        raise NotFound(f"the backup has no topic {name}")
+    topic_metadata.save(copy / Layout.TOPIC_SETTINGS, replace(topic, configs={**topic.configs, **UNLIMITED}))
+    shutil.rmtree(copy / Layout.BROKER_FOLDER, ignore_errors=True)  # it has the addresses of the running broker
+    command = [sys.executable, "-P", "-m", "headworks.streams", str(copy)]
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as broker:
+        try:
+            assert broker.stdout is not None
+            if not any(line.startswith(b"listening on") for line in broker.stdout):
+                raise Error("cannot open the topics of the backup")
+            with connect(address.bootstrap_of(str(copy), "embedded")) as source:
+                write_files(cli, source, name, copy.parent / "export")
+        finally:
+            broker.kill()
+    with connected(cli) as (cluster, about):
+        read_files(
+            cli, cluster, copy.parent / "export", topic=new_name, embedded=not about["engine"].startswith("kafka")
+        )
+    return f"its records never expire; delete it with `hw topic rm {new_name}` when you are done"
