@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from pathlib import Path
 from typing import NamedTuple
 
 import boto3
 import psycopg
 
+from headworks.config.recipes.pins import read_pins
 from support.cli import Site
 from support.recipes import IDLE
 from support.shipped_recipes import service_of
@@ -122,3 +124,10 @@ def assert_one_instant(here: Site) -> int:
     assert all(numbers == list(range(1, len(numbers) + 1)) for numbers in orders), orders
     assert ends == sorted(ends, reverse=True) and ends[0] - ends[-1] <= 1, ends
     return ends[-1]
+
+
+def remove_sockets(here: Site) -> None:
+    """SeaweedFS leaves these in /tmp."""
+    for name, port in read_pins(here.home)["blobs"].ports.items():
+        for path in Path("/tmp").glob(f"seaweedfs-*-grpc-{port}.sock") if "grpc" in name else ():
+            path.unlink()

@@ -23,6 +23,7 @@ SERVER, EDGE = "hub", "box"
 ALERT_AFTER_S, TICK_S = 3, 5
 LOG_RUN = 'echo "$HEADWORKS_APP/$HEADWORKS_UNIT $HEADWORKS_NOMINAL_AT" >> {}'
 MANUAL = "manual"  # the argument with which the operator runs a task, so that the run is not logged
+NEVER = "36500d"  # restic does not see the fake clock, so only an operation makes off-site backups
 
 Yaml = dict[str, Any]
 
@@ -66,6 +67,7 @@ def platform(settings: Settings) -> Yaml:
             "heartbeat": f"{receiver}/heartbeat",
             "heartbeat_every": "2s",
         },
+        "backup": {"to": str(settings.outside / "repository"), "every": NEVER, "keep_for": NEVER, "drill_every": 0},
         "topics": {
             "orders": {},
             "readings": {},

@@ -213,6 +213,23 @@ def power_cut(world: World, random: Random, node: str) -> None:
     world.boot(node)
 
 
+def lose_machine(world: World, random: Random, node: str) -> None:
+    """Recover the server from its off-site repository.
+
+    The last backup is of the crashed machine, so the checker need not excuse the records since an earlier one.
+    """
+    box, kit = world.machines[node], world.settings.outside / "kit"
+    wait_for(lambda: world.hw(node, "backup").code == 0, "a complete backup of the running platform")
+    world.hw(node, "backup", "--drill").good()
+    kit.write_text(world.hw(node, "backup", "--kit").good().out)
+    box.power_cycle(journal=random.random() < 0.5)
+    box.clock.synchronize()
+    world.hw(node, "backup").good()
+    box.run("rm", "-r", box.home, *box.folder.iterdir()).good()
+    world.hw(node, "restore", str(kit), "--no-start").good()
+    world.hw(node, "up", "-d").good()
+
+
 def weeks_running(world: World, random: Random, node: str) -> None:
     days = random.uniform(*WEEKS_DAYS)
     for part in (0.1, 0.5, 0.4):
@@ -239,6 +256,9 @@ ACTIONS = {
     "kill": Action(kill, NODES),
     "kill the worker": Action(kill_worker, NODES, not_during=("full disk",)),
     "power cut": Action(power_cut, NODES),
+    "lose the machine and recover": Action(
+        lose_machine, not_during=("full disk", "stale boot", "clock forward", "clock back")
+    ),
     "weeks running": Action(weeks_running),
     "weeks off": Action(weeks_off, NODES),
 }

@@ -42,6 +42,7 @@ def plan(seed: int, only: Collection[str] = ()) -> list[Round]:
         chosen = random.choice([each for each in rounds if each.allows_fault(name)])
         chosen.faults.append(Step(name, random.choice(fault.nodes)))
     for name in random.sample(list(ACTIONS), len(ACTIONS)):
+        rounds += [] if any(each.allows_action(name) for each in rounds) else [Round()]
         chosen = random.choice([each for each in rounds if each.allows_action(name)])
         chosen.actions.append(Step(name, random.choice(ACTIONS[name].nodes)))
 

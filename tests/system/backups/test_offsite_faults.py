@@ -21,7 +21,7 @@ from support.recipes import IDLE, database, environment_of, service_site
 from support.waiting import wait_for
 
 pytestmark = pytest.mark.long
-MANUAL = "every: 100d, keep_for: 200d"
+MANUAL = "every: 36500d, keep_for: 36500d"
 
 
 def conditions(here: Site) -> dict[str, str]:

@@ -28,7 +28,7 @@ def records(here: Site, topic: str) -> list[str]:
 
 def test_one_database_service_topic_or_volume() -> None:
     with service_site() as here:
-        head = f"backup: {{to: {here.root}/repository, every: 100d, keep_for: 200d}}\n"
+        head = f"backup: {{to: {here.root}/repository, every: 36500d, keep_for: 36500d}}\n"
         head += "topics: {orders: {}}\nvolumes: {uploads: {}}\n" + database(free_port())
         api = f'  api: {{{IDLE}, bind: [db], env: {{FILES: "${{volume:uploads}}"}}}}\n'
         here.up(head + api)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Iterator
-from pathlib import Path
 
 import psycopg
 import pytest
@@ -21,9 +20,7 @@ pytestmark = pytest.mark.long
 def here() -> Iterator[Site]:
     with service_site() as site:
         yield site
-        for path in Path("/tmp").glob("seaweedfs-*-grpc-*.sock"):
-            if path.stem.rpartition("-")[2] in (site.folder / "platform.yaml").read_text():
-                path.unlink()
+        orders.remove_sockets(site)
 
 
 def lose_machine(here: Site) -> None:
@@ -35,7 +32,7 @@ def lose_machine(here: Site) -> None:
 
 def test_all_stores_return_to_the_same_order(here: Site) -> None:
     repository, kit, archive = here.root / "repository", here.root / "plant.kit", here.root / "plant.tar"
-    here.up(f"backup: {{to: {repository}, every: 100d, keep_for: 200d, drill_every: 0}}" + orders.declare(here))
+    here.up(f"backup: {{to: {repository}, every: 36500d, keep_for: 36500d, drill_every: 0}}" + orders.declare(here))
     url = orders.environment(here)["DATABASE_URL"]
     with psycopg.connect(url) as db:
         db.execute(orders.UNLOADABLE)

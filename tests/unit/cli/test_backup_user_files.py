@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import sqlite3
 import subprocess
@@ -24,6 +25,7 @@ from headworks.operations.backup.restoring import restore
 from headworks.operations.backup.user_files import UserFiles
 from headworks.store.move_state import StoreEndpoint
 from headworks.system.nodes.store_location import StoreLocation, save_store_location
+from support.cli import HW
 
 DATA = "modules/shop/data"
 TRANSFERS = """
@@ -140,3 +142,19 @@ def test_an_external_store_is_named_without_its_password(home: Path) -> None:
     report = round_trip(home)
     assert omissions(report) == {"shared store": True, "other nodes": True}
     assert "etcd" in str(report["omitted"]) and "sesame" not in str(report)
+
+
+def test_unreadable_data_makes_the_backup_incomplete(home: Path) -> None:
+    for name in ("closed/file", "secret", "readable"):
+        (home / DATA / name).parent.mkdir(exist_ok=True)
+        (home / DATA / name).write_text("content")
+    for name in ("closed", "secret"):
+        (home / DATA / name).chmod(0)
+    without_override = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"] * (os.geteuid() == 0)
+    command = [*without_override, HW, "--home", home, "backup", home.with_name("backup.tar"), "--json"]
+    result = subprocess.run(command, capture_output=True, check=False)
+    (home / DATA / "closed").chmod(0o700)
+    assert result.returncode == 3, result.stderr
+    assert omissions(json.loads(result.stdout)) == {f"{DATA}/closed": False, f"{DATA}/secret": False}
+    assert restore(home.with_name("backup.tar"), home.with_name("new"))["complete"] is False
+    assert os.listdir(home.with_name("new") / DATA) == ["readable"]

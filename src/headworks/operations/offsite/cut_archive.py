@@ -70,7 +70,7 @@ class CutArchive(Archive):
         self._references = References()
         self._held: list[SavedFile] = []
         self._unopened: list[Entry] = []
-        self._started_at, self._recent_bytes = time.time(), 0
+        self.started_at, self._recent_bytes = time.time(), 0
 
     def add_file(self, file: SavedFile, *, may_shrink: bool = False) -> None:
         """Hold a large append-only file for `store_references`."""
@@ -110,7 +110,7 @@ class CutArchive(Archive):
     def add_fallback(self, name: str, dump: Dump) -> float | str:
         """Reuse the last dump for a week. A failed one is retried with the next base copy."""
         part, problem = self._known.get(name), ""
-        has_new_base = any(used.state and used.at >= self._started_at for used in self.parts.values())
+        has_new_base = any(used.state and used.at >= self.started_at for used in self.parts.values())
         if has_new_base and (part is None or self._age_s(part.at) > FALLBACK_AGE_S_MAX):
             problem = self.add_dump(name, dump)
         if (part := self._known.get(name)) is None:
@@ -209,7 +209,7 @@ class CutArchive(Archive):
             return None
 
     def _is_recent(self, status: os.stat_result) -> bool:
-        return abs(self._started_at - status.st_ctime) < RECENT_S
+        return abs(self.started_at - status.st_ctime) < RECENT_S
 
     def _is_database(self, name: str) -> bool:
         with open(self._home / name, "rb") as file:

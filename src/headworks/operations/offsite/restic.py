@@ -7,6 +7,7 @@ import json
 import os
 import re
 import select
+import signal
 import subprocess
 import tempfile
 import time
@@ -25,6 +26,7 @@ from headworks.redact import Redactor
 CONTACT_S_MAX = 45.0  # newer versions retry an unreachable store for 15 minutes
 STALL_S_MAX = 1800.0  # without progress; long enough to upload the last packs over a slow link
 COMMAND_S_MAX = 6 * 3600.0
+EXIT_S = 5.0
 UNREADABLE_FILES = 3  # restic's exit status for a snapshot that lacks some files
 MESSAGE_CHARS_MAX = 400
 FORGET_AT_ONCE = 1000
@@ -77,7 +79,7 @@ class Restic:
         return json.loads(listed) or []
 
     def unlock(self) -> None:
-        """Remove the locks of processes that have died."""
+        """Remove stale locks."""
         self._run("unlock", timeout_s=STALL_S_MAX)
 
     def forget(self, snapshots: Sequence[str]) -> None:
@@ -184,6 +186,9 @@ class Restic:
                 try:
                     yield process, stderr
                 finally:
+                    process.send_signal(signal.SIGINT)  # lets it remove its lock
+                    with suppress(subprocess.TimeoutExpired):
+                        process.wait(EXIT_S)
                     process.kill()
 
     def _failure(self, verb: str, stderr: IO[bytes], cause: str = "") -> Unavailable:

@@ -31,6 +31,7 @@ from headworks.timeline import timeline_of
 
 CUT_FILE = "cut.tar"
 SURVEY_S, PRUNE_S = 3600.0, 86400.0
+STALE_LOCK_S = 31 * 60.0
 YOUNG_BACKUPS = 4  # a new lineage looks for its original before each of its first backups
 FORCE_HINT = "if this platform replaces the original, stop the original and run `hw backup --force`"
 
@@ -108,7 +109,7 @@ class _Shipment:
                 hint = "check that its disk is mounted, or run `hw backup --force` to create a new one"
                 raise Unavailable("the repository has disappeared", hint=hint)
             restic.create()
-        restic.unlock()
+        self._remove_stale_locks()
         catalog = Catalog.of(restic.snapshots())
         status.sequence = max([status.sequence, *(cut.sequence for cut in catalog.cuts)])
         status.lineage = status.lineage or f"{status.sequence + 1}-{os.urandom(4).hex()}"
@@ -116,6 +117,19 @@ class _Shipment:
             raise Conflict("this is a restored copy, and its original still writes to the repository", hint=FORCE_HINT)
         status.parts = {key: part for key, part in status.parts.items() if part.snapshot[:SHORT] in catalog.parts}
         return catalog
+
+    def _remove_stale_locks(self) -> None:
+        """restic tests a lock younger than 30 minutes by sending SIGHUP to its PID. After a reboot that PID may belong
+        to any process, so the locks are left to expire first.
+        """
+        status = self._status
+        if "already locked" not in status.error + status.maintenance_error:
+            status.locked_at = None
+        elif status.locked_at is None:
+            status.locked_at = time.time()
+        elif self._is_older(status.locked_at, STALE_LOCK_S):
+            self._restic.unlock()
+            status.locked_at = None
 
     def _write(self) -> tuple[Written, Cut]:
         status = self._status

@@ -25,6 +25,7 @@ task:
     BACKUP_DRILL_DIRECTORY: ${drill_directory}
   stderr: merge
   trigger: {every: "${every}s"}
+  stop: {signal: INT}  # restic then removes its lock
   nice: 10
 when:
   drills:

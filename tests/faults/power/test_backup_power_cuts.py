@@ -1,0 +1,47 @@
+"""A power cut during a backup leaves the repository, the archive and the running stores usable."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from support import orders
+from support.power_cuts import machine
+from support.waiting import wait_for
+
+pytestmark = pytest.mark.long
+
+
+def test_backups_continue_after_power_cuts_and_lose_nothing() -> None:
+    with machine() as box, ThreadPoolExecutor() as pool:
+        repository, kit = box.root / "repository", box.root / "kit"
+        text = f"backup: {{to: {repository}, every: 36500d, keep_for: 36500d}}" + orders.declare(box)
+        box.up(text)
+        box.sync()
+        kit.write_text(box.hw("backup", "--kit").good().out)
+        orders.open_shop(box)
+        orders.await_orders(box, 10)
+
+        for new_snapshots in (1, 2):  # after the base copy; after the next one and the dump
+            goal = len(list(repository.glob("snapshots/*"))) + new_snapshots
+            interrupted = pool.submit(box.hw, "backup")
+            wait_for(lambda: len(list(repository.glob("snapshots/*"))) >= goal, "a part of the backup")  # noqa: B023
+            box.power_cycle(journal=new_snapshots == 1)
+            interrupted.result()
+            box.hw("up", "--wait").good()
+            orders.await_orders(box, 10)
+        orders.open_shop(box, False)
+        box.hw("stop", "shop").good()
+        box.hw("backup").good()
+        expected = orders.read(box)
+        box.power_cycle()
+        box.run("rm", "-r", box.home).good()
+
+        box.hw("restore", str(kit)).good()
+        assert orders.read(box) == expected
+        assert all(backup["complete"] for backup in box.hw("backup", "--list", "--json").good().json["backups"])
+        box.power_cycle()
+        box.hw("up", "--wait").good()
+        assert orders.read(box) == expected
+        orders.remove_sockets(box)

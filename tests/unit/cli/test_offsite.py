@@ -1,0 +1,197 @@
+"""Off-site backups: retention, recovery kits, conditions, and files that change while restic reads them."""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+import sqlite3
+import tarfile
+import time
+from collections.abc import Callable
+from contextlib import closing, suppress
+from pathlib import Path
+
+import pytest
+
+from headworks.errors import Corrupt, Refused
+from headworks.home import Layout
+from headworks.host.offsite_status import BackupStatus, DrillStatus, KitStatus, offsite_conditions, write_status
+from headworks.model.offsite import OffsiteSettings
+from headworks.operations.backup.progress import Progress
+from headworks.operations.backup.report import Report
+from headworks.operations.backup.restoring import restore
+from headworks.operations.backup.writing import write_backup
+from headworks.operations.offsite.catalog import Catalog, Cut
+from headworks.operations.offsite.cut_archive import CutArchive, covering_paths
+from headworks.operations.offsite.fetching import restore_cut
+from headworks.operations.offsite.kit import SCHEMA, Kit, read_kit
+from headworks.operations.offsite.restic import Restic, Upload
+from headworks.timeline import Moment
+
+HOUR, DAY = 3600, 86400
+NOW = 1000.0 * DAY
+SEGMENT = "data/orders-0/00000000000000000000.log"
+
+
+def cut(sequence: int, age_s: float, *, complete: bool = True, lineage: str = "1-a") -> Cut:
+    return Cut(f"c{sequence}", sequence, NOW - age_s, complete, 0, lineage, (f"f{sequence}", f"b{age_s // DAY:.0f}"))
+
+
+def catalog_of(cuts: list[Cut]) -> Catalog:
+    parts = {part: cut.lineage for cut in cuts for part in cut.parts}
+    snapshots = [{"id": cut.id, "tags": [*cut.tags(), f"lineage={cut.lineage}"]} for cut in cuts]
+    snapshots += [{"id": id, "tags": ["part", f"lineage={lineage}"]} for id, lineage in parts.items()]
+    return Catalog.of([*snapshots, {"id": "foreign", "tags": None}])
+
+
+def remaining(cuts: list[Cut], now: float = NOW) -> list[Cut]:
+    expired = set(catalog_of(cuts).expired(30 * DAY, lambda at: now - at, "1-a", ()))
+    kept = [cut for cut in cuts if cut.id not in expired]
+    assert {part for cut in cuts for part in cut.parts} - expired == {part for cut in kept for part in cut.parts}
+    assert "foreign" not in expired
+    return kept
+
+
+def test_repeated_thinning_keeps_minutes_then_hours_then_days() -> None:
+    cuts: list[Cut] = []
+    for minute in range(0, 40 * 1440, 10):
+        cuts.append(cut(minute, 40 * DAY - minute * 60))
+        cuts = remaining(cuts, cuts[-1].at) if minute % 360 == 350 else cuts
+    ages = [cuts[-1].at - cut.at for cut in cuts]
+    assert sum(age <= 2 * HOUR for age in ages) == 13 and 45 <= sum(2 * HOUR < age <= 2 * DAY for age in ages) <= 47
+    assert 28 <= sum(age > 2 * DAY for age in ages) <= 29 and 29 * DAY <= max(ages) <= 30 * DAY
+
+
+def test_incomplete_backups_and_wrong_clocks_displace_no_complete_backup() -> None:
+    good = [cut(number, 100 * DAY - number) for number in range(1, 6)]
+    bad = [cut(number, 3 * DAY + 100 - number, complete=False) for number in range(7, 20)]
+    among_bad = cut(6, 3 * DAY + 100)
+    assert remaining([*good, among_bad, *bad]) == [*good[-2:], among_bad, *bad[-3:]]
+    assert catalog_of([cut(1, -700 * DAY), cut(2, 0)]).cuts[0].sequence == 2
+
+
+def test_only_the_younger_lineage_yields() -> None:
+    before, copy = [cut(1, 9), cut(2, 8)], cut(3, 7, lineage="3-b")
+    assert not catalog_of([*before, copy]).has_active_original("3-b")
+    both = catalog_of([*before, copy, cut(4, 6)])
+    assert both.has_active_original("3-b") and not both.has_active_original("1-a")
+    assert Catalog([], {"running": "3-b", "abandoned": "1-a"}).expired(DAY, float, "1-a", ()) == ["abandoned"]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_kit_survives_editors_and_damage_is_an_error(tmp_path: Path, encoding: str) -> None:
+    kit, file = Kit(SCHEMA, "plant", "plant", {"RESTIC_REPOSITORY": "/é", "RESTIC_PASSWORD": "x"}), tmp_path / "kit"
+    content = f"\r\n{kit.text()}\r\n".encode(encoding)
+    file.write_bytes(content)
+    assert read_kit(file) == kit
+    generator = random.Random(0)
+    for _ in range(300):
+        position = generator.randrange(len(content))
+        file.write_bytes(content[:position] + generator.randbytes(2) + content[position + generator.randrange(9) :])
+        with suppress(Corrupt):
+            assert (damaged := read_kit(file)) is None or damaged.env["RESTIC_REPOSITORY"]
+
+
+def test_conditions(tmp_path: Path) -> None:
+    (tmp_path / Layout.SERVICE_PINS).mkdir(parents=True)
+    (tmp_path / Layout.SERVICE_PINS / "backup.json").touch()
+    start, settings = time.time(), OffsiteSettings(None, 60, 30 * DAY, 7 * DAY, "", [])
+
+    def after(seconds: float) -> list[str]:
+        return [item.id for item in offsite_conditions(tmp_path, settings, Moment.at(start + seconds))]
+
+    assert after(60) == [] and after(HOUR) == ["offsite:overdue"]
+    status = BackupStatus(kit="a", last_at=start + 8 * DAY, complete_at=start + 8 * DAY, maintenance_error="denied")
+    write_status(tmp_path, status)
+    assert after(8 * DAY) == ["offsite:drill", "offsite:retention", "offsite:kit"]
+    status.maintenance_error = ""
+    for record in (status, KitStatus("a"), DrillStatus(start + 7 * DAY, start + 7 * DAY)):
+        write_status(tmp_path, record)
+    assert after(8 * DAY) == []
+    status.last_at, status.gap = start + 9 * DAY, "db is missing"
+    write_status(tmp_path, status)
+    assert after(9 * DAY) == ["offsite:overdue"]
+
+
+def test_the_paths_for_restic_cover_exactly_the_wanted_files(tmp_path: Path) -> None:
+    generator = random.Random(0)
+    for attempt in range(30):
+        root = tmp_path / str(attempt)
+        names = {"/".join(generator.choices(["a", "a.b", "a b"], k=depth)) + "/file" for depth in [1, 2, 3] * 4}
+        for name in names:
+            (root / name).parent.mkdir(parents=True, exist_ok=True)
+            (root / name).touch()
+        wanted = {name for name in names if generator.random() < 0.8}
+        paths = list(covering_paths(root, wanted))
+        assert sorted(name for path in paths for name in names if f"{name}/".startswith(f"{path}/")) == sorted(wanted)
+    assert list(covering_paths(root, names)) == sorted(os.listdir(root))
+
+
+class Scene:
+    """A stopped home whose files are modified between the instant and restic's read."""
+
+    def __init__(self, root: Path) -> None:
+        self.root, self.home, self.copy = root, root / "home", root / "copy"
+        (self.home / Layout.RUNTIME).mkdir(parents=True)
+        self.meanwhile: Callable[[], object] = lambda: None
+        scene = self
+
+        class LateRestic(Restic):
+            def upload(self, *arguments: object) -> Upload:
+                scene.meanwhile()
+                return super().upload(*arguments)
+
+        env = {"PATH": os.environ["PATH"], "RESTIC_REPOSITORY": f"{root}/repository", "RESTIC_PASSWORD": "key"}
+        self.restic = LateRestic(env, "test", root, ())
+        self.restic.create()
+
+    def write(self, name: str, content: bytes) -> Path:
+        (self.home / name).parent.mkdir(parents=True, exist_ok=True)
+        (self.home / name).write_bytes(content)
+        return self.home / name
+
+    def round_trip(self, *exclude: str) -> Report:
+        with tarfile.open(self.root / "cut.tar", "w") as tar:
+            source = self.home, self.restic
+            archive = CutArchive(tar, self.root, Progress(), source=source, known={}, age_s=float)
+            archive.started_at += DAY  # no file is recent
+            with closing(archive):
+                report = write_backup(self.home, archive, exclude).report
+        restore_cut(self.restic, self.root / "cut.tar", self.copy, Progress())
+        return report
+
+
+def test_files_return_as_of_the_instant_or_are_reported(tmp_path: Path) -> None:
+    scene, old = Scene(tmp_path), os.urandom(10_000)
+    names = [SEGMENT.replace("orders", topic) for topic in ("grown", "replaced", "deleted")]
+    grown, replaced, deleted = (scene.write(name, old) for name in names)
+    odd = os.fsdecode(b"volumes/main/a/-odd \xff\n[$HOME]*")
+    rewritten = scene.write("volumes/main/a/rewritten", b"old")
+    for name in (odd, "volumes/main/a/cache/private", "volumes/main/moved/file"):
+        scene.write(name, old)
+    (scene.home / "volumes/main/moved").rename(tmp_path / "disk")
+    (scene.home / "volumes/main/moved").symlink_to(tmp_path / "disk")
+    database = sqlite3.connect(scene.home / "volumes/main/a/app.db")
+    database.executescript("pragma journal_mode = wal; create table t as select 'only in the WAL'")
+
+    def meanwhile() -> None:
+        with grown.open("ab") as file:
+            file.write(b"later")
+        scene.write("compacted", bytes(20_000)).rename(replaced)
+        deleted.unlink()
+        scene.write(SEGMENT, b"a later topic")
+        rewritten.write_text("newer")
+
+    scene.meanwhile = meanwhile
+    with closing(database):
+        report = scene.round_trip("volumes/main/a/cache")
+    assert report.changed == ["volumes/main/a/rewritten"]
+    assert all((scene.copy / name).read_bytes() == old for name in (*names, odd, "volumes/main/moved/file"))
+    assert not (scene.copy / SEGMENT).exists()
+    with closing(sqlite3.connect(scene.copy / "volumes/main/a/app.db")) as copy:
+        assert copy.execute("select * from t").fetchall() == [("only in the WAL",)]
+    listing = scene.restic._run("ls", "--json", "latest").splitlines()
+    assert "private" not in [json.loads(line).get("name") for line in listing]
+    with pytest.raises(Refused, match="only the index"):
+        restore(tmp_path / "cut.tar", tmp_path / "partial")
