@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from concurrent.futures import ThreadPoolExecutor
-
 import pytest
 
 from support import orders
+from support.cli import HW
 from support.power_cuts import machine
 from support.waiting import wait_for
 
@@ -14,7 +13,7 @@ pytestmark = pytest.mark.long
 
 
 def test_backups_continue_after_power_cuts_and_lose_nothing() -> None:
-    with machine() as box, ThreadPoolExecutor() as pool:
+    with machine() as box:
         repository, kit = box.root / "repository", box.root / "kit"
         text = f"backup: {{to: {repository}, every: 36500d, keep_for: 36500d}}" + orders.declare(box)
         box.up(text)
@@ -25,10 +24,9 @@ def test_backups_continue_after_power_cuts_and_lose_nothing() -> None:
 
         for new_snapshots in (1, 2):  # after the base copy; after the next one and the dump
             goal = len(list(repository.glob("snapshots/*"))) + new_snapshots
-            interrupted = pool.submit(box.hw, "backup")
+            box.run("sh", "-c", f"{HW} backup >/dev/null 2>&1 &").good()
             wait_for(lambda: len(list(repository.glob("snapshots/*"))) >= goal, "a part of the backup")  # noqa: B023
             box.power_cycle(journal=new_snapshots == 1)
-            interrupted.result()
             box.hw("up", "--wait").good()
             orders.await_orders(box, 10)
         orders.open_shop(box, False)

@@ -1,4 +1,4 @@
-"""Saves platform.yaml, its layers, includes and recipes, and the environment files and scripts that its units refer to.
+"""Saves platform.yaml, its layers, includes and recipes, the files that its units refer to, and the scripts beside it.
 
 A restore never writes outside the home, so `/srv/plant/platform.yaml` is restored as
 `runtime/restored/config/srv/plant/platform.yaml`, and `hw restore` prints the command that copies it back.
@@ -25,13 +25,14 @@ from headworks.sizes import size
 
 CONFIG = f"{Layout.RESTORED}/config"
 FILE_BYTES_MAX = 16 << 20
+ENTRIES_MAX = 2000  # in the directory of platform.yaml
 SCRIPT_SUFFIXES = (".sh", ".py", ".js", ".mjs", ".rb", ".pl", ".php", ".sql", ".conf", ".ini", ".toml", ".yaml", ".yml")
 
 
 def save_config(home: Path, state: State, archive: Archive, report: Report) -> None:
     """Add the configuration files to the archive."""
     applied = applied_from(home)
-    paths = {*applied.files, *applied.reads, *applied.recipe_files}
+    paths = {*applied.files, *applied.reads, *applied.recipe_files, *_scripts_in(applied.folder, home)}
     for unit in state.spec.units.values() if state.spec is not None else ():
         if not unit.content:
             paths.update(_files_of(unit, home, applied.folder))
@@ -62,6 +63,25 @@ def _save(path: str, source: str, archive: Archive, report: Report) -> None:
             archive.add_directory(f"{CONFIG}{parent}", mode=original.stat().st_mode & 0o755 | 0o700)
         archive.add_file(file)
         report.config_files.append(path)
+
+
+def _scripts_in(root: str, home: Path) -> list[str]:
+    """Commands do not name the modules that they import. A large directory is not a platform's own, and yields none."""
+    scripts: list[str] = []
+    size_bytes = entries = 0
+    for parent, directories, names in os.walk(root):
+        if "pyvenv.cfg" in names or os.path.samefile(parent, home):
+            directories.clear()
+            continue
+        directories[:] = [name for name in directories if not name.startswith(".") and name != "node_modules"]
+        for path in (os.path.join(parent, name) for name in names if name.endswith(SCRIPT_SUFFIXES)):
+            if os.path.isfile(path) and os.access(path, os.R_OK) and not os.path.islink(path):
+                scripts.append(path)
+                size_bytes += os.path.getsize(path)
+        entries += len(names) + len(directories)
+        if entries > ENTRIES_MAX or size_bytes > FILE_BYTES_MAX:
+            return []
+    return scripts
 
 
 def _files_of(unit: UnitSpec, home: Path, root: str) -> Iterator[str]:
