@@ -23,6 +23,7 @@ import resource
 import signal
 import socket
 import struct
+import sys
 import threading
 import time
 from collections import ChainMap
@@ -46,6 +47,8 @@ PASSED_FILES_MAX = 253  # the limit of Linux for one message
 HANG_S = 30  # without a turn of the main loop
 THREADS_S = 0.5  # for the remaining threads of a stage that has returned
 RETIRE_S = 1.0  # for the other stages when one is stuck; with `END_S` less than the usual `stop.grace`
+# pyarrow loads these optional modules if it can, which takes 12 MB. No connector uses them.
+UNUSED_MODULES = ("pyarrow._azurefs", "pyarrow._gcsfs", "pyarrow._hdfs", "pyarrow._s3fs")
 _CREDENTIALS = struct.Struct("3i")
 
 
@@ -208,6 +211,7 @@ def main() -> NoReturn:
     listener = socket.socket(fileno=os.dup(0))
     os.dup2(1, 0)  # /dev/null
     listener.setblocking(False)
+    sys.modules.update(dict.fromkeys(UNUSED_MODULES))  # type: ignore[arg-type]
     worker_threads.install()
     tune_garbage_collector()
     Worker(listener).run()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import threading
 from contextlib import closing
 from pathlib import Path
 
@@ -61,6 +62,19 @@ def test_a_step_that_takes_long_is_reported(broker: Running, monkeypatch: pytest
         assert not one.doubt
         monkeypatch.setattr(delivery, "STALLED_S", 0.0)
         assert "may be locked" in one.doubt
+
+
+def test_an_unexpected_error_ends_the_whole_stage(broker: Running, monkeypatch: pytest.MonkeyPatch) -> None:
+    """In a worker, no exit of the process stops the other deliveries."""
+    with connect(broker.address) as client:
+        client.create_topic("buggy", 1, {})
+    produce(broker.address, "buggy", [{"v": 1}])
+    monkeypatch.setattr(transform.Unchanged, "apply", lambda *_: 1 / 0)
+    with stages_by_hand(broker.address, monkeypatch) as process:
+        one, over = process(StageSpec("buggy", ("never",))), threading.Event()
+        with pytest.raises(ZeroDivisionError):
+            one.run(over)
+        assert over.is_set() and one.has_crashed
 
 
 def test_a_query_passes_deeply_nested_values_on() -> None:

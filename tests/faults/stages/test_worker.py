@@ -137,6 +137,29 @@ def test_a_stuck_stage_is_stopped_with_the_worker(pair: Site) -> None:
     assert "did not stop" in logs(pair, "stuck")
 
 
+@pytest.mark.nightly
+def test_a_stage_that_blocks_the_interpreter_restarts_the_worker(pair: Site) -> None:
+    port, schema = free_port(), {"type": "object", "properties": {"name": {"type": "string", "pattern": "^(a+)+$"}}}
+    (pair.folder / "schema.json").write_text(json.dumps(schema))
+    hook = f'  hook: {{from: "webhook:/", to: names, listen: {{http: "tcp://127.0.0.1:{port}"}}}}\n'
+    pair.write(PAIR.replace("raw: {}", "raw: {}, names: {schema: schema.json}") + hook)
+    pair.hw("apply").good()
+    first, body = worker(pair, "hook"), b'{"name": "%s!"}' % (b"a" * 60)
+    with socket.create_connection(("127.0.0.1", port), TIMEOUT_S) as connection:
+        connection.sendall(b"POST / HTTP/1.1\r\nHost: test\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+        wait_for(lambda: not alive(first), "the end of the worker")
+    assert_copied_once(pair, "left", "right")
+
+
+def test_parquet_needs_none_of_the_cloud_libraries(pair: Site) -> None:
+    pair.write(PAIR + '  archive: {from: raw, to: "parquet:archive/?every=1s"}\n')
+    pair.hw("apply").good()
+    assert_copied_once(pair, "left")
+    wait_for(lambda: list((pair.folder / "archive").glob("[!.]*.parquet")), "the Parquet file")
+    libraries = Path(f"/proc/{worker(pair, 'archive')}/maps").read_text()
+    assert "libparquet" in libraries and "_s3fs" not in libraries
+
+
 def test_only_stages_with_the_same_process_settings_share_a_worker() -> None:
     port = free_port()
     separate = {"asked": "own_process: true", "program": "command: [cat]", "limited": "limits: {nofile: 500}"}
