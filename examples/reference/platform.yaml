@@ -208,6 +208,8 @@ services:                       # long-running units
     ready: {tcp: "${port}"}
     data:                       # persistent files in ${data_dir}; `data: true` uses the defaults
       directory: pages          # default: all of ${data_dir}
+      size: null                # a size such as 20GB makes ${data_dir} a sized volume
+      volume: ""                # or the name of a volume that holds the data instead of ${data_dir}
       dump: [tar, -c, -C, "${data_dir}/pages", .]    # `hw backup` saves its stdout instead of the files
       load: [tar, -x, -C, "${data_dir}/pages"]       # reads the dump from stdin after `hw restore`
       load_at_start: false      # true replaces `load`: the service itself reads the file $HEADWORKS_DUMP

@@ -29,7 +29,7 @@ from headworks.config.building.cluster import build_streams
 from headworks.config.building.cluster_store import build_store
 from headworks.config.building.console import build_console
 from headworks.config.building.cross_checks import Pair, check_pools, check_units
-from headworks.config.building.data import check_data, declares_data
+from headworks.config.building.data import DEFAULT_DATA_DIR, check_data, data_dir_of
 from headworks.config.building.data_triggers import check_topics
 from headworks.config.building.declared import Declared, NamedCalendars
 from headworks.config.building.host_checks import Checks, check_host
@@ -350,7 +350,7 @@ class Loading:
                 report_variable(error, node, context)
 
     def context(
-        self, app: LoadingApp, own: MappingNode, unit: str, *, lenient: bool = False, has_data: bool = False
+        self, app: LoadingApp, own: MappingNode, unit: str, *, lenient: bool = False, data_dir: str = ""
     ) -> ValidationContext:
         """What validating a part of an app needs. `lenient`: also names that only units or classes declare."""
         seen = overlay(own, app.vars, self.report)
@@ -363,8 +363,8 @@ class Loading:
             **self.constants,
         }
         texts = Overlay(seen.texts, app.inner) if lenient else seen.texts
-        if has_data or lenient:  # in a deployed app, the constant takes precedence
-            texts = Overlay(texts, {"data_dir": f"${{home}}/{Layout.VOLUMES}/${{app}}/${{unit}}"})
+        if data_dir or lenient:  # in a deployed app, the constant takes precedence
+            texts = Overlay(texts, {"data_dir": data_dir or DEFAULT_DATA_DIR})
         return ValidationContext(
             Scope(texts, constants, self.checks.environment, seen.folders, volumes=app.volumes), seen.nodes, self.report
         )
@@ -407,7 +407,7 @@ class Loading:
     def _add_unit(self, app: LoadingApp, section: str, key: tuple[str, Location], unit: MappingNode, zone: str) -> None:
         name, location = key
         _, kind, model = next(entry for entry in _UNITS if entry[0] == section)
-        context = self.context(app, _mapping(unit.get("vars")), name, has_data=declares_data(unit))
+        context = self.context(app, _mapping(unit.get("vars")), name, data_dir=data_dir_of(app.name, unit))
         if "nodes" in unit.entries and not text_of(unit.get("use")):
             self.report.add(unit.keys["nodes"], "`nodes` requires `use`", "did you mean `node`?", width=len("nodes"))
             unit = unit.only(tuple(key for key in unit.entries if key != "nodes"))

@@ -165,8 +165,9 @@ def _as_first_stored(unit: UnitSpec) -> dict[str, Any]:
         fields["here"] = unit.here
     if unit.upgrade is not None:
         del fields["upgrade"]["first"]
-    if unit.data is not None and unit.data.snapshot is None:
-        del fields["data"]["snapshot"]
+    for name in ("snapshot", "volume") if unit.data is not None else ():
+        if not getattr(unit.data, name):
+            del fields["data"][name]
     if unit.stage is not None and not unit.stage.fields:
         del fields["stage"]["fields"]
     stop = fields["stop"]

@@ -1,6 +1,7 @@
 """The directories of units that declare `data:`.
 
     volumes/APP/UNIT              `${data_dir}` of a unit in platform.yaml; deployed apps use `modules/APP/data`
+    volumes/APP/NAME.volume       the directory of a unit with `data: {volume: NAME}`; its record is `@NAME.volume`
     volumes/APP/UNIT.dump         a restored dump that has not been loaded yet
     volumes/APP/UNIT.dump.failed  a dump that was loaded only in part; `….failed.txt` has the reason
     runtime/volumes/APP/UNIT      the `DataRecord`, kept apart so that it survives the loss of the directory
@@ -28,7 +29,9 @@ import msgspec
 from headworks import files
 from headworks.errors import Refused
 from headworks.home import Layout
+from headworks.host.containers.owned_files import reclaim, unshared
 from headworks.model.specs import UnitSpec
+from headworks.model.volumes import volume_path
 from headworks.names import short
 
 LOST_AND_FOUND = "lost+found"
@@ -52,8 +55,11 @@ class DataDirectory:
         assert spec.data is not None
         self.home, self.spec, self.data = Path(home), spec, spec.data
         root = f"{Layout.APPS}/{spec.app}/data" if spec.content else f"{Layout.VOLUMES}/{spec.full_name}"
-        self.name = f"{root}/{spec.data.directory}".rstrip("/")
         record = f"{spec.app}/@{spec.data.directory}" if spec.content else spec.full_name
+        if spec.data.volume:
+            root = volume_path(spec.data.volume)
+            record = f"{spec.app}/@{os.path.basename(root)}"
+        self.name = f"{root}/{spec.data.directory}".rstrip("/")
         self.dump_name, self.record_name = _dump_name(spec), f"{Layout.VOLUME_RECORDS}/{record}"
         self.path, self.dump = self.home / self.name, self.home / self.dump_name
         self.failed_dump = Path(f"{self.dump}.failed")
@@ -67,6 +73,11 @@ class DataDirectory:
                 return all(entry.name == LOST_AND_FOUND for entry in entries)
         except (FileNotFoundError, NotADirectoryError):
             return True
+        except PermissionError:
+            search = ("-mindepth", "1", "-maxdepth", "1", "!", "-name", LOST_AND_FOUND, "-print", "-quit")
+            if (entry := unshared(self.home, "find", f"{self.path.absolute()}/", *search)) is None:
+                raise
+            return not entry
 
     def has_vanished(self) -> bool:
         """Whether the directory once held data and is now missing or empty."""
@@ -82,7 +93,7 @@ class DataDirectory:
             return True
         if self.dump.exists() or self.is_empty():
             return False
-        files.sync_file_system(self.path)  # the record must not be more durable than the data
+        self._sync()  # the record must not be more durable than the data
         self._write(DataRecord(self.name, self.spec.version))
         return True
 
@@ -116,7 +127,7 @@ class DataDirectory:
         """Delete the dump once the loaded data is durable, unless a later run has started over meanwhile. After the
         `failure` of a part, the dump is kept under another name.
         """
-        files.sync_file_system(self.path)
+        self._sync()
         with self._restore_lock:
             record = self._read()
             if record is None or record.restore_run != run:
@@ -145,8 +156,17 @@ class DataDirectory:
 
     def _clear(self) -> None:
         """Runs as the unit's user, who may be able to replace the directory with a symlink."""
+        if self.spec.container is not None:
+            reclaim(self.home, self.path)
         paths = [str(path) for path in self.path.iterdir() if path.name != LOST_AND_FOUND]
         subprocess.run(["rm", "-rf", "--", *paths], check=False, **credentials(self.spec))
+
+    def _sync(self) -> None:
+        try:
+            files.sync_file_system(self.path)
+        except PermissionError:
+            if unshared(self.home, "sync", "--file-system", self.path.absolute()) is None:
+                raise
 
     def _create(self, run: str) -> None:
         owner = credentials(self.spec)
@@ -213,7 +233,7 @@ def abandoned_data(home: Path, old: Iterable[UnitSpec], new: Iterable[UnitSpec])
     """Warn about each data directory and volume that a configuration change leaves behind, as after a rename."""
     old, new = list(old), list(new)
     nodes = {volume.name: unit.node for unit in new for volume in unit.volumes}
-    for name, node in {volume.name: unit.node for unit in old for volume in unit.volumes}.items():
+    for name, node in {volume.name: unit.node for unit in old for volume in unit.volumes if not volume.unit}.items():
         if name not in nodes:
             yield f"warning: volume {short(name)} becomes an orphan; its data stays until `hw volume rm`"
         elif nodes[name] != node:

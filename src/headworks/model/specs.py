@@ -162,6 +162,7 @@ class DataSpec(msgspec.Struct, frozen=True):
     backup: bool = True
     load_at_start: bool = False  # instead of `load`, the service reads $HEADWORKS_DUMP
     snapshot: SnapshotSpec | None = None
+    volume: str = ""  # `app/volume`: the data is in this named volume instead of `${data_dir}`
 
 
 class UnitSpec(msgspec.Struct, frozen=True):

@@ -68,7 +68,8 @@ class VolumeChanges:
             if volume.path.is_symlink() and (allocation is None or volume.path.readlink() != allocation.target):
                 hint = "pass the --directory that it was created with, or delete the link first"
                 raise Refused(f"{failure}: {volume.path} links to {volume.path.readlink()}", hint=hint)
-        volume.check_unused("remove")
+        if not volume.spec.unit or volume.has_left_home():  # a plain data directory stays, and may be in use
+            volume.check_unused("remove")
         if allocation is not None and os.geteuid() != 0:
             raise Denied(f"{failure} without root privileges", hint=f"run `sudo hw volume rm {volume.name}`")
         if row is not None and (releases := ", ".join(row.get("releases", ()))):

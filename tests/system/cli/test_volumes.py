@@ -8,18 +8,17 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from headworks.client import Client
 from headworks.errors import Refused, Unavailable
-from headworks.host.volumes.allocations import RECORD, Allocation, Allocator, allocate, read_allocation
+from headworks.host.volumes.allocations import Allocator, allocate
 from headworks.host.volumes.local import LocalVolume
 from headworks.model.volumes import VolumeSpec
-from support.cli import Done, Site, site
+from support.cli import Site, site
 from support.disks import fill, mounted
-from support.ports import own_folder
+from support.volumes import allocation_pool, apply, listed
 from support.waiting import wait_for
 
 CAMERA = """
@@ -36,30 +35,12 @@ FRAMES = "volumes/main/frames.volume"
 
 @pytest.fixture
 def pool() -> Iterator[Path]:
-    """A temporary directory for allocations."""
-    if os.geteuid() != 0 or not os.access("/dev/loop-control", os.W_OK) or not os.access("/sys/block", os.W_OK):
-        pytest.skip("needs root and loop devices")
-    root = own_folder()
-    root.chmod(0o755)
-    yield root
-    for path in list(root.glob(f"*/*/{RECORD}")):
-        record = read_allocation(path.parent)
-        assert record is not None
-        Allocation(path.parent, record).remove()
-    shutil.rmtree(root)
+    yield from allocation_pool()
 
 
 def configure(here: Site, settings: str) -> None:
     here.write(CAMERA % settings)
     here.hw("up", str(here.folder), "-d").good()
-
-
-def apply(here: Site, pool: Path, *arguments: str) -> Done:
-    return here.hw("volume", "apply", "--no-systemd", "--directory", str(pool), *arguments)
-
-
-def listed(here: Site) -> Any:
-    return here.hw("volume", "ls", "--json").good().json["volumes"]
 
 
 def wait_for_reason(here: Site, text: str) -> None:

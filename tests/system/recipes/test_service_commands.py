@@ -17,6 +17,7 @@ from support.cli import HW, Site
 from support.machines import power_off
 from support.ports import free_port
 from support.recipes import IDLE, environment_of, service_site
+from support.volumes import allocation_pool, apply
 from support.waiting import wait_for
 
 # A server whose version is the name of its directory. Files in the site make a step hang or fail.
@@ -51,6 +52,11 @@ PLATFORM = f"services:\n  db: {{use: ./notes}}\n{CLIENTS}"
 def here() -> Iterator[Site]:
     with service_site() as here:
         yield here
+
+
+@pytest.fixture
+def pool() -> Iterator[Path]:
+    yield from allocation_pool()
 
 
 def start_notes(here: Site, data: str = HOOKS) -> Path:
@@ -106,6 +112,34 @@ def test_a_failed_upgrade_is_rolled_back(here: Site, data: str, failures: tuple[
     old = Path(here.hw("service", "upgrade", "db", "3", "--json").good().json["old_data"])
     assert (old / "version").read_text() == "2\n"
     assert_serves(here, "3")
+
+
+@pytest.mark.alone  # a mount namespace of another test would keep the volume in use
+@pytest.mark.parametrize(("data", "failure"), [(HOOKS, "load-2"), ("true", "run-2")], ids=["dump", "copy"])
+def test_a_sized_service_is_upgraded_and_removed(pool: Path, here: Site, data: str, failure: str) -> None:
+    directory = start_notes(here, data)
+    here.up(PLATFORM.replace("./notes", "./notes, data: {size: 20MB}"))
+    here.hw("stop", "db").good()
+    apply(here, pool).good()
+    here.hw("start", "db").good()
+    mount = directory.readlink().parent
+    (directory / "large").write_bytes(bytes(9 << 20))
+    assert "a second copy of its data needs" in here.hw("service", "upgrade", "db", "2").err
+    (directory / "large").unlink()
+    (here.folder / f"fail-{failure}").touch()
+    assert "runs the old version" in here.hw("service", "upgrade", "db", "2").err
+    assert_serves(here, "1")
+    (here.folder / f"fail-{failure}").unlink()
+    old = Path(here.hw("service", "upgrade", "db", "2", "--json").good().json["old_data"])
+    assert_serves(here, "2")
+    assert old.parent == directory.resolve().parent == mount
+
+    here.up(f"services:\n  api: {{{IDLE}}}\n")
+    wait_for(lambda: "db" not in here.units(), "the exit of db")
+    assert "sudo hw volume rm db.data" in here.hw("service", "rm", "db", "--yes").good().err
+    assert os.listdir(mount) == ["lost+found"] and not os.listdir(directory.parent)
+    here.hw("volume", "rm", "db.data", "--yes", "--directory", str(pool)).good()
+    assert not mount.exists()
 
 
 def test_an_upgrade_resumes_after_power_cuts(here: Site) -> None:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -112,3 +114,48 @@ def test_a_newly_shared_path_restarts_units_and_keeps_its_files(here: Site) -> N
     invalidate(app, "1")
     assert "restored without its build output" in here.hw("rollback", "shop").good().err
     assert (app.versions / "1/uploads/photo").samefile(app.data / "uploads/photo")
+
+
+def save_by_rename(path: Path, text: str) -> None:
+    path.with_name("new").write_text(text)
+    path.with_name("new").rename(path)
+
+
+def test_a_shared_file_that_is_saved_by_rename_follows_the_current_release(here: Site) -> None:
+    app, settings = AppFolder(here.home, "shop"), "shared: [flows.json]\nkeep: 2"
+    deploy(here, "1", "# 1", settings)
+    for old, new in ("12", "23"):
+        save_by_rename(app.versions / old / "flows.json", old)
+        deploy(here, new, f"# {new}", settings)
+        assert (app.versions / new / "flows.json").read_text() == old
+    save_by_rename(app.versions / "3/flows.json", "before the rebuild")
+    here.hw("app", "rebuild", "shop").good()
+    assert (app.versions / "3/flows.json").read_text() == "before the rebuild"
+    save_by_rename(app.versions / "3/flows.json", "before the rollback")
+    here.hw("rollback", "shop").good()
+    assert (app.versions / "2/flows.json").read_text() == "before the rollback"
+
+    save_by_rename(app.versions / "3/flows.json", "diverged")
+    os.utime(app.versions / "3/flows.json", (0, 0))
+    assert "both have data" in here.hw("deploy", str(here.root / "shop"), "--release", "4").err
+    assert (app.versions / "3/flows.json").read_text() == "diverged" and not (app.versions / "4").exists()
+
+
+def test_a_shared_directory_of_the_source_needs_no_slash(here: Site) -> None:
+    (here.root / "shop/uploads").mkdir(parents=True)
+    (here.root / "shop/uploads/.gitkeep").touch()
+    warnings = deploy(here, "1", settings="shared: [uploads, media]").err
+    assert (AppFolder(here.home, "shop").versions / "1/uploads").is_dir()
+    assert "write `media/`" in warnings and "write `uploads/`" not in warnings
+
+
+def test_pruning_keeps_the_files_that_old_releases_saved_late(here: Site) -> None:
+    app = AppFolder(here.home, "shop")
+    for release in "123":
+        deploy(here, release, f"# {release}", "shared: [a.txt, b.txt]")
+    (app.data / "a.txt").write_text("in place")
+    saves = "cd ..; rm 1/a.txt 2/b.txt; echo late | tee 1/a.txt 2/b.txt; touch -d @0 1/a.txt; echo saved; sleep 86400"
+    late = f"  late: {{command: [sh, -c, '{saves}'], ready: {{log: saved}}, upgrade: {{healthy_for: 100ms}}}}\n"
+    deploy(here, "4", "# 4", f"{late}shared: [a.txt, b.txt]\nkeep: 2")
+    wait_for(lambda: not (app.versions / "2").exists(), "the pruning")
+    assert (app.data / "b.txt").read_text() == (app.versions / "1/a.txt").read_text() == "late\n"

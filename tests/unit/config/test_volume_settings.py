@@ -8,7 +8,7 @@ import pytest
 
 from headworks.config.building.host_checks import Checks
 from headworks.config.deployed_app import PlatformContext, load_app
-from headworks.config.reading.diagnostics import ConfigError
+from headworks.config.reading.diagnostics import ConfigError, errors_of
 from headworks.host.data_directories import abandoned_data
 from headworks.model.specs import PlatformSpec, run_digest
 from headworks.model.volumes import VolumeSpec
@@ -69,3 +69,46 @@ def test_leaving_a_volume_behind_causes_a_warning(tmp_path: Path) -> None:
     before, after = (app(tmp_path, node).units.values() for node in "ab")
     assert "its data is not copied" in next(abandoned_data(tmp_path, before, after))
     assert "shop/files becomes an orphan" in next(abandoned_data(tmp_path, before, []))
+
+
+def with_data(*settings: str, volume: str = "{}") -> str:
+    units = (f"  u{n}: {{command: [ls, '${{data_dir}}'], data: {data}}}\n" for n, data in enumerate(settings))
+    return f"platform: test\nvars: {{name: v}}\nvolumes: {{v: {volume}}}\nservices:\n{''.join(units)}"
+
+
+def test_a_data_size_adds_a_volume_without_a_restart_or_a_move(tmp_path: Path) -> None:
+    plain, sized = (loaded_from(tmp_path, with_data(data)).spec.units["main/u0"] for data in ("true", "{size: 1GB}"))
+    assert (plain.volumes, sized.volumes) == ((), (VolumeSpec("main/u0.data", 10**9),))
+    assert run_digest(plain) == run_digest(sized)
+    assert not [*abandoned_data(tmp_path, [plain], [sized]), *abandoned_data(tmp_path, [sized], [plain])]
+
+
+def test_the_data_directory_can_be_a_named_volume(tmp_path: Path) -> None:
+    unit = loaded_from(tmp_path, with_data("{volume: v}")).spec.units["main/u0"]
+    assert unit.command[1] == "${home}/volumes/main/v.volume" and unit.volumes == (VolumeSpec("main/v"),)
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        (with_data("{size: 1MB}"), "out of range"),
+        (with_data("{volume: other}"), "undefined volume `other`"),
+        (with_data("{volume: '${name}'}"), "literal name"),
+        (with_data("{volume: v, size: 1GB}"), "cannot be combined"),
+        (with_data("{volume: v}", volume="{expire: 1d}"), "cannot hold a unit's data"),
+        (with_data("{volume: v}", volume="{backup: false}"), "cannot hold a unit's data"),
+        (with_data("{volume: v}", "{volume: v, snapshot: pause}"), "back it up differently"),
+        ("platform: test\nvolumes: {v: {}}\nservices: {db: {use: redis, data: {volume: v}}}", "provisioned service"),
+    ],
+)
+def test_invalid_data_volumes_are_rejected(tmp_path: Path, text: str, message: str) -> None:
+    with pytest.raises(ConfigError) as caught:
+        loaded_from(tmp_path, text)
+    assert message in str(errors_of(caught.value))
+
+
+def test_a_deployed_app_limits_its_data_with_a_named_volume(tmp_path: Path) -> None:
+    (tmp_path / "app.yaml").write_text("app: shop\nservices: {db: {command: [ls], data: {size: 1GB}}}")
+    with pytest.raises(ConfigError) as caught:
+        load_app(tmp_path, PlatformContext(platform=PlatformSpec("test", {}), home="/home"), Checks())
+    assert "data: {volume: NAME}" in str(errors_of(caught.value))

@@ -147,6 +147,8 @@ def rm(cli: CliContext, name: str, old: bool, yes: bool) -> None:
     First remove the service and its bindings from the configuration, and apply it. A replicated service is stopped
     and deleted on all nodes.
     """
+    from headworks.host.volumes.local import LocalVolume
+    from headworks.model.volumes import DATA_SUFFIX, VolumeSpec
     from headworks.operations.services import removal
 
     rows = {row["name"]: row for row in cli.client().call("GET", "/v1/services")["services"]}
@@ -162,11 +164,16 @@ def rm(cli: CliContext, name: str, old: bool, yes: bool) -> None:
             targets = ", ".join(map(str, paths)) or f"the pinned settings of {name}"
             raise Refused(f"this would permanently delete {targets}", hint="confirm with --yes")
         for path in paths:
-            removal.delete(path)
+            removal.delete(path, cli.home)
             cli.message(f"deleted {path}")
         if not old:
+            volume = LocalVolume(cli.home, VolumeSpec(f"main/{name}{DATA_SUFFIX}"))
+            is_sized = volume.has_left_home()
+            volume.remove()
             removal.forget(cli.home, name)
             cli.message(f"removed {name}")
+            if is_sized:
+                cli.message(f"its empty volume is still allocated; run `sudo hw volume rm {volume.name} --yes`")
 
 
 def _old_data(cli: CliContext, row: Answer) -> list[Path]:

@@ -101,6 +101,8 @@ def apply(
 
 def _parse_request(request: str, block: bool) -> VolumeSpec:
     name, _, text = request.partition("=")
+    if VolumeSpec(name).unit:
+        raise click.UsageError(f"Set the size of {name} with `data: {{size: …}}`, and omit the argument.")
     try:
         return VolumeSpec(_full_name(name), value_parsers.size(text), block)
     except ValueError:

@@ -8,17 +8,30 @@ from itertools import combinations
 import msgspec
 
 from headworks.config.building.declared import Declared
+from headworks.config.building.volumes import volume_reference
+from headworks.config.reading.variable_scopes import text_of
 from headworks.config.reading.yaml_nodes import MappingNode, ScalarNode
 from headworks.config.schema.data import EXCLUDES_MAX, DataSnapshot
+from headworks.home import Layout
 from headworks.model.limits import NAME
 from headworks.model.placement import may_move
 from headworks.model.specs import DataSpec, SnapshotSpec, UnitSpec
+
+DEFAULT_DATA_DIR = f"${{home}}/{Layout.VOLUMES}/${{app}}/${{unit}}"
 
 
 def declares_data(unit: MappingNode) -> bool:
     """Whether an unvalidated unit has `data:`."""
     node = unit.get("data")
     return bool(node.value) if isinstance(node, ScalarNode) else node is not None
+
+
+def data_dir_of(app: str, unit: MappingNode) -> str:
+    """The value of `${data_dir}` for an unvalidated unit in platform.yaml; empty if it has no `data:`."""
+    node = unit.get("data")
+    if isinstance(node, MappingNode) and NAME.fullmatch(volume := text_of(node.get("volume"))):
+        return volume_reference(f"{app}/{volume}")
+    return DEFAULT_DATA_DIR if declares_data(unit) else ""
 
 
 def build_data(declared: Declared) -> DataSpec | None:
@@ -40,7 +53,13 @@ def build_data(declared: Declared) -> DataSpec | None:
         declared.refuse(("data", "timeout"), "the timeout must be positive", "for example `1h`")
     dump = declared.words(data.dump, "data", "dump") if data.dump else ()
     load = declared.words(data.load, "data", "load") if data.load else ()
-    return data.to_spec(DataSpec, dump=dump, load=load, exclude=exclude, snapshot=_snapshot(declared, data.snapshot))
+    if data.volume and (data.directory or data.size is not None):
+        hint = "the unit's data is the whole volume, whose size is set under `volumes:`"
+        declared.refuse(("data", "volume"), "`volume` cannot be combined with `directory` or `size`", hint, key=True)
+    if data.volume and data_dir_of(declared.app, declared.node) == DEFAULT_DATA_DIR:
+        declared.refuse(("data", "volume"), "`volume` must be a literal name", "write a key of `volumes:`")
+    snapshot, volume = _snapshot(declared, data.snapshot), data.volume and f"{declared.app}/{data.volume}"
+    return data.to_spec(DataSpec, dump=dump, load=load, exclude=exclude, snapshot=snapshot, volume=volume)
 
 
 def _snapshot(declared: Declared, snapshot: DataSnapshot | None) -> SnapshotSpec | None:
@@ -65,20 +84,28 @@ def check_data(units: Iterable[tuple[Declared, UnitSpec]], shared_dir: str) -> N
                 message = f"`{spec.name}` uses `${{data_dir}}` and may move to another node, but its data does not move"
                 declared.warn(("node",), message, "to keep the data, name one node and add `data: true`")
             continue
-        owners.append((declared, spec.data))
+        if shared_dir or spec.data.volume:
+            owners.append((declared, spec.data))
         if may_move(spec.node):
             hint = "name the node that holds the data, or remove `node:` to use the node where the app was deployed"
             declared.refuse(("node",), "a unit with `data:` cannot move between nodes", hint)
         if not shared_dir and "data_dir" in declared.context.vars:
             declared.refuse(("data",), "`data:` and `vars:` both define `data_dir`", "rename your variable", key=True)
-        is_shared = bool(shared_dir)
+        if shared_dir and any(volume.unit for volume in spec.volumes):
+            hint = "declare a volume with a size under `volumes:`, and write `data: {volume: NAME}`"
+            declared.refuse(("data", "size"), "the units of a deployed app share `${data_dir}`", hint, key=True)
+        if spec.data.volume and spec.provides is not None:
+            hint = "to limit its size, write `data: {size: 20GB}`"
+            declared.refuse(("data", "volume"), "a provisioned service cannot use a named volume", hint, key=True)
+        is_shared = bool(shared_dir) and not spec.data.volume
         problem = _hook_problem(spec, spec.data, is_shared=is_shared)
         if problem := problem or _snapshot_problem(spec, spec.data, is_shared=is_shared):
             declared.refuse(("data",), *problem, key=True)
-    for (first, first_data), (second, second_data) in combinations(owners if shared_dir else (), 2):
+    for (first, first_data), (second, second_data) in combinations(owners, 2):
         if _replaces(first_data, second_data) or _replaces(second_data, first_data):
             message = f"`{first.name}` and `{second.name}` share a data directory but back it up differently"
-            second.refuse(("data",), message, "give each unit its own `directory`", key=True)
+            hint = f"give each unit its own `{'volume' if first_data.volume else 'directory'}`"
+            second.refuse(("data",), message, hint, key=True)
 
 
 def _mentions(spec: UnitSpec, path: str) -> bool:
@@ -88,7 +115,8 @@ def _mentions(spec: UnitSpec, path: str) -> bool:
 def _replaces(data: DataSpec, other: DataSpec) -> bool:
     """Whether `data` keeps the files of `other` out of backups."""
     has_hooks = bool(data.dump or data.snapshot)
-    return data.directory in ("", other.directory) and (has_hooks or (not data.backup and other.backup))
+    covers = data.volume == other.volume and data.directory in ("", other.directory)
+    return covers and (has_hooks or (not data.backup and other.backup))
 
 
 def _snapshot_problem(spec: UnitSpec, data: DataSpec, *, is_shared: bool) -> tuple[str, str] | None:

@@ -12,7 +12,7 @@ from headworks.config.reading.value_parsers import size_text
 from headworks.model.limits import NAME
 from headworks.model.placement import may_move
 from headworks.model.specs import UnitSpec
-from headworks.model.volumes import SIZE_BYTES_MAX, SIZE_BYTES_MIN, VOLUMES_MAX, VolumeSpec, volume_path
+from headworks.model.volumes import DATA_SUFFIX, SIZE_BYTES_MAX, SIZE_BYTES_MIN, VOLUMES_MAX, VolumeSpec, volume_path
 from headworks.names import without_app
 
 if TYPE_CHECKING:
@@ -39,9 +39,7 @@ def _build(file: Declared, name: str, volume: Volume) -> VolumeSpec:
     if not NAME.fullmatch(name):
         hint = "use up to 64 letters, digits, `-` and `_`, beginning and ending with a letter or digit"
         file.refuse(path, f"invalid volume name `{name}`", hint, key=True)
-    if volume.size is not None and not SIZE_BYTES_MIN <= volume.size <= SIZE_BYTES_MAX:
-        hint = f"allowed: {size_text(SIZE_BYTES_MIN)} to {size_text(SIZE_BYTES_MAX)}"
-        file.refuse((*path, "size"), "the volume size is out of range", hint)
+    _check_size(file, path, volume.size)
     if is_block and volume.size is None:
         file.refuse((*path, "kind"), "a block volume requires a size", "add one, such as `size: 1GB`")
     if is_block and volume.expire is not None:
@@ -51,15 +49,40 @@ def _build(file: Declared, name: str, volume: Volume) -> VolumeSpec:
     return VolumeSpec(f"{file.app}/{name}", volume.size or 0, is_block, volume.expire, volume.backup)
 
 
+def _check_size(declared: Declared, path: tuple[str, ...], size_bytes: int | None) -> None:
+    if size_bytes is not None and not SIZE_BYTES_MIN <= size_bytes <= SIZE_BYTES_MAX:
+        hint = f"allowed: {size_text(SIZE_BYTES_MIN)} to {size_text(SIZE_BYTES_MAX)}"
+        declared.refuse((*path, "size"), "the volume size is out of range", hint)
+
+
+def _data_volume(declared: Declared, unit: UnitSpec, volumes: list[DeclaredVolume]) -> tuple[VolumeSpec, ...]:
+    """The volume that `data:` expands to or names, if any."""
+    if unit.data is None or (settings := declared.settings.data) is None:
+        return ()
+    if settings.size is not None:
+        _check_size(declared, ("data",), settings.size)
+        return (VolumeSpec(unit.full_name + DATA_SUFFIX, settings.size, backup=settings.backup),)
+    if not unit.data.volume:
+        return ()
+    volume = next((volume for _, volume in volumes if volume.name == unit.data.volume), None)
+    if volume is None:
+        declared.refuse(("data", "volume"), f"undefined volume `{settings.volume}`", "declare it under `volumes:`")
+    elif volume.block or volume.expire_s is not None or (settings.backup and not volume.backup):
+        hint = "remove `kind: block`, `expire` and `backup: false` from the volume"
+        declared.refuse(("data", "volume"), f"the volume `{settings.volume}` cannot hold a unit's data", hint)
+    return (volume,) if volume else ()
+
+
 def attach_volumes(units: dict[str, tuple[Declared, UnitSpec]], volumes: list[DeclaredVolume]) -> None:
     """Set `UnitSpec.volumes`, and check that all units of a volume stay on the same node."""
-    if not volumes:
-        return
     references = {volume_reference(volume.name).encode(): volume for _, volume in volumes}
     first_units: dict[str, UnitSpec] = {}
     for name, (declared, unit) in units.items():
+        if not (volumes or unit.data):
+            continue
         encoded = msgspec.json.encode(unit)
         used = tuple(volume for reference, volume in references.items() if reference in encoded)
+        used += tuple(volume for volume in _data_volume(declared, unit, volumes) if volume not in used)
         units[name] = declared, msgspec.structs.replace(unit, volumes=used)
         if used and may_move(unit.node):
             hint = "name the node that holds the volume, or remove `node:` to use the node where the app was deployed"

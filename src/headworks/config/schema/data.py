@@ -7,7 +7,7 @@ from typing import Annotated, Any, Literal
 from pydantic import BeforeValidator, Field
 
 from headworks.config.reading.yaml_nodes import TypedText
-from headworks.config.schema.field_types import Boolean, Command, Constant, Duration
+from headworks.config.schema.field_types import Boolean, Command, Constant, Duration, Size
 from headworks.config.schema.section import Section, one_or_many
 
 EXCLUDES_MAX = 100
@@ -44,6 +44,16 @@ class Data(Section):
         default="",
         description="The subdirectory of `${data_dir}` that holds this unit's data. Default: all of `${data_dir}`. "
         "Required with `dump` in a deployed app, whose units share `${data_dir}`.",
+    )
+    size: Size | None = Field(
+        default=None,
+        description="Make `${data_dir}` a [volume](../guides/volumes.md#limit-the-size-of-a-database) of this size, "
+        "named `UNIT.data`. In a deployed app, use `volume` instead.",
+    )
+    volume: Constant = Field(
+        default="",
+        description="The name of a volume that holds this unit's data, so that the other keys apply to that volume. "
+        "In platform.yaml, `${data_dir}` is then its path.",
     )
     snapshot: Annotated[
         DataSnapshot | None, BeforeValidator(_as_snapshot, json_schema_input_type=Literal["pause"] | DataSnapshot)

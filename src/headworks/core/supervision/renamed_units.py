@@ -36,7 +36,7 @@ def _data_paths(unit: UnitSpec) -> list[str]:
     """Return the data directory, followed by its parents up to `${data_dir}`."""
     if unit.data is None:
         return []
-    root = unit.app if unit.content else unit.full_name
+    root = f"{unit.data.volume}.volume" if unit.data.volume else unit.app if unit.content else unit.full_name
     parts = [root, *(part for part in unit.data.directory.split("/") if part not in ("", "."))]
     return ["/".join(parts[:depth]) for depth in range(len(parts), 0, -1)]
 

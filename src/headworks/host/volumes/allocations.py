@@ -172,7 +172,7 @@ class Allocator:
 
     def all(self) -> dict[str, Path]:
         """The directory of each allocation, by volume name. Needs no root."""
-        return {path.parent.name.replace(".", "/"): path.parent for path in self._directory.glob(f"*/{RECORD}")}
+        return {path.parent.name.replace(".", "/", 1): path.parent for path in self._directory.glob(f"*/{RECORD}")}
 
     def find(self, name: str) -> Allocation | None:
         """The allocation of a volume, if it has one."""

@@ -4,8 +4,11 @@
     volumes/APP/NAME.moving           the directory, while its files are being moved into an allocation
     runtime/volumes/APP/NAME.volume   records that the volume exists, so that it is never replaced by an empty one
 
-Unlike a `data:` directory, a volume may become empty: queues drain and files expire. It counts as lost if it is
-missing, or if it was on another file system and only the empty mount point is left.
+A volume may become empty: queues drain and files expire. It counts as lost if it is missing, or if it was on another
+file system and only the empty mount point is left.
+
+The volume `APP/UNIT.data` is the unit's data directory, `volumes/APP/UNIT`. `host/data_directories.py` creates it and
+keeps its record. It stays usable until it is allocated, so neither a new `size` nor a restore stops a database.
 """
 
 from __future__ import annotations
@@ -19,11 +22,13 @@ from typing import Literal, NamedTuple
 from headworks import files
 from headworks.errors import Corrupt, Refused, Unavailable
 from headworks.home import Layout
+from headworks.host.containers.owned_files import remove_tree
 from headworks.host.volumes.allocations import RECORD, AllocationRecord, read_allocation
 from headworks.host.volumes.contents import processes_using
 from headworks.host.volumes.devices import run_tool
+from headworks.model.specs import UnitSpec
 from headworks.model.state import State
-from headworks.model.volumes import SUFFIX, VolumeSpec, is_volume_name, volume_path
+from headworks.model.volumes import DATA_SUFFIX, SUFFIX, VolumeSpec, is_volume_name, volume_path
 from headworks.names import short
 from headworks.sizes import size
 
@@ -53,9 +58,15 @@ class LocalVolume:
         if not is_volume_name(spec.name):
             raise Refused(f"cannot use the volume {spec.name[:200]!r}: invalid name", hint="write NAME or APP/NAME")
         self.home, self.spec, self.name = Path(home), spec, short(spec.name)
-        self.relative_path, self.record_name = volume_path(spec.name), f"{Layout.VOLUME_RECORDS}/{spec.name}{SUFFIX}"
+        self.relative_path = volume_path(spec.name)
+        self.record_name = Layout.VOLUME_RECORDS + self.relative_path.removeprefix(Layout.VOLUMES)
         self.path, self._record = self.home / self.relative_path, self.home / self.record_name
-        self._moving = self.path.with_suffix(MOVING)
+        self._moving = self.home / Layout.VOLUMES / f"{spec.name}{MOVING}"
+
+    def has_left_home(self) -> bool:
+        """Whether the files are in an allocation, or being moved there. Does not access the allocation's disk."""
+        suffix = f"/{self.spec.name.replace('/', '.')}/mount/data"
+        return os.readlink(self.path).endswith(suffix) if self.path.is_symlink() else self._moving.exists()
 
     def allocation_directory(self) -> Path | None:
         """The allocation that the symlink points into. The link is untrusted: root must not act on this path."""
@@ -89,9 +100,14 @@ class LocalVolume:
         # A failed deployment is rolled back, so the command must not depend on the applied configuration.
         request = f" {self.name}={_exact(spec.size_bytes)}" if "/" in self.name and spec.size_bytes else ""
         hint = f"run `{APPLY}{request}{' --block' if request and spec.block else ''}`"
+        if spec.unit:
+            hint = f"run `{APPLY}`"
         if allocation is None:
             if self._moving.exists():
                 return VolumeCondition("pending", "is being moved into a file system", f"if interrupted, {hint}")
+            if spec.size_bytes and spec.unit:
+                hint = f"run `hw stop {short(spec.unit)}`, `{APPLY}` and `hw start {short(spec.unit)}`"
+                return VolumeCondition("resize", "is not allocated, so its size is not limited", hint)
             if spec.size_bytes:
                 return VolumeCondition("pending", "is not allocated", hint)
             return VolumeCondition("ready" if self.path.exists() else "new")
@@ -116,9 +132,11 @@ class LocalVolume:
         if self.check_usable(run) == "new":
             self._create_parents()
             _make_directory(self.path, 0o770 if owner else 0o700)
+        if self.spec.unit and not self.path.is_symlink():
+            return
         if owner is not None and self.path.stat().st_uid == 0:
             os.chown(self.path, *owner)
-            self.path.chmod(0o770)
+            self.path.chmod(0o700 if self.spec.unit else 0o770)
         self._write_record()
 
     def check_link(self, target: Path, *, is_new: bool) -> None:
@@ -150,7 +168,7 @@ class LocalVolume:
             raise Refused(f"cannot use {self.name}: {target} is missing", hint=self._recovery_hint())
         self._write_record()
         if self._moving.exists():
-            _remove_tree(self._moving)
+            remove_tree(self.home, self._moving)
 
     def check_unused(self, verb: str) -> None:
         """Raise Refused if a process has the volume open."""
@@ -158,15 +176,18 @@ class LocalVolume:
             raise Refused(f"cannot {verb} {self.name}: process {pids[0]} is using it", hint="stop that process first")
 
     def remove(self) -> None:
-        """Delete the volume from the home. The target of a symlink is not touched."""
+        """Delete the volume from the home. Neither the target of a symlink nor a plain data directory is touched."""
+        if self.spec.unit and not self.has_left_home():
+            return
         for path in (self.path, self._moving):
             if path.is_symlink():
                 files.remove_durably(path)
             elif path.is_mount():
                 raise Refused(f"cannot remove {self.name}: {path} is a mount point", hint="unmount it first")
             elif path.exists():
-                _remove_tree(path)
+                remove_tree(self.home, path)
         files.remove_durably(self._record)
+        files.remove_durably(self._record.with_name(f"@{self._record.name}"))  # of `data: {volume: …}`
 
     def _copy_to(self, target: Path) -> None:
         """Renaming the directory blocks new runs. The copy gets its final name only when it is complete and durable."""
@@ -179,7 +200,7 @@ class LocalVolume:
             if _has_files(target):
                 message = f"cannot move {self.name}: both {self.path} and {target} contain files"
                 raise Refused(message, hint="move away the directory that you do not want, and try again")
-            _remove_tree(partial)
+            remove_tree(self.home, partial)
             run_tool("cp", "--archive", "--no-target-directory", self._moving, partial)
             files.sync_file_system(partial)
             partial.rename(target)
@@ -201,6 +222,8 @@ class LocalVolume:
             _make_directory(directory, 0o711)
 
     def _write_record(self) -> None:
+        if self.spec.unit:
+            return
         content = _EXTERNAL if self._is_external() else "home"
         if files.lines_of(self._record) != [content]:
             for directory in (self._record.parent.parent, self._record.parent):
@@ -208,18 +231,31 @@ class LocalVolume:
             files.replace(self._record, content.encode(), durable=True, shared=True)
 
 
-def declared_volumes(state: State) -> dict[str, VolumeSpec]:
+def volumes_of(home: str | Path, unit: UnitSpec) -> tuple[VolumeSpec, ...]:
+    """The volumes of a unit. A data directory remains a volume after its `size` has been removed."""
+    if unit.data is None or unit.content or unit.data.volume or any(volume.unit for volume in unit.volumes):
+        return unit.volumes
+    spec = VolumeSpec(unit.full_name + DATA_SUFFIX, backup=unit.data.backup)
+    return (*unit.volumes, spec) if LocalVolume(home, spec).has_left_home() else unit.volumes
+
+
+def declared_volumes(home: str | Path, state: State) -> dict[str, VolumeSpec]:
     """The volumes of this node's units. During a rolling update, the new release's settings take precedence."""
     previous = [spec.unit for specs in state.previous.values() for spec in specs.values()]
     units = [*previous, *(state.spec.units.values() if state.spec is not None else ())]
-    return {volume.name: volume for unit in units if unit.here != () for volume in unit.volumes}
+    return {volume.name: volume for unit in units if unit.here != () for volume in volumes_of(home, unit)}
 
 
 def stored_volumes(home: Path) -> dict[str, VolumeSpec]:
     """All volumes that exist or are recorded in a home, with default settings."""
     patterns = ((Layout.VOLUMES, SUFFIX), (Layout.VOLUMES, MOVING), (Layout.VOLUME_RECORDS, SUFFIX))
     names = (f"{path.parent.name}/{path.stem}" for top, end in patterns for path in (home / top).glob(f"*/*{end}"))
-    return {name: VolumeSpec(name) for name in names if is_volume_name(name)}
+    volumes = {name: VolumeSpec(name) for name in names if is_volume_name(name)}
+    for path in (home / Layout.VOLUMES).glob("*/*"):
+        spec = VolumeSpec(f"{path.parent.name}/{path.name}{DATA_SUFFIX}")
+        if is_volume_name(spec.name) and LocalVolume(home, spec).has_left_home():
+            volumes[spec.name] = spec
+    return volumes
 
 
 def _exact(size_bytes: int) -> str:
@@ -236,8 +272,3 @@ def _make_directory(path: Path, mode: int) -> None:
         path.mkdir(mode=mode, exist_ok=True)
         path.chmod(mode)
         files.sync(path.parent)
-
-
-def _remove_tree(path: Path) -> None:
-    run_tool("rm", "-rf", "--one-file-system", path)
-    files.sync(path.parent)

@@ -14,7 +14,10 @@ from headworks.operations.backup.report import Report
 
 def select_volumes(home: Path, state: State, archive: Archive, exclusions: Exclusions, report: Report) -> None:
     """Exclude and report the volumes that must not or cannot be copied."""
-    for _, spec in sorted((stored_volumes(home) | declared_volumes(state)).items()):
+    declared = declared_volumes(home, state)
+    for name, spec in sorted((stored_volumes(home) | declared).items()):
+        if spec.unit and name in declared:  # see `dumps.py`
+            continue
         volume = LocalVolume(home, spec)
         path = volume.relative_path
         if exclusions.skips(path) or exclusions.skips(Layout.VOLUMES):

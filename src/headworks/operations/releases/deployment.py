@@ -28,7 +28,7 @@ from headworks.errors import Error, NotFound, Unavailable
 from headworks.exit_codes import Exit
 from headworks.host.data_directories import abandoned_data
 from headworks.host.releases.folders import ARCHIVE_ENDINGS, SIGNATURE, AppFolder
-from headworks.host.releases.shared_paths import adopt
+from headworks.host.releases.shared_paths import adopt, reconcile
 from headworks.host.releases.signatures import checked_archive
 from headworks.model.placement import Node
 from headworks.model.specs import PlatformSpec, UnitSpec
@@ -110,8 +110,7 @@ def announce(listener: Listener, client: Client, made: CompleteRelease, what: st
     """
     release = made.release
     try:
-        if made.shared:
-            _adopt_shared(listener, client, made)
+        _adopt_shared(listener, client, made)
         answer = client.call("POST", f"/v1/apps/{release.app}/{what}", msgspec.to_builtins(release), timeout_s=CHANGE_S)
     except Error as error:
         may_be_known = isinstance(error, Unavailable) and "unsent" not in error.detail
@@ -124,17 +123,19 @@ def announce(listener: Listener, client: Client, made: CompleteRelease, what: st
 
 
 def _adopt_shared(listener: Listener, client: Client, made: CompleteRelease) -> None:
-    """Carry over the data at newly shared paths. The oldest release in use goes first: its processes wrote the data."""
+    """Carry over the data at shared paths. The oldest release in use goes first: its processes wrote the data."""
     app = AppFolder(client.home.absolute(), made.release.app)
+    for failure in reconcile(app):
+        raise failure
+    if not made.shared:
+        return
     in_use = dict.fromkeys(entry["name"] for entry in releases_of(client, app.name) if entry["in_use"])
     for release, name in product(in_use, made.shared):
-        paths = f"{app.versions / release / name} to {app.data / name}"
-        try:
-            if adopt(app, release, name):
-                listener.step(f"moved {paths}")
-        except OSError as error:
-            advice = f"copy the files that you need before {app.name} {release} is pruned"
-            listener.step(f"warning: cannot move {paths} ({error.strerror}); {advice}", "yellow")
+        if adopt(app, release, name):
+            listener.step(f"moved {app.versions / release / name} to {app.data / name}")
+    for name in made.shared:
+        if not (Path(name).suffix or Path(name).name.startswith(".") or os.path.lexists(app.data / name)):
+            listener.step(f"warning: `{name}` is shared as a file; for a directory, write `{name}/`", "yellow")
 
 
 def failure_text(error: Error) -> str:

@@ -38,6 +38,7 @@ from headworks.files import sync_file_system
 from headworks.host.accounts import login_name
 from headworks.host.containers.images import ImageStore
 from headworks.host.containers.pins import Pins, images_of, read_pins, with_pins, write_pins
+from headworks.host.releases import shared_paths
 from headworks.host.releases.build_commands import BuildContext, BuildLog, run_command
 from headworks.host.releases.build_records import BuildNotes, copy_release, record_build, write_notes
 from headworks.host.releases.completeness import check_complete
@@ -131,6 +132,7 @@ class _Preparation:
 
     def __init__(self, source: Source, around: PlatformContext, folder: ReleaseFolder, listener: Listener) -> None:
         self.source, self.around, self.folder, self.listener = source, around, folder, listener
+        self.shared_directories: set[str] = set()
 
     def copy(self) -> tuple[AppFolder, str, Manifest, LoadedApp]:
         """Copy and check the source. The result is its app, its label, its files and its settings."""
@@ -149,6 +151,7 @@ class _Preparation:
         if self.around.has_nodes:
             self._pull_secrets(app.name)
         loaded = self.load(self.folder.path, Checks(environment=dict(os.environ), home=self.around.home))
+        self.shared_directories = {name for name in loaded.settings.shared if (self.folder.path / name).is_dir()}
         manifest = _without(manifest, self.folder.path, loaded.settings.shared)
         if self.source.digest not in ("", digest_of(manifest)):
             problem = "the received files do not match the digest of the release"
@@ -255,6 +258,7 @@ class _Preparation:
         """Build and test in the final folder. Programs may exist only after the build, so they are looked for then."""
         path, settings = self.folder.path, loaded.settings
         account = BuildAccount.of(filter(self.around.may_run_here, loaded.spec.units.values()))
+        (path / shared_paths.RECORD).unlink(missing_ok=True)  # the output of a build is not shared data
         account.take(path, app.data)
         commands = self._commands(app, name, account, app.log_of(name), loaded=loaded)
         commands.run("build", settings.build)
@@ -262,7 +266,7 @@ class _Preparation:
             loaded = self.load(path, self._checks(path))
             commands.run("test", settings.test)
             commands.test_units(loaded.tests)
-        _link_shared(path, app.data, settings.shared, account)
+        _link_shared(path, app.data, settings.shared, self.shared_directories, account)
         for directory in {directory.stat().st_dev: directory for directory in (path, app.data)}.values():
             sync_file_system(directory)  # covers the files that the build commands wrote
         return loaded
@@ -457,14 +461,16 @@ def _for_others(platform: PlatformSpec, app: PlatformSpec, node: str) -> Platfor
     )
 
 
-def _link_shared(folder: Path, data: Path, shared: Sequence[str], account: BuildAccount) -> None:
-    """Links to what all releases share: made after the tests, so that these cannot change it."""
+def _link_shared(folder: Path, data: Path, shared: Sequence[str], directories: set[str], account: BuildAccount) -> None:
+    """Link the shared paths after the tests, so that these cannot change the data. `directories` were in the source."""
     for name in shared:
         place, target = folder / name.rstrip("/"), data / name.rstrip("/")
-        account.create(target if name.endswith("/") else target.parent, data)
+        is_directory = name.endswith("/") or ((name in directories or place.is_dir()) and not os.path.lexists(target))
+        account.create(target if is_directory else target.parent, data)
         if place.is_dir() and not place.is_symlink():
             shutil.rmtree(place)
         else:
             place.unlink(missing_ok=True)
         place.parent.mkdir(parents=True, exist_ok=True)
         place.symlink_to(os.path.relpath(target, place.parent))
+    shared_paths.record_links(folder, shared)

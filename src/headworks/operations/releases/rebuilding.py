@@ -27,6 +27,7 @@ from headworks.exit_codes import Exit
 from headworks.host.releases.build_records import build_directory, read_notes, release_entries, source_of, write_notes
 from headworks.host.releases.defects import Defect, find_defect
 from headworks.host.releases.folders import AppFolder, ReleaseFolder, remove_atomically
+from headworks.host.releases.shared_paths import RECORD, reconcile, record_links
 from headworks.host.releases.shared_sources import kept_source, with_remote_services
 from headworks.host.releases.sources import copy_source
 from headworks.operations.listener import Listener
@@ -125,8 +126,11 @@ class Rebuild:
             folder.rename_to(self._path)
             source = Source(self._path, str(self._path), app=app.name, release=release, environment=environment)
             build_in_place(source, folder, around, self._listener)
+            for failure in reconcile(app):
+                raise failure
             written = list(_written_since(self._previous, built_at))  # running programs may have added files
             _copy_missing(self._previous, self._path, [*written, *_data_links(app, self._previous)])
+            record_links(self._path, _data_links(app, self._path))
             files.sync_file_system(self._path)
         except BaseException:
             folder.discard()
@@ -163,7 +167,7 @@ def _copy_missing(old: Path, new: Path, names: Iterable[str]) -> None:
 def _written_since(root: Path, built_at: float) -> Iterator[str]:
     """Yield the files that programs have written into a release since its build."""
     for path in _entries(root):
-        if not path.is_symlink() and path.is_file() and path.stat().st_mtime > built_at:
+        if not path.is_symlink() and path.is_file() and path.stat().st_mtime > built_at and path.name != RECORD:
             yield str(path.relative_to(root))
 
 

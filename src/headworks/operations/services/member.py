@@ -61,6 +61,9 @@ def _set_data_aside(home: Path, name: str) -> None:
         if path.is_file() or any(path.glob("*")):
             path.rename(f"{directory}{suffix}{path.suffix}")
             files.sync(path.parent)
+    if link.is_symlink() and any(directory.parent.glob(f"{directory.name}{OLD_DATA_INFIX}*")):
+        directory.mkdir(mode=0o700, exist_ok=True)  # a dangling link would count as a lost disk
+        files.sync(directory.parent)
     removal.delete(home / Layout.VOLUME_RECORDS / "main" / name)
 
 
@@ -69,7 +72,7 @@ def main(home: Path, name: str, member_id: int) -> None:
     definition = read_definitions(home)[name]
     if definition.removed and not member_id:
         for path in removal.data_paths(home, name):
-            removal.delete(path)
+            removal.delete(path, home)
         removal.forget(home, name)
     elif not member_id:
         _set_data_aside(home, name)

@@ -13,6 +13,7 @@ from headworks import files
 from headworks.config.recipes.pins import PREFIX_FILE, PinnedPrograms, read_pins
 from headworks.errors import Conflict, Refused
 from headworks.home import Layout
+from headworks.host.containers.owned_files import remove_tree
 from headworks.host.data_directories import LOST_AND_FOUND
 from headworks.host.service_data import BACKUP_SUFFIX, data_root, old_data, upgrade_file
 
@@ -43,14 +44,16 @@ def data_paths(home: Path, service: str) -> list[Path]:
     return [path for path in paths if path.exists()]
 
 
-def delete(path: Path) -> None:
-    """Durably delete a file or directory tree. A mount point is emptied."""
+def delete(path: Path, home: Path | None = None) -> None:
+    """Durably delete a file or directory tree. A mount point is emptied. `home` covers the files of its containers."""
     if path.is_symlink() or not path.is_dir():
         files.remove_durably(path)
     elif path.is_mount():
         for child in path.iterdir():
             if child.name != LOST_AND_FOUND:
-                delete(child)
+                delete(child, home)
+    elif home is not None:
+        remove_tree(home, path)
     else:
         shutil.rmtree(path)
         files.sync(path.parent)

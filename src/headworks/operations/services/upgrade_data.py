@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import stat
 import subprocess
 from pathlib import Path
@@ -20,8 +21,11 @@ from headworks.config.recipes.versions import major
 from headworks.errors import Corrupt, Error, Refused
 from headworks.host.data_directories import DataDirectory
 from headworks.host.service_data import OLD_DATA_INFIX, upgrade_file
+from headworks.host.volumes.contents import content_bytes
+from headworks.host.volumes.local import APPLY, LocalVolume, volumes_of
 from headworks.model.specs import PlatformSpec
 from headworks.operations.services.removal import delete
+from headworks.sizes import size
 from headworks.system.runs.data_hooks import published_installation, run_unit_hook
 
 Method = Literal["restart", "dump", "copy"]
@@ -65,8 +69,21 @@ def choose_method(data_dir: DataDirectory | None, old: Pin, new: Pin, *, is_runn
     if data_dir.path.resolve().is_mount():
         hint = "move the data to a subdirectory of that disk, and link to it"
         raise Refused(f"cannot upgrade {data_dir.spec.name}: {data_dir.path} is a mount point", hint=hint)
+    _check_space(data_dir)
     was_replaced = bool(old.programs.version) and old.programs.directories == new.programs.directories
     return "dump" if data_dir.data.dump and (is_running or not was_replaced) else "copy"
+
+
+def _check_space(data_dir: DataDirectory) -> None:
+    """The old data stays in a sized volume, beside the new data."""
+    for volume in (LocalVolume(data_dir.home, spec) for spec in volumes_of(data_dir.home, data_dir.spec) if spec.unit):
+        if volume.allocation() is None:
+            continue
+        needed, free = content_bytes(data_dir.path), shutil.disk_usage(data_dir.path).free
+        if needed > free:
+            problem = f"a second copy of its data needs {size(needed)}, but {volume.name} has only {size(free)} free"
+            hint = f"increase `data.size`, and run `hw apply` and `{APPLY}`"
+            raise Refused(f"cannot upgrade {data_dir.spec.name}: {problem}", hint=hint)
 
 
 class UpgradeData:

@@ -51,4 +51,4 @@ def _single_copies(context: ApiContext, node: str) -> Iterator[SingleCopy]:
         if unit.here != () and not unit.replica_of:
             if unit.data is not None:
                 yield SingleCopy("data", short(unit.full_name), node)
-            yield from (SingleCopy("volume", short(volume.name), node) for volume in unit.volumes)
+            yield from (SingleCopy("volume", short(volume.name), node) for volume in unit.volumes if not volume.unit)

@@ -17,7 +17,14 @@ from headworks.errors import Corrupt
 from headworks.host.releases.folders import AppFolder
 from headworks.host.volumes.allocations import DEFAULT_ROOT, Allocator, read_allocation
 from headworks.host.volumes.contents import content_bytes
-from headworks.host.volumes.local import LocalVolume, VolumeCondition, VolumeState, declared_volumes, stored_volumes
+from headworks.host.volumes.local import (
+    LocalVolume,
+    VolumeCondition,
+    VolumeState,
+    declared_volumes,
+    stored_volumes,
+    volumes_of,
+)
 from headworks.model.merged_response import MergedResponse
 from headworks.model.releases import OF_FILES
 from headworks.model.state import State
@@ -69,13 +76,15 @@ async def volumes(context: ApiContext, http: Http) -> VolumeList:
 
 
 def _volumes(home: Path, state: State) -> list[VolumeShape]:
-    declared, allocated = declared_volumes(state), Allocator(DEFAULT_ROOT, home, os.geteuid(), os.getegid()).all()
+    declared = declared_volumes(home, state)
+    allocated = Allocator(DEFAULT_ROOT, home, os.geteuid(), os.getegid()).all()
     names = sorted({*declared, *allocated, *stored_volumes(home)})
     rows = {name: _describe(home, name, declared.get(name), allocated.get(name)) for name in names}
     for name, instance in state.instances.items():
         unit = state.spec_of(instance)
         # A removed unit has no spec while it stops, so it may be using any volume.
-        for row in rows.values() if unit is None else (rows[spec.name] for spec in unit.volumes if spec.name in rows):
+        used = rows.keys() if unit is None else rows.keys() & {spec.name for spec in volumes_of(home, unit)}
+        for row in map(rows.__getitem__, used):
             if unit is not None and instance.unit not in row.units:
                 row.units.append(instance.unit)
             if instance.run is not None:

@@ -12,6 +12,7 @@ from headworks.core.releases.deployed_apps import folders_in_use, releases_of
 from headworks.core.releases.release_history import History
 from headworks.host.releases.build_records import forget
 from headworks.host.releases.folders import AppFolder, remove_old
+from headworks.host.releases.shared_paths import reconcile, releases_with_data
 from headworks.host.releases.shared_sources import forget_sources
 from headworks.model.state import State
 from headworks.system.context import SystemContext
@@ -32,7 +33,8 @@ class ReleaseRetention:
         history = self._history(state, app)
         if history is None:
             return {release.name for release in releases_of(state, app)}
-        return _pinned(state, app) | {history.names[number] for number in release_history.essential(history)}
+        essential = {history.names[number] for number in release_history.essential(history)}
+        return essential | _pinned(state, app) | releases_with_data(AppFolder(self._home, app))
 
     def prune(self, app: str) -> list[str]:
         """Delete the directories that exceed `keep:`, and return their names. Directories that are being built are
@@ -41,7 +43,8 @@ class ReleaseRetention:
         folder = AppFolder(self._home, app)
         if not folder.versions.is_dir():
             return []
-        removed = list(remove_old(folder, lambda: self._retained(folder)))
+        reconcile(folder)  # the next deployment reports failures
+        removed = list(remove_old(folder, lambda: self._retained(folder) | releases_with_data(folder)))
         forget(folder)
         forget_sources(folder)
         return removed

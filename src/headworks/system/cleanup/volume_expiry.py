@@ -41,7 +41,8 @@ class VolumeExpiry:
 
     async def _sweep_next(self) -> float | None:
         """Sweep one volume at a time, so that each sweep uses the current configuration."""
-        lifetimes = {spec: spec.expire_s for spec in declared_volumes(self._controller.state).values() if spec.expire_s}
+        volumes = declared_volumes(self._home, self._controller.state).values()
+        lifetimes = {spec: spec.expire_s for spec in volumes if spec.expire_s}
         for removed in self._due.keys() - lifetimes.keys():
             self._report(removed, "")
         self._due = {spec: self._due.get(spec, 0.0) for spec in lifetimes}

@@ -33,7 +33,7 @@ class VolumeHealth:
         """Return the group, or nothing."""
         checks = {
             name: self._pending.get(name) or Question(partial(_check, LocalVolume(self._home, spec), history))
-            for name, spec in declared_volumes(state).items()
+            for name, spec in declared_volumes(self._home, state).items()
         }
         deadline = time.monotonic() + ANSWER_S
         self._pending = {name: check for name, check in checks.items() if not check.is_over(deadline)}

@@ -17,7 +17,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import Future
 
 from headworks.errors import Error, Refused
-from headworks.host.volumes.local import LocalVolume
+from headworks.host.volumes.local import LocalVolume, volumes_of
 from headworks.model.state import Instance, State
 from headworks.system.runs import spawn_request
 from headworks.system.runs.spawn_request import Installation
@@ -72,7 +72,7 @@ def that_cannot_start(
         seen.add(instance.unit)
         run = f"{instance.name}#{instance.number + 1}"
         try:
-            for volume in spec.volumes:
+            for volume in volumes_of(installation.home, spec):
                 LocalVolume(installation.home, volume).check_usable(run)
             spawn_request.check(spawn_request.expand(installation, state.spec, spec, run), run)
         except Error as error:

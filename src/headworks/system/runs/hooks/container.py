@@ -20,8 +20,10 @@ from headworks.errors import Error, Refused, Unavailable
 from headworks.home import Layout
 from headworks.host.cgroups.delegation import KEEP
 from headworks.host.cgroups.run_group import group_name, group_of
+from headworks.host.containers.owned_files import reclaim
 from headworks.host.containers.podman import Podman
 from headworks.host.containers.support import require_machine
+from headworks.host.data_directories import DataDirectory
 from headworks.host.process_log import log
 from headworks.model.containers import BindMount, Container
 from headworks.model.specs import UnitSpec
@@ -54,6 +56,8 @@ class ContainerHook(RunHook):
             message = f"cannot start {run.id}: the image {container.image} is not on this node yet"
             raise Unavailable(message, hint="it is being pulled; `hw status` reports failures")
         store.podman.set_up()
+        if container.user.partition(":")[0] not in ("", "0", "root") and _has_own_data(run.unit):
+            reclaim(Path(self._home), DataDirectory(self._home, run.unit).path)  # it may have run without `user:`
         options = [*_RUN_OPTIONS, f"--name={group_name(run.id)}", *image.user_options(container.user)]
         options += [*_process_options(run.unit, container), *_mount_options(run, container)]
         run.request.argv = [*options, image.id, *run.launch.argv[1:]]
@@ -128,6 +132,11 @@ def _process_options(unit: UnitSpec, container: Container) -> Iterator[str]:
         yield "--interactive"
     for name, (soft, hard) in unit.limits.items():
         yield f"--ulimit={name}={soft}:{hard}"
+
+
+def _has_own_data(unit: UnitSpec) -> bool:
+    """The units of a deployed app share `${data_dir}`, where other containers may own files."""
+    return unit.data is not None and bool(unit.data.directory or unit.data.volume or not unit.content)
 
 
 def _mount_options(run: PendingRun, container: Container) -> Iterator[str]:

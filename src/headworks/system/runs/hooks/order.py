@@ -12,7 +12,7 @@ from headworks.system.runs.hooks.cgroup import CgroupHook
 from headworks.system.runs.hooks.container import ContainerHook
 from headworks.system.runs.hooks.interface import RunHook
 from headworks.system.runs.hooks.server_version import ServerVersionHook
-from headworks.system.runs.hooks.volumes import VolumeHook
+from headworks.system.runs.hooks.storage import StorageHook
 from headworks.system.runs.listeners import Listeners
 from headworks.system.runs.log_subscriptions import LogSubscriptions
 
@@ -30,8 +30,7 @@ def run_hooks(
     """Return the hooks in setup order. Cleanup runs in reverse."""
     return (
         standard.PortHook(home, check_broker_port),
-        VolumeHook(),
-        standard.DataDirectoryHook(),
+        StorageHook(),
         standard.ProgramHook(),
         ServerVersionHook(),
         standard.RedactionHook(),

@@ -6,7 +6,6 @@ from collections.abc import Callable, Sequence
 
 from headworks.home import Layout
 from headworks.host.clock import Clock
-from headworks.host.data_directories import prepare_data_dir
 from headworks.host.service_data import check_programs
 from headworks.host.stage_workers import DIRECTORY_VARIABLE
 from headworks.model.leases import StartPermit
@@ -33,13 +32,6 @@ class PortHook(RunHook):
         self._guard.check(run.state, run.unit)
         if run.unit.uses_topics:
             self._check_broker_port()
-
-
-class DataDirectoryHook(RunHook):
-    """Creates the unit's `data:` directory, and rejects a start without its data."""
-
-    def prepare(self, run: PendingRun) -> None:
-        run.request.env.update(prepare_data_dir(run.installation.home, run.unit, run.id))
 
 
 class ProgramHook(RunHook):
