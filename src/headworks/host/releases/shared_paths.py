@@ -120,7 +120,6 @@ def _rename(path: Path, target: Path) -> None:
         if error.errno != errno.EXDEV or path.is_dir():
             raise
         _copy_across(path, target)
-    files.sync(target.parent)
 
 
 def _copy_across(path: Path, target: Path) -> None:
@@ -137,8 +136,10 @@ def _copy_across(path: Path, target: Path) -> None:
 
 
 def _link(path: Path, target: Path) -> None:
+    """Also syncs a preceding rename. A sync between the two would leave the path missing for longer."""
     with suppress(FileExistsError):  # saved again meanwhile
         path.symlink_to(os.path.relpath(target, path.parent))
+    files.sync(target.parent)
     files.sync(path.parent)
 
 
