@@ -100,8 +100,7 @@ def _merge(app: AppFolder, name: str, paths: list[Path]) -> None:
     if is_conflict:
         raise FileExistsError(errno.EEXIST, _CONFLICT)
     for path in older:
-        _rename(path, target if _is_same(path, newest) else Path(f"{target}{SUPERSEDED}"))
-        _link(path, target)
+        _replace_with_link(path, target if _is_same(path, newest) else Path(f"{target}{SUPERSEDED}"), target)
     _move(newest, target)
 
 
@@ -109,17 +108,19 @@ def _move(path: Path, target: Path) -> None:
     for suffix in ("", *(() if path.is_dir() else SQLITE_SUFFIXES)):
         source, destination = Path(f"{path}{suffix}"), Path(f"{target}{suffix}")
         if source.exists() and not source.is_symlink():
-            _rename(source, destination)
-            _link(source, destination)
+            _replace_with_link(source, destination, destination)
 
 
-def _rename(path: Path, target: Path) -> None:
+def _replace_with_link(path: Path, destination: Path, target: Path) -> None:
+    """Nothing is synced between the two steps, so that the path is missing as briefly as possible."""
     try:
-        path.rename(target)
+        path.rename(destination)
     except OSError as error:
         if error.errno != errno.EXDEV or path.is_dir():
             raise
-        _copy_across(path, target)
+        _copy_across(path, destination)
+    _link(path, target)
+    files.sync(destination.parent)
 
 
 def _copy_across(path: Path, target: Path) -> None:
@@ -136,10 +137,8 @@ def _copy_across(path: Path, target: Path) -> None:
 
 
 def _link(path: Path, target: Path) -> None:
-    """Also syncs a preceding rename. A sync between the two would leave the path missing for longer."""
     with suppress(FileExistsError):  # saved again meanwhile
         path.symlink_to(os.path.relpath(target, path.parent))
-    files.sync(target.parent)
     files.sync(path.parent)
 
 
