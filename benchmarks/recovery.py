@@ -18,7 +18,6 @@ import statistics
 import sys
 import time
 from pathlib import Path
-from typing import Any
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 
@@ -71,10 +70,20 @@ def recover(here: Site, *words: str) -> tuple[float, float]:
     return platform_s + sum(step[0] for step in steps), sum(step[1] for step in steps)
 
 
-def row(label: str, cpu_s: float, elapsed_s: float, report: dict[str, Any] | None = None) -> None:
-    added_mb = f"{report.get('added_bytes', report['size_bytes']) / 1e6:.1f}" if report else ""
-    paused_ms = f"{report['paused_s'] * 1000:.0f}" if report else ""
-    print(f"| {label} | {cpu_s:.1f} | {elapsed_s:.1f} | {added_mb} | {paused_ms} |", flush=True)
+def back_up(here: Site, *words: str) -> tuple[float, ...]:
+    """CPU seconds, elapsed seconds, the growth of the repository or archive in MB, and the pause in milliseconds."""
+
+    def stored_bytes() -> int:
+        return sum(path.stat().st_size for path in (*here.root.glob("repository/**/*"), *here.root.glob("*.gz")))
+
+    before = stored_bytes()
+    cpu_s, elapsed_s, done = timed(here, "backup", *words, "--json")
+    return cpu_s, elapsed_s, (stored_bytes() - before) / 1e6, done.json["paused_s"] * 1000
+
+
+def row(label: str, *figures: float) -> None:
+    cells = [f"{figure:.1f}" for figure in figures] + [""] * (4 - len(figures))
+    print(f"| {label} | {' | '.join(cells)} |", flush=True)
 
 
 def main() -> None:
@@ -96,19 +105,13 @@ def main() -> None:
         kit.write_text(here.hw("backup", "--kit").good().out)
         print(f"{machine.describe()}, {options.megabytes} MB\n")
         print("| | CPU seconds | elapsed seconds | MB stored | pause, ms |\n|---|---|---|---|---|")
-        cpu_s, elapsed_s, done = timed(here, "backup", str(archive), "--json")
-        row("archive", cpu_s, elapsed_s, done.json)
-        cpu_s, elapsed_s, done = timed(here, "backup", "--json")
-        row("first off-site backup", cpu_s, elapsed_s, done.json)
+        row("archive", *back_up(here, str(archive)))
+        row("first off-site backup", *back_up(here))
         increments = []
         for _ in range(options.rounds):
             time.sleep(options.interval)
-            increments.append(timed(here, "backup", "--json"))
-        median = {
-            key: statistics.median(done.json[key] for *_, done in increments)
-            for key in done.json.keys() & {"added_bytes", "size_bytes", "paused_s"}
-        }
-        row("increment (median)", *(statistics.median(step[at] for step in increments) for at in (0, 1)), median)
+            increments.append(back_up(here))
+        row("increment (median)", *map(statistics.median, zip(*increments, strict=True)))
         row("drill", *timed(here, "backup", "--drill")[:2])
         orders.open_shop(here, False)
         row("recovery from the kit", *recover(here, str(kit), "--no-start"))

@@ -209,7 +209,7 @@ def backup_lines(answer: Answer, display: Display) -> list[str]:
 
 
 def _shipped_lines(answer: Answer, display: Display) -> list[str]:
-    sizes = f"{size(answer['size_bytes'])}, {size(answer['added_bytes'])} new"
+    sizes = f"{size(answer['size_bytes'])}, {size(answer['added_bytes'])} changed"
     return [f"saved {_subject(answer)} off-site as {answer['snapshot']} ({sizes}): {content(answer)}"]
 
 
