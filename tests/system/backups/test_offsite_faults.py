@@ -127,6 +127,25 @@ def test_a_drill_fails_if_a_server_cannot_start_and_reaches_no_other_server() ->
         assert refused.code == 2 and f"--at {backups(here)[1]['id']}" in refused.err
 
 
+def test_a_dump_is_streamed_and_its_failure_makes_the_backup_incomplete() -> None:
+    with site() as here:
+        rows, kit = here.home / "volumes/main/ledger/rows", here.root / "kit"
+        hooks = {"dump": ["cat", "${data_dir}/rows"], "load": ["cp", "/dev/stdin", "${data_dir}/rows"]}
+        ledger = {"command": ["sleep", "86400"], "ready": {"exec": ["true"]}, "data": hooks}
+        here.up(f"backup: {{to: {here.root}/repository, {MANUAL}}}\nservices: {json.dumps({'ledger': ledger})}")
+        for reason in ("No such file", "wrote nothing"):
+            failed = here.hw("backup")
+            assert failed.code == 3 and reason in failed.err, failed.err
+            rows.touch()
+        rows.write_text("one row")
+        assert "s after the rest: volumes/main/ledger" in here.hw("backup").good().err
+        kit.write_text(here.hw("backup", "--kit").good().out)
+        here.hw("down").good()
+        shutil.rmtree(here.home)
+        here.hw("restore", str(kit)).good()
+        assert rows.read_text() == "one row"
+
+
 def test_a_copy_does_not_write_to_the_repository_of_its_original() -> None:
     with site() as original, site() as copy:
         original.up(f"backup: {{to: {original.root}/repository, {MANUAL}}}{SLEEPER}")

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
+import sys
 from collections.abc import Iterator
 
 import psycopg
@@ -11,9 +13,20 @@ import pytest
 
 from support import orders
 from support.cli import Site
-from support.recipes import service_site
+from support.recipes import environment_of, service_site
+from support.shipped_recipes import service_of
 
 pytestmark = pytest.mark.long
+WRITER = """
+import itertools, os, psycopg, time
+servers = [psycopg.connect(os.environ[name + "_DATABASE_URL"], autocommit=True) for name in "AB"]
+for n in itertools.count(1):
+    for server in servers:
+        server.execute("create table if not exists orders (n int)")
+        server.execute("insert into orders values (%s)", [n])
+    n == 1 and print("writing", flush=True)
+    time.sleep(0.02)
+"""
 
 
 @pytest.fixture
@@ -69,3 +82,27 @@ def test_all_stores_return_to_the_same_order(here: Site) -> None:
     here.hw("restore", str(archive)).good()
     here.hw("up", "--wait").good()
     assert orders.assert_one_instant(here) in bounds[2]
+
+
+def test_the_client_of_two_postgresql_servers_is_paused() -> None:
+    """The second server sets its mark a second after the first, and must not be ahead of it."""
+    with service_site() as here:
+        slow = [
+            "sh",
+            "-c",
+            'while read -r line; do [ "$line" != mark ] || sleep 1; echo "$line"; done | sh snapshot.sh',
+        ]
+        services = {name: service_of("postgresql", shared_buffers="16MB") for name in ("a", "b")}
+        services["b"]["data"] = {"snapshot": {"command": slow}}
+        bind = {name: {"prefix": f"{name.upper()}_"} for name in services}
+        services["writer"] = {"command": [sys.executable, "-c", WRITER], "ready": {"log": "writing"}, "bind": bind}
+        here.up(f"services: {json.dumps(services)}")
+        urls = [environment_of(here, "writer")[f"{name}_DATABASE_URL"] for name in "AB"]
+        here.hw("backup", str(here.root / "backup.tar")).good()
+        here.hw("down").good()
+        shutil.rmtree(here.home)
+        here.hw("restore", str(here.root / "backup.tar")).good()
+        services["writer"] |= {"command": ["sleep", "86400"], "ready": "spawned"}
+        here.up(f"services: {json.dumps(services)}")
+        first, second = map(orders.last_order, urls)
+        assert second > 0 and first - second in (0, 1)

@@ -70,6 +70,8 @@ def backup(cli: CliContext, /, file: str | None, **options: Any) -> None:
     for name in ARCHIVE_OPTIONS if file is None else OFFSITE_ACTIONS:
         if options[name]:
             raise click.UsageError(f"--{name.replace('_', '-')} {'requires' if file is None else 'takes no'} FILE")
+    if options["if_due"] and not options["drill"]:
+        raise click.UsageError("--if-due requires --drill")
     if len(actions) > 1:
         raise click.UsageError(f"--{actions[0]} cannot be combined with --{actions[1]}")
     keep_s = _keep_s(options["keep_for"])

@@ -121,9 +121,9 @@ class Restic:
                 problem = dump(process.stdin)
             try:
                 upload = self._result(process, stderr, summary.result())
-            except Unavailable:
-                if problem and process.returncode == UNREADABLE_FILES:
-                    return problem
+            except Unavailable as error:
+                if problem or "no data read" in error.message or "snapshot is empty" in error.message:
+                    return problem or NO_OUTPUT
                 raise
         return problem or (upload if upload.size_bytes else NO_OUTPUT)
 
