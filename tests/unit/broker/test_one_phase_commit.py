@@ -140,8 +140,8 @@ def test_a_power_failure_at_any_moment_loses_and_repeats_nothing(home: Path, mon
     chance, moments = random.Random(FIRST_SEED), moments_of_all_steps(home, monkeypatch)
     assert len(moments) > 5 * len(STEPS)
     for number, moment in enumerate(moments):
-        for cut in range(CUTS):
-            loses = (lambda _: chance.random() < 0.5) if cut else lambda _: True
+        fixed = [lambda _: True, lambda folder: not folder.name.startswith(transaction_log.TOPIC)]
+        for cut, loses in enumerate([*fixed, *[lambda _: chance.random() < 0.5] * (CUTS - 1)]):
             copy = cut_power(moment.folder, home.parent / f"cut{number}-{cut}", loses)
             with Inside(copy) as inside, inside.cluster(5.0) as client:
                 writer = client.transactions("t")

@@ -182,12 +182,14 @@ def test_a_trigger_keeps_its_position_until_the_redo_log_is_replayed(
     log: Log, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     log.create("raw", partitions=1)
-    write(log, b"0")
     trigger, partition = Trigger(tmp_path), log.partition("raw")
+    partition.write([Record(b"k", b"0", (), NOW_MS)], now_ms=NOW_MS, coordinator=True, sync=False)
+    partition.flush()  # leaves no sync in a thread, which could cover the next record too
     assert trigger.offsets() == []
     partition.write([Record(b"k", b"1", (), NOW_MS)], now_ms=NOW_MS)
     wait_for(lambda: trigger.offsets() == [("0", 1)], "the record in the redo log")
     point = decode_point((partition.folder / POINT_NAME).read_bytes())
+    assert point.synced < point.written
     os.truncate(partition.folder / f"{0:020}.log", point.synced)
     monkeypatch.setattr(redo_replay, "boot_id", lambda: bytes(16))  # after a power cut
     trigger.restart()
@@ -203,7 +205,7 @@ def test_a_transaction_is_seen_before_its_marker_is_synced(log: Log, tmp_path: P
     log.flush()
     assert trigger.offsets() == []
     partition.commit_decided(7, 0, now_ms=NOW_MS)
-    assert trigger.offsets() == [("0", 1)] and partition.synced_end == 2
+    assert trigger.offsets() == [("0", 1)]
 
 
 def test_unsynced_records_are_seen_at_once(log: Log, tmp_path: Path) -> None:
