@@ -50,12 +50,13 @@ class Vm:
     """A running machine, which other test sessions may share."""
 
     directory: Path
+    arch: Literal["amd64", "arm64"] = "amd64"
     cleanups: ExitStack = field(default_factory=ExitStack)  # closed at the end of the session
     after_reboot: list[Callable[[], object]] = field(default_factory=list)  # called by test_reboot.py
 
     @property
     def _environment(self) -> dict[str, str]:
-        return {**os.environ, "TEST_VM": str(self.directory)}
+        return {**os.environ, "TEST_VM": str(self.directory), "TEST_VM_ARCH": self.arch}
 
     def control(self, command: Literal["build", "up", "cut", "down"]) -> None:
         subprocess.run([SCRIPT, command], env=self._environment, check=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
 import threading
@@ -102,6 +103,19 @@ def test_packages_are_announced_installed_once_and_restored(here: Site) -> None:
     here.hw("down").good()
     assert "unpacking" in here.hw("up", "--wait", folder=here.root).good().err
     assert_runs_from_packages(here)
+
+
+def test_validation_offers_an_alternative_on_a_machine_without_packages(here: Site) -> None:
+    (here.folder / "db").mkdir()
+    (here.folder / "db/recipe.yaml").write_text(
+        "programs: {commands: [absent], conda: absent=1, apt: absent-server}\nservice: {command: [absent]}"
+    )
+    here.write("services: {lake: {use: s3}, db: {use: ./db}}")
+    here.hw("validate").good()
+    result = here.hw("validate", before=("setarch", "linux32"), env={"PATH": os.defpath})
+    errors = " ".join(result.err.split())
+    assert result.code != 0 and errors.count("conda-forge has no packages for") == 2
+    assert "install seaweedfs yourself" in errors and "apt install absent-server" in errors
 
 
 def test_a_failed_or_interrupted_download_changes_nothing(here: Site, mirror: Mirror) -> None:

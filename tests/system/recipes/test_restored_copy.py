@@ -51,8 +51,8 @@ def test_a_copy_sends_nothing_to_the_servers_of_its_original() -> None:
     base = f"""
 engines: {{values: "service:queue"}}
 services:
-  queue: {{use: redis, vars: {{port: {queue_port}}}}}
-  db: {{use: postgresql, vars: {{port: {db_port}, shared_buffers: 16MB}}}}
+  queue: {{use: redis, vars: {{port: {queue_port}}}, restart: {{backoff_max: 1s}}}}
+  db: {{use: postgresql, vars: {{port: {db_port}, shared_buffers: 16MB}}, restart: {{backoff_max: 1s}}}}
   worker: {{command: [sh, -c, "echo started $HEADWORKS_HOME; exec sleep 86400"], ready: spawned, bind: [queue, db]}}
 """
     with service_site() as original, service_site() as copy:
@@ -94,7 +94,7 @@ def test_a_copy_does_not_use_the_broker_or_the_web_server_of_its_original() -> N
         original.up(f"""
 topics: {{orders: {{}}}}
 stages:
-  archive: {{from: orders, to: archived}}
+  archive: {{from: orders, to: archived, restart: {{backoff_max: 1s}}}}
 services:
   web:
     command: [python, -u, -m, http.server, -b, 127.0.0.1, "{port}"]

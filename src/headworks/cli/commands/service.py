@@ -223,6 +223,7 @@ def fetch(
     Adds the conda packages for the nearest platform.yaml, or the given ones, to DIRECTORY. Copy it to the other
     machine, and set HEADWORKS_PACKAGES to its path there.
     """
+    from headworks.config.recipes.architecture import SUBDIRS
     from headworks.config.recipes.programs import check_packages
     from headworks.operations.services import conda, maven
     from headworks.operations.services.packages import scratch_in
@@ -230,7 +231,7 @@ def fetch(
     check_packages(packages)
     environments, jars = _recipe_packages(recipes) if recipes or packages else _declared_packages()
     environments += [packages] if packages else []
-    source, subdir = conda.configured_source(), conda.SUBDIRS[arch] if arch else conda.native_subdir()
+    source, subdir = conda.configured_source(), SUBDIRS[arch] if arch else conda.native_subdir()
     directory = directory.absolute()
     directory.mkdir(parents=True, exist_ok=True)
     with scratch_in(directory, cli.message) as scratch:

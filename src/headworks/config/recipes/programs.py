@@ -16,6 +16,7 @@ import yaml
 from pydantic import Field
 
 from headworks.config.building.host_checks import Checks
+from headworks.config.recipes.architecture import SUBDIRS, architecture
 from headworks.config.recipes.pins import PinnedPrograms
 from headworks.config.recipes.recipe import RECIPE_FILE
 from headworks.config.recipes.versions import major, reported_version
@@ -81,9 +82,8 @@ def resolve_programs(programs: Programs, pinned: PinnedPrograms, checks: Checks)
         return pinned
     try:
         return find_on_machine(programs, major(pinned.version), checks.path, pinned.directories)
-    except NotFound:
-        if not packages:
-            raise
+    except NotFound as missing:
+        _check_downloadable(packages, programs.apt, missing)
     return PinnedPrograms.from_packages(packages, programs.apt)
 
 
@@ -102,10 +102,24 @@ def upgrade_programs(programs: Programs, pinned: PinnedPrograms, version: str, c
     if not keeps_packages and (programs.version_option or not version):
         try:
             return find_on_machine(programs, version, checks.path, pinned.directories)
-        except NotFound:
-            if not packages:
-                raise
+        except NotFound as missing:
+            _check_downloadable(packages, programs.apt, missing)
     return PinnedPrograms.from_packages(packages, programs.apt)
+
+
+def download_alternative(packages: Sequence[str], apt: str) -> str:
+    """Advice for a machine that cannot get these packages."""
+    if apt:
+        return f"run `apt install {apt}`"
+    return f"install {packages[0].partition('=')[0]} yourself on PATH, or use an external server instead of the recipe"
+
+
+def _check_downloadable(packages: Sequence[str], apt: str, missing: NotFound) -> None:
+    if not packages:
+        raise missing
+    if architecture() not in SUBDIRS:
+        message = f"{missing.message}, and conda-forge has no packages for {architecture()}"
+        raise NotFound(message, hint=download_alternative(packages, apt))
 
 
 def find_on_machine(programs: Programs, version: str, path: str, preferred: Sequence[str] = ()) -> PinnedPrograms:

@@ -8,7 +8,6 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import platform
 import re
 import subprocess
 import tarfile
@@ -21,12 +20,12 @@ from typing import Any
 from urllib.request import urlopen
 
 from headworks import files
+from headworks.config.recipes.architecture import SUBDIRS, architecture
 from headworks.errors import Refused, Unavailable
 from headworks.sizes import size
 
 SOURCE_VARIABLE = "HEADWORKS_PACKAGES"
 DEFAULT_CHANNEL = "https://conda.anaconda.org/conda-forge"
-SUBDIRS = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
 MICROMAMBA_FILE = "micromamba-2.9.0-0.tar.bz2"
 MICROMAMBA = {
     "linux-64": {"size": 6988090, "sha256": "8761c382127e6363bd9e0a2451aa3ef90d071a79133f736e2f759a3bf13040dd"},
@@ -57,9 +56,9 @@ def configured_source(variable: str = SOURCE_VARIABLE, default: str = DEFAULT_CH
 
 def native_subdir() -> str:
     """The channel's name for this machine's architecture. Raises Unavailable."""
-    if platform.machine() not in SUBDIRS or platform.libc_ver()[0] != "glibc":
+    if architecture() not in SUBDIRS:
         raise Unavailable("conda packages require x86-64 or aarch64 with glibc", hint="use the system's packages")
-    return SUBDIRS[platform.machine()]
+    return SUBDIRS[architecture()]
 
 
 class CondaChannel:

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from headworks import files
 from headworks.config.recipes.pins import PREFIX_FILE, PinnedPrograms
+from headworks.config.recipes.programs import download_alternative
 from headworks.errors import Unavailable
 from headworks.home import Layout
 from headworks.operations.services import maven
@@ -99,7 +100,7 @@ def _channel(home: Path, programs: PinnedPrograms, progress: Progress) -> Iterat
             yield CondaChannel(source, scratch, progress), scratch
     except (Unavailable, OSError) as error:
         cause = error.message if isinstance(error, Unavailable) else error
-        manual = f"run `apt install {programs.apt}`" if programs.apt else "install the programs on this machine"
+        manual = download_alternative(programs.packages, programs.apt)
         raise Unavailable(
             f"cannot install {' '.join(programs.packages)} from {source}: {cause}",
             hint=f"{manual}, or set {SOURCE_VARIABLE} to a mirror or to a directory from `hw service fetch`",
