@@ -1,8 +1,8 @@
-"""Actions: what `core/decide.py` decided, named in the imperative.
+"""The output of `core/decide.py`, named in the imperative.
 
-*Decisions* only change the state; they are committed before anything is carried out. *Effects* act on the machine.
-`core/decide.py` derives them from the committed state, again and again until an event reports that they are done; so
-each has an id, and carrying it out twice has the same result as once.
+*Decisions* only change the state, and are committed before anything is executed. *Effects* act on the machine. They are
+derived from the committed state on every turn until an event reports their completion, so each has an ID and is
+idempotent.
 """
 
 from __future__ import annotations
@@ -18,22 +18,22 @@ from headworks.model.trigger_input import TriggerInput
 
 
 class StartRun(msgspec.Struct, frozen=True):
-    """The next run of an instance is to exist. `start` is the request for it."""
+    """Create the next run of an instance, in response to `start`."""
 
     instance: str
     start: Start
-    uses_budget: bool = False  # one more restart after a failure: the machine makes so many a second
+    uses_budget: bool = False  # a restart after a failure, which counts against the machine's rate limit
 
 
 class SkipRun(msgspec.Struct, frozen=True):
-    """The next run of a task counts as successful without a program. `start` is the request for it."""
+    """Record the next run of a task as successful, without starting a process."""
 
     instance: str
     start: Start
 
 
 class StopRun(msgspec.Struct, frozen=True):
-    """The living run of an instance is to end. `kind` becomes the cause of its exit (`asked` is never a failure)."""
+    """Stop the active run of an instance. `kind` becomes the exit cause; `asked` is never a failure."""
 
     instance: str
     cause: str
@@ -42,34 +42,32 @@ class StopRun(msgspec.Struct, frozen=True):
 
 
 class SetStatus(msgspec.Struct, frozen=True):
-    """An instance is in another state now, for this reason. `again_at`: when it will be tried again."""
+    """Change the status of an instance. `again_at` is the time of the next attempt."""
 
     instance: str
     status: Status
     reason: str
     again_at: float | None = None
-    uses_budget: bool = False  # that is its turn among many that failed
+    uses_budget: bool = False  # reserves a slot under the restart rate limit
 
 
 class RequestStart(msgspec.Struct, frozen=True):
-    """A start of an instance is asked for by a trigger or a retry. `replace`: the living run makes room (`cancel`,
-    `kill`).
-    """
+    """Queue a start on behalf of a trigger or a retry."""
 
     instance: str
     start: Start
-    for_retry: bool = False  # it takes the place of the retries that wait
+    for_retry: bool = False  # replaces the pending retries
 
 
 class WithdrawStart(msgspec.Struct, frozen=True):
-    """A service is not wanted any more: its hours are over."""
+    """Stop requiring a service to run, because its window has closed."""
 
     instance: str
     reason: str
 
 
 class DropStart(msgspec.Struct, frozen=True):
-    """A start that waits is given up: it waited too long."""
+    """Discard a queued start that has expired."""
 
     instance: str
     start: Start
@@ -77,7 +75,7 @@ class DropStart(msgspec.Struct, frozen=True):
 
 
 class StartBookedRun(msgspec.Struct, frozen=True):
-    """The instant has come for which a request had booked a run."""
+    """Start a run that a request scheduled for this time."""
 
     unit: str
     request: str
@@ -85,13 +83,13 @@ class StartBookedRun(msgspec.Struct, frozen=True):
 
 
 class ResumeTriggers(msgspec.Struct, frozen=True):
-    """The pause of a unit's triggers is over."""
+    """End the pause of a unit's triggers."""
 
     unit: str
 
 
 class SetCursor(msgspec.Struct, frozen=True):
-    """These time triggers of a unit count from here on; what was before is not theirs."""
+    """Move the cursor of these time triggers. They ignore occurrences before it."""
 
     unit: str
     triggers: tuple[int, ...]
@@ -106,7 +104,7 @@ class DropPrematureStarts(msgspec.Struct, frozen=True):
 
 
 class RecordFirings(msgspec.Struct, frozen=True):
-    """Instants of a schedule are on record: all from `first` to `last`, with one fate."""
+    """Record the same outcome for all occurrences of a schedule from `first` to `last`."""
 
     unit: str
     trigger: int
@@ -118,14 +116,14 @@ class RecordFirings(msgspec.Struct, frozen=True):
 
 
 class ResetTrigger(msgspec.Struct, frozen=True):
-    """An `after` trigger fired: what it had seen is used up. Or an on-start trigger fired for this platform start."""
+    """Clear the events that made an `after` trigger fire, or mark an on-start trigger as fired."""
 
     unit: str
     trigger: int
 
 
 class ConsumeInput(msgspec.Struct, frozen=True):
-    """What a data trigger has found goes to the runs that are wished for with it. None: their absence does."""
+    """Hand a data trigger's pending input, or its absence, to the runs that it has requested."""
 
     unit: str
     trigger: int
@@ -133,58 +131,59 @@ class ConsumeInput(msgspec.Struct, frozen=True):
 
 
 class JudgeFinish(msgspec.Struct, frozen=True):
-    """A time by which a task must have finished has passed, or a late task has finished. None: there are no such times
-    any more.
+    """Record that a task's deadline has passed, or that a late task has finished.
+
+    `at` is None if the task no longer has deadlines.
     """
 
     unit: str
     at: float | None
-    since: float = 0.0  # when the work that was due was planned; 0: nothing was
+    since: float = 0.0  # the scheduled time of the run that was due; 0 if none was
     late: str = ""  # why it had not finished
 
 
 class AddStandby(msgspec.Struct, frozen=True):
-    """A proxied service gets a temporary instance that serves while the others are replaced."""
+    """Add a temporary instance that serves a proxied service while the others are replaced."""
 
     unit: str
     instance: str
 
 
 class UseAppliedConfig(msgspec.Struct, frozen=True):
-    """An instance that kept its previous configuration gets the applied one, because its turn has come."""
+    """Switch an instance from its previous configuration to the applied one."""
 
     instance: str
 
 
 class RemoveInstance(msgspec.Struct, frozen=True):
-    """An instance that is no longer in the configuration has nothing left; its entry goes."""
+    """Delete the entry of an instance that is no longer configured and has no runs left."""
 
     instance: str
 
 
 class EnterWave(msgspec.Struct, frozen=True):
-    """The units of an app up to this wave of its upgrade get the new release; all others have the old one."""
+    """Activate the new release for the units up to this wave. All others use the old one."""
 
     app: str
     wave: int
 
 
 class RollBack(msgspec.Struct, frozen=True):
-    """The new release of an app has failed: the old one returns, last wave first."""
+    """Roll back a failed release, last wave first."""
 
     app: str
     reason: str
 
 
 class PauseUpgrade(msgspec.Struct, frozen=True):
-    """An upgrade waits for an operator, because the new release has failed."""
+    """Pause an upgrade for an operator, because the new release has failed."""
 
     app: str
     reason: str
 
 
 class NoteProgress(msgspec.Struct, frozen=True):
-    """What an upgrade has to remember about its wave: the time that was spent, and the tasks that have succeeded."""
+    """Store the progress of the current wave: the elapsed time and the tasks that have succeeded."""
 
     app: str
     spent_s: float
@@ -192,13 +191,13 @@ class NoteProgress(msgspec.Struct, frozen=True):
 
 
 class EndUpgrade(msgspec.Struct, frozen=True):
-    """All units of an app have the same release again."""
+    """Finish an upgrade once all units of the app use the same release."""
 
     app: str
 
 
 class CloseRequest(msgspec.Struct, frozen=True):
-    """A request is over."""
+    """Complete a request with its result."""
 
     request: str
     ok: bool
@@ -236,19 +235,18 @@ Decision = (
 
 
 class Spawn(msgspec.Struct, frozen=True):
-    """Have boot start this run. Boot knows the run's id: a second time starts nothing."""
+    """Ask boot to start a run. Boot deduplicates by run ID."""
 
     run: str
     instance: str
 
     @property
     def id(self) -> str:
-        """Names the effect."""
         return f"spawn:{self.run}"
 
 
 class End(msgspec.Struct, frozen=True):
-    """Have boot end this run, with everything it started. None: as boot was told when it started the run."""
+    """Ask boot to stop a run and its descendants. None selects the value given at spawn."""
 
     run: str
     signal: str | None = None
@@ -256,7 +254,7 @@ class End(msgspec.Struct, frozen=True):
 
     @property
     def id(self) -> str:
-        """Names the effect; another signal or grace is another effect."""
+        """A different signal or grace period makes a different effect."""
         return f"end:{self.run}:{self.signal}:{self.grace_s}"
 
 
@@ -270,18 +268,16 @@ class Signal(msgspec.Struct, frozen=True):
 
     @property
     def id(self) -> str:
-        """Names the effect."""
         return f"signal:{self.request}:{self.run}"
 
 
 class ForgetRun(msgspec.Struct, frozen=True):
-    """The end of this run is written down: boot may forget it."""
+    """Let boot forget a run whose exit has been committed."""
 
     run: str
 
     @property
     def id(self) -> str:
-        """Names the effect."""
         return f"release:{self.run}"
 
 

@@ -1,6 +1,6 @@
-"""Alerts: problems that lasted, each cause once, until they are solved. They are part of the state.
+"""Alerts: lasting problems, one per cause. They remain in the state until they are resolved.
 
-What is looked at: `system/health/alerts.py`. When a problem becomes an alert, and when it is over: `core/alerts.py`.
+`system/health/alerts.py` collects the problems, and `core/alerts.py` decides when to raise and resolve alerts.
 """
 
 from __future__ import annotations
@@ -9,14 +9,14 @@ import msgspec
 
 
 class Problem(msgspec.Struct, frozen=True):
-    """A cause, as it is found at one moment. `about`: a unit, or a part of the machine such as `storage:/var`."""
+    """A snapshot of one cause. `about` is a unit, or a part of the machine such as `storage:/var`."""
 
     about: str
     text: str
-    failed: bool = False  # else it still works, or is tried again
-    waiting: int = 0  # instances that wait for it
-    run: str = ""  # its output tells why
-    final: bool = False  # Headworks does not try again, so it does not pass by itself
+    failed: bool = False  # otherwise it still works, or is being retried
+    waiting: int = 0  # instances that it blocks
+    run: str = ""  # the run whose output shows the cause
+    final: bool = False  # Headworks does not retry, so it needs an operator
     fix: str = ""
     command: str = ""
     shared: bool = False  # every server raises the same alert
@@ -24,15 +24,15 @@ class Problem(msgspec.Struct, frozen=True):
 
 
 class Alert(msgspec.Struct, frozen=True):
-    """A problem that people were told of. Times are wall clock."""
+    """A problem for which an alert was raised. Times are wall clock."""
 
     problem: Problem
     since_at: float
     raised_at: float
-    told_at: float  # the last time that people were told: when it was raised, or reminded of
-    taken_by: str = ""  # who takes care of it: then no reminders follow
+    told_at: float  # when it was raised, or the time of the last reminder
+    taken_by: str = ""  # who acknowledged it, which suppresses reminders
     taken_at: float = 0.0
-    note: str = ""  # what they say about it
+    note: str = ""  # their comment
 
     def is_acknowledged(self, problem: Problem) -> bool:
         """Whether an acknowledgement covers the problem as it is now."""
@@ -44,9 +44,7 @@ class Alert(msgspec.Struct, frozen=True):
 
 
 class AlertsSeen(msgspec.Struct, frozen=True):
-    """Problems were looked at: these become alerts, people are reminded of those, and others are over, for the reason
-    that stands with them.
-    """
+    """The result of evaluating the problems: new alerts, reminders, and resolved alerts with the reason."""
 
     raised: tuple[Alert, ...] = ()
     repeated: tuple[Problem, ...] = ()
@@ -55,7 +53,7 @@ class AlertsSeen(msgspec.Struct, frozen=True):
 
 
 class AlertAcknowledged(msgspec.Struct, frozen=True):
-    """A person takes care of a problem, or does no longer (`released`)."""
+    """An operator acknowledged an alert, or withdrew the acknowledgement (`released`)."""
 
     about: str
     by: str

@@ -1,18 +1,18 @@
-"""Shares: which node runs what of the apps that may run on several nodes, as the shared store has it. Values only.
+"""The entries of the cluster store that assign the instances of cluster apps to nodes.
 
-    /app/APP/release/NUMBER    ClusterRelease   written once, by the node that has made the release
-    /app/APP/wanted            Wanted          what was asked for last, by the node on which it was asked
-    /app/APP/hold              Hold            the same for `hw app stop` and `hw app start`
-    /app/APP/state             ClusterApp       how far that is, by the leader
-    /share/NODE/apps           NodeAssignment       what a node runs, by the leader
-    /report/NODE               NodeReport      what came of that, by the node
+    /app/APP/release/NUMBER   ClusterRelease   written once, by the node that built the release
+    /app/APP/wanted           Wanted           the latest request, by the node that received it
+    /app/APP/hold             Hold             the same for `hw app stop` and `hw app start`
+    /app/APP/state            ClusterApp       progress, by the leader
+    /share/NODE/apps          NodeAssignment   desired state of a node, by the leader
+    /report/NODE              NodeReport       actual state, by the node
 
-Nodes may have different versions of Headworks. A node that finds a field which it does not know keeps what it has, and
-says so: else it would start an exclusive unit as an ordinary one.
+Nodes may run different versions of Headworks. A node that reads an unknown field keeps its current assignment and
+reports that. Otherwise it could start a singleton as an ordinary unit.
 
-Other entries below `/app` only show these: `system/nodes/cluster_tree.py`.
+Other entries below `/app` are views of these: `system/nodes/cluster_tree.py`.
 
-Who decides: `core/cluster/`. Who writes it: `system/nodes/`.
+Read next: `core/cluster/` decides, `system/nodes/` writes.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ from headworks.model.placement import Here, Needs, NodeChoice
 from headworks.model.specs import Kind, UnitSpec, run_digest
 from headworks.names import without_app
 
-EARLIER_MAX = 32  # shares that a node may miss around a failover of the store
-BY = "the platform"  # who asks for what follows from a share
-LATER = "later"  # in `NodeReport.cannot`, instead of a request: it is tried again
-Units = Mapping[str, Here]  # units by their names in the app, with the instances that are meant
+EARLIER_MAX = 32  # assignments that a node may miss around a failover of the store
+BY = "the platform"  # the requester of changes that follow from an assignment
+LATER = "later"  # replaces the request ID in `NodeReport.cannot` if the node will retry
+Units = Mapping[str, Here]  # the selected instances, by unit name within the app
 
 
 def instance_names(units: Units) -> list[str]:
@@ -46,8 +46,10 @@ def instance_names(units: Units) -> list[str]:
 
 
 class PlacedUnit(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """What placement has to know of a unit. Fields: those of `UnitSpec`. `run`: names its programs and settings; a
-    release with others replaces its processes. Empty: no release does.
+    """The fields of `UnitSpec` that placement needs.
+
+    `run` is a digest of the unit's programs and settings. A release that changes it replaces the processes. If it is
+    empty, no release does.
     """
 
     kind: Kind = "service"
@@ -60,7 +62,7 @@ class PlacedUnit(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=
 
     @classmethod
     def of(cls, unit: UnitSpec, migration: int | None = None) -> PlacedUnit:
-        """What the shared store has of this unit."""
+        """Summarise a unit for the cluster store."""
         run = run_digest(unit) if unit.upgrade is None or unit.upgrade.restart else ""
         if migration is not None:
             run = f"{run_digest(unit)}@{migration}"
@@ -87,7 +89,7 @@ class PlacedUnit(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=
         return int(sequence) if sequence.isdecimal() else None
 
     def spec(self, app: str, name: str, home: str) -> UnitSpec:
-        """For `core/cluster/placement.py`. A unit without `node:` belongs to the node `home`."""
+        """A minimal spec for `core/cluster/placement.py`. A unit without `node:` is pinned to `home`."""
         node = self.node or NodeChoice(names=(home,))
         return UnitSpec(
             app, name, self.kind, (), "", node=node, needs=self.needs, instances=self.instances,
@@ -96,8 +98,10 @@ class PlacedUnit(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=
 
 
 class ClusterRelease(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A release of an app. `home`: the node of its units without `node:`. `alone`: only this node has it, since it was
-    released before the app came to others.
+    """A release of a cluster app.
+
+    `home` is the node for units without `node:`. With `alone`, only that node has the release, because it predates the
+    app's spread to other nodes.
     """
 
     name: str
@@ -111,9 +115,10 @@ class ClusterRelease(Struct, frozen=True, omit_defaults=True, forbid_unknown_fie
 
 
 class Wanted(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A release that an app is to have; 0: none. `is_back`: it returns to an earlier one, so no tasks run. `cancelled`:
-    who has changed their mind meanwhile; `paused`: by whom the next nodes have to wait. `before`: the release that the
-    asking node has, if the others have not had the app so far.
+    """The desired release of an app; 0 for none.
+
+    `is_back` marks a rollback, which runs no tasks. `cancelled` and `paused` name the user who did so. `before` is the
+    requesting node's current release, if no other node has had the app yet.
     """
 
     request: str
@@ -127,7 +132,7 @@ class Wanted(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True
 
 
 class Hold(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """Whether all units of an app are stopped, and nothing may start them."""
+    """Whether all units of an app are stopped and prevented from starting."""
 
     request: str
     held: bool
@@ -136,8 +141,9 @@ class Hold(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
 
 
 class NodeRollout(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A release on its way from node to node. `reached`: those that have the new one, or get it. On the way back, the
-    last of them gets the old one.
+    """A rolling update across nodes.
+
+    `reached` lists the nodes that have or are activating the new release. A rollback reverts the last of them first.
     """
 
     old: int
@@ -147,53 +153,57 @@ class NodeRollout(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields
     reached: tuple[str, ...] = ()
     is_back: bool = False
     is_asked_back: bool = False
-    reason: str = ""  # why the old one returns
+    reason: str = ""  # for the rollback
     paused: str = ""  # by whom
     waits: str = ""  # for what
 
     @property
     def goal(self) -> int:
-        """The release that all nodes get."""
+        """The release that all nodes converge on."""
         return self.old if self.is_back else self.new
 
 
 class Ended(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """What became of a request: the app has this `release` since then. `text`: the result if it was about none, or
-    why a rollback is incomplete. `has_place`: False when no node can run a unit of the requested release.
+    """The outcome of a request, which left the app at `release`.
+
+    `text` is the result of a request that involves no release, or explains an incomplete rollback. `has_place` is False
+    if no node can run some unit of the requested release.
     """
 
     request: str
-    tried: int  # the release that it was about
+    tried: int  # the requested release
     release: int
     at: float
-    reason: str = ""  # why it is not the one that was asked for
+    reason: str = ""  # why `release` differs from it
     text: str = ""
-    nodes: int = 0  # that have got it
+    nodes: int = 0  # that activated it
     has_place: bool = True
     pending: str = ""  # the offline edge nodes; 0.1.0 rejects this field, but is never in a cluster with edge nodes
 
 
 class ClusterApp(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """An app on all nodes. `reasons`: why an instance has no node, or is still on one that it should leave."""
+    """The cluster-wide state of an app. `reasons` explains instances that are unplaced or have yet to move."""
 
     current: int = 0
-    request: str = ""  # that has brought the current release
+    request: str = ""  # that activated the current release
     rollout: NodeRollout | None = None
-    taken: str = ""  # the last `Wanted.request` that was begun
+    taken: str = ""  # the last `Wanted.request` that was started
     hold: Hold | None = None
-    ended: tuple[Ended, ...] = ()  # the newest is the last one
+    ended: tuple[Ended, ...] = ()  # newest last
     reasons: dict[str, str] = {}
 
     @property
     def goal(self) -> int:
-        """The release that all nodes have, or get."""
+        """The release that all nodes have or converge on."""
         return self.current if self.rollout is None else self.rollout.goal
 
 
 class AppAssignment(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """What a node runs of an app. `request`: what has brought this release. `is_new`: no node has proved it yet, so it
-    comes in steps, with tests. `leaving`: those of the instances that belong to another node, for the next leader.
-    `came_held`, `came_stopped`, `came_started`: those that were held, stopped or started on their last node.
+    """The part of an app that one node runs.
+
+    `request` activated the release. With `is_new`, no node has verified it yet, so it is activated in waves, with smoke
+    tests. `leaving` records, for the next leader, the instances that are moving to another node. `came_held`,
+    `came_stopped` and `came_started` list those that were held, stopped or started on their previous node.
     """
 
     release: int
@@ -208,13 +218,14 @@ class AppAssignment(Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     came_started: tuple[str, ...] = ()
 
     def instances(self) -> list[str]:
-        """`api.2`, and `db` for a unit without numbers."""
+        """The instance names: `api.2`, or `db` for an unnumbered unit."""
         return instance_names(self.units)
 
 
 class NodeAssignment(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """All that a node runs of shared apps. `draining`: what can run elsewhere leaves it. `leader`: who says so.
-    `earlier`: the marks of the last shares of this node before it.
+    """Everything that a node runs of cluster apps, as decided by `leader`.
+
+    While it is `draining`, movable instances leave it. `earlier` holds the marks of its preceding assignments.
     """
 
     apps: dict[str, AppAssignment] = {}
@@ -223,23 +234,26 @@ class NodeAssignment(Struct, frozen=True, omit_defaults=True, forbid_unknown_fie
     earlier: tuple[str, ...] = ()
 
     def mark(self, revision: int) -> str:
-        """What tells this share, written at that revision, from those of any other history of the store."""
+        """A digest that distinguishes this assignment and revision from those in any other history of the store."""
         return hashlib.blake2b(msgspec.json.encode((revision, self.apps), order="sorted"), digest_size=8).hexdigest()
 
     def after(self, before: NodeAssignment, revision: int) -> NodeAssignment:
-        """This share as the successor of the one with that revision."""
+        """This assignment as the successor of `before`, which was written at `revision`."""
         return msgspec.structs.replace(self, earlier=(*before.earlier, before.mark(revision))[-EARLIER_MAX:])
 
 
 class AppReport(Struct, frozen=True, omit_defaults=True):
-    """An app on one node. `tried` is the last `AppAssignment.request` attempted, with the reason if it failed.
-    `coming`: instances that have not been ready yet; another node that runs one of them keeps it until then. `held`:
-    all are held, and none runs. `waits_for`: units of other nodes that a release cannot pass here without. `on_hold`:
-    instances that an operator holds, named as in `AppAssignment.instances`. `stopped`: the same for `hw stop`.
-    `stopped_until`: when the hours of such an instance end (wall clock); it starts with the next ones. `started`:
-    services that run only because an operator or an event has started them. `units`: the instances that the node
-    supervises; None in the reports of older versions. During a rollback, `unready` has a reason for each service that
-    is not ready, and `starting` lists those that are still on their first attempt.
+    """The actual state of an app on one node. Instances are named as in `AppAssignment.instances`.
+
+    * `tried`, `failed`: the last `AppAssignment.request` attempted, and the reason if it failed.
+    * `coming`: instances that have not been ready yet. Their previous node keeps them until then.
+    * `held`: all instances are held, and none runs.
+    * `waits_for`: units on other nodes that block the release here.
+    * `on_hold`, `stopped`: instances that an operator has held or stopped.
+    * `stopped_until`: when a stopped instance's window closes (wall clock). It starts in the next window.
+    * `started`: services that run only because an operator or an event started them.
+    * `units`: the instances that the node supervises; None from older versions.
+    * `unready`, `starting`: during a rollback, why each service is not ready, and those on their first attempt.
     """
 
     release: int = 0
@@ -258,17 +272,21 @@ class AppReport(Struct, frozen=True, omit_defaults=True):
     starting: tuple[str, ...] = ()
 
     def stopped_at(self, now: float) -> tuple[str, ...]:
-        """The instances that are still stopped: the last report of a node that is gone may be days old."""
+        """The instances that are still stopped. The last report of a lost node may be days old."""
         return tuple(name for name in self.stopped if now < self.stopped_until.get(name, inf))
 
 
 class NodeReport(Struct, frozen=True, omit_defaults=True):
-    """What a node says of itself. `share`: the revision of the share that it has. `has`: the releases that it could
-    run; `cannot`: why it cannot prepare others, by app and number, with the request that it has tried this for.
-    `refuses`: why it keeps an earlier share. `ends_runs`: its boot process is new enough for exclusive units. `ending`:
-    instances that its share does not name, and whose programs have not ended yet. `own`: while it is drained, how many
-    services it has that are no part of any share. `stuck_with`: while it cannot write anything down, the units whose
-    leases it keeps.
+    """The actual state of a node.
+
+    * `share`: the revision of the assignment that it has applied.
+    * `refuses`: why it keeps an earlier assignment.
+    * `has`: the releases that it has prepared.
+    * `cannot`: the request and the error for each release that it failed to prepare, by app and number.
+    * `ends_runs`: its boot process is new enough for singletons.
+    * `ending`: instances that are no longer assigned but have not exited yet.
+    * `own`: during a drain, the number of its services outside any assignment.
+    * `stuck_with`: while its store is not writable, the units whose leases it keeps.
     """
 
     share: int = 0
@@ -286,8 +304,9 @@ class NodeReport(Struct, frozen=True, omit_defaults=True):
 
 
 class FetchTask(Struct, frozen=True):
-    """A release that a node is to have: input of `operations/releases/fetching.py`. `holders`: names and addresses
-    of nodes that may have its source.
+    """A release to fetch: the input of `operations/releases/fetching.py`.
+
+    `holders` has the names and addresses of the nodes that may have its source.
     """
 
     app: str

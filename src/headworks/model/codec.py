@@ -1,21 +1,21 @@
-"""Codec: how a state is written down: one store entry for each part that changes alone.
+"""Serialises the state, with one store entry for each part that changes independently.
 
 | key | value |
 |---|---|
 | `/platform/head` | the applied configuration without its units; number of the platform start |
-| `/platform/alerts` | all open `Alert`s, by what they are about |
+| `/platform/alerts` | all open `Alert`s, by subject |
 | `/app/<app>/specs/<unit>` | `UnitSpec` |
-| `/app/<app>/armed/<unit>` | `TriggerState`: what the unit's triggers remember |
-| `/app/<app>/processes/<instance>` | `Instance`: wanted, found, its runs |
+| `/app/<app>/armed/<unit>` | `TriggerState` |
+| `/app/<app>/processes/<instance>` | `Instance`: desired state, actual state and runs |
 | `/app/<app>/previous/<unit>/<digest>` | `PreviousSpec`: an earlier spec of a unit, while an instance uses it |
-| `/app/<app>/retired/<instance>` | number of the last run of an instance that was removed |
+| `/app/<app>/retired/<instance>` | last run number of a removed instance |
 | `/app/<app>/releases/<number>` | `Release` of a deployed app |
-| `/app/<app>/upgrade/state` | `Deployment`: its current release, and the upgrade that is on its way |
+| `/app/<app>/upgrade/state` | `Deployment`: the current release and any upgrade in progress |
 | `/request/<id>` | `Request` |
 
-Other entries below `/app` only show the state: `system/processes/app_tree.py`.
+Other entries below `/app` are views of the state: `system/processes/app_tree.py`.
 
-Values are JSON (msgspec): fields that a newer version added take their default when an older entry is read.
+Values are JSON (msgspec). Fields that are missing from an older entry take their defaults.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class AppliedConfig(msgspec.Struct, frozen=True):
 
 
 def encode_entry(state: State, key: str) -> bytes | None:
-    """The value that belongs under `key`; None when the entry is to be deleted."""
+    """Encode the value for `key`. None means that the entry must be deleted."""
     if key == PLATFORM_KEY:
         spec = state.spec
         head = AppliedConfig(state.platform_start) if spec is None else AppliedConfig(
@@ -75,8 +75,8 @@ def encode_entry(state: State, key: str) -> bytes | None:
     if request := request_in(key):
         value: Any = state.requests.get(request)
     else:
-        folder, name = split_app_key(key)
-        places: dict[str, Mapping[str, Any]] = {
+        section, name = split_app_key(key)
+        sections: dict[str, Mapping[str, Any]] = {
             "specs": state.spec.units if state.spec is not None else {},
             "armed": state.trigger_states,
             "processes": state.instances,
@@ -84,16 +84,16 @@ def encode_entry(state: State, key: str) -> bytes | None:
             "releases": state.releases,
             "upgrade": {f"{app}/state": deployment for app, deployment in state.deployments.items()},
         }
-        if folder == "previous":
+        if section == "previous":
             unit, _, digest = name.rpartition("/")
             value = state.previous.get(unit, {}).get(digest)
         else:
-            value = places[folder].get(name)
+            value = sections[section].get(name)
     return None if value is None else msgspec.json.encode(value)
 
 
 def decode_state(entries: Iterable[tuple[str, bytes]]) -> State:
-    """The state that these entries hold (keys outside the table above are passed over)."""
+    """Rebuild the state from store entries. Unknown keys are ignored."""
     state = State()
     head = AppliedConfig()
     units: dict[str, UnitSpec] = {}
@@ -119,25 +119,25 @@ def decode_state(entries: Iterable[tuple[str, bytes]]) -> State:
     return state
 
 
-def _read_entry(state: State, units: dict[str, UnitSpec], place: tuple[str, str], value: bytes) -> None:
-    folder, name = place
-    if folder == "specs":
+def _read_entry(state: State, units: dict[str, UnitSpec], key_parts: tuple[str, str], value: bytes) -> None:
+    section, name = key_parts
+    if section == "specs":
         spec = msgspec.json.decode(value, type=UnitSpec)
         units[spec.full_name] = spec
-    elif folder == "armed":
+    elif section == "armed":
         trigger_state = msgspec.json.decode(value, type=TriggerState)
         state.trigger_states[trigger_state.unit] = trigger_state
-    elif folder == "processes":
+    elif section == "processes":
         instance = msgspec.json.decode(value, type=Instance)
         state.instances[instance.name] = instance
-    elif folder == "previous":
+    elif section == "previous":
         unit, _, digest = name.rpartition("/")
         state.previous.setdefault(unit, {})[digest] = msgspec.json.decode(value, type=PreviousSpec)
-    elif folder == "retired":
+    elif section == "retired":
         state.retired[name] = msgspec.json.decode(value, type=int)
-    elif folder == "releases":
+    elif section == "releases":
         release = msgspec.json.decode(value, type=Release)
         state.releases[release.id] = release
-    elif folder == "upgrade" and name.endswith("/state"):
+    elif section == "upgrade" and name.endswith("/state"):
         deployment = msgspec.json.decode(value, type=Deployment)
         state.deployments[deployment.app] = deployment

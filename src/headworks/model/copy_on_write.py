@@ -1,9 +1,9 @@
-"""Copy-on-write containers: cheap copies, so that a state of a million schedules can still be a value.
+"""Copy-on-write containers, which keep the state cheap to copy even with a million schedules.
 
-Each turn of the loop makes a new state from the last one and changes some entries of it. Copying whole dicts for that
-takes longer than the turn's work once there are many thousand entries.
+Each turn of the loop copies the state and changes a few entries. With many thousands of entries, copying plain dicts
+would dominate the turn.
 
-Who uses this: `State` in model/state.py; the agenda also `host/output/output.py`.
+Used by `State` in model/state.py; `TimerQueue` also by `host/output/output.py`.
 """
 
 from __future__ import annotations
@@ -16,31 +16,29 @@ from typing import TypeVar
 
 V = TypeVar("V")
 _PAGES = 256  # a power of two
-_PLAIN_MAX = 2048  # with more entries a plain dict takes longer to copy than pages take to be looked up
+_PLAIN_MAX = 2048  # above this size, copying a plain dict costs more than paged lookups
 
 
 def copy_of(entries: MutableMapping[str, V]) -> MutableMapping[str, V]:
-    """Another one with the same entries: a plain dict in their order, or one in pages when there are many."""
+    """Copy a mapping. A small one stays an ordered dict, and a large one becomes a `CopyOnWriteDict`."""
     if isinstance(entries, CopyOnWriteDict):
         return entries.copy()
     return CopyOnWriteDict(entries) if len(entries) > _PLAIN_MAX else dict(entries)
 
 
 class CopyOnWriteDict(MutableMapping[str, V]):
-    """A dict in pages, without an order. Copies share all pages until one of them writes: that one gets its own copy of
-    the page.
-    """
+    """An unordered dict, split into pages. Copies share each page until they write to it."""
 
     __slots__ = ("_mine", "_pages", "_size")
 
     def __init__(self, entries: Mapping[str, V] | Iterable[tuple[str, V]] = ()) -> None:
         self._pages: list[dict[str, V]] = [{} for _ in range(_PAGES)]
-        self._mine = set(range(_PAGES))  # pages that no other copy has
+        self._mine = set(range(_PAGES))  # pages that are not shared
         self._size = 0
         self.update(entries)
 
     def copy(self) -> CopyOnWriteDict[V]:
-        """Another one with the same entries."""
+        """Return a copy that shares all pages."""
         other = CopyOnWriteDict[V].__new__(CopyOnWriteDict)
         other._pages, other._mine, other._size = self._pages.copy(), set(), self._size
         self._mine = set()
@@ -50,7 +48,6 @@ class CopyOnWriteDict(MutableMapping[str, V]):
         return self._pages[hash(key) % _PAGES][key]
 
     def get(self, key: str, default: V | None = None) -> V | None:  # type: ignore[override]
-        """The value, or `default`."""
         return self._pages[hash(key) % _PAGES].get(key, default)
 
     def __contains__(self, key: object) -> bool:
@@ -80,11 +77,11 @@ class CopyOnWriteDict(MutableMapping[str, V]):
         return self._size
 
     def values(self) -> ValuesView[V]:
-        """All values, quicker than one look-up for each."""
+        """A view that iterates over the pages, avoiding a lookup per key."""
         return _Values(self, self._pages)
 
     def items(self) -> ItemsView[str, V]:
-        """All pairs, quicker than one look-up for each."""
+        """A view that iterates over the pages, avoiding a lookup per key."""
         return _Items(self, self._pages)
 
     def __repr__(self) -> str:
@@ -110,38 +107,36 @@ class _Items(ItemsView[str, V]):
 
 
 class TimerQueue:
-    """Names, each with the instant at which it is due; the next ones are found without looking at all."""
+    """A priority queue of names by due time."""
 
     __slots__ = ("_at", "_coming")
 
     def __init__(self) -> None:
         self._at: MutableMapping[str, float] = {}
-        self._coming: list[tuple[float, str]] | None = []  # a heap; what `_at` does not say any more is passed over
+        self._coming: list[tuple[float, str]] | None = []  # a heap; entries that disagree with `_at` are stale
 
     def copy(self) -> TimerQueue:
-        """Another one with the same names. It takes the order along: the old one is hardly ever asked again, and then
-        calculates it again.
-        """
+        """Return a copy, which takes over the heap. The original is rarely used again, and rebuilds it if so."""
         other = TimerQueue()
         other._at = copy_of(self._at)
         other._coming, self._coming = self._coming, None
         return other
 
     def put(self, name: str, at: float) -> None:
-        """This name is due then, and not when it was before."""
+        """Schedule a name, replacing its previous due time."""
         self._at[name] = at
         heappush(self._heap(), (at, name))
 
     def drop(self, name: str) -> None:
-        """This name is not due any more."""
+        """Cancel a name's timer, if any."""
         self._at.pop(name, None)
 
     def at(self, name: str) -> float:
-        """When this name is due; infinity: never."""
+        """The due time of a name, or infinity."""
         return self._at.get(name, inf)
 
     def take(self, now: float) -> list[str]:
-        """All names that are due by now; they are on the agenda no longer."""
+        """Remove and return all names that are due."""
         due = []
         while (first := self.first()) is not None and first <= now:
             name = heappop(self._heap())[1]
@@ -150,7 +145,7 @@ class TimerQueue:
         return due
 
     def first(self) -> float | None:
-        """The instant at which something is due next."""
+        """The earliest due time."""
         heap = self._heap()
         while heap and self._at.get(heap[0][1]) != heap[0][0]:
             heappop(heap)

@@ -1,12 +1,11 @@
-"""Escaping: file names and program output in a form that JSON and the store can hold.
+r"""Escapes file names and program output so that JSON and the store can hold them. Pure.
 
-Names of files, arguments and words of programs are bytes. Python hands on those that are no UTF-8 as lone surrogates,
-and nothing can be written with these: not an entry of the store, not an answer of the API. So a byte of such a name
-is written as `\\xf6`, and is that byte again for the program that gets the file. If a name
-contains such a sequence itself, its backslash becomes `\\x5c`. Pure.
+File names, arguments and output are bytes. Python decodes invalid UTF-8 to lone surrogates, which cannot be encoded in
+a store entry or an API response. Such a byte is therefore written as `\xf6`, and restored for the program that receives
+the file. If a name itself contains such a sequence, its backslash becomes `\x5c`.
 
-Who calls this: `system/triggers/input_watcher.py` and `system/runs/run_input.py` for names of files,
-`system/loop/controller.py` for all texts of events.
+Used by `system/triggers/input_watcher.py` and `system/runs/run_input.py` for file names, and by
+`system/loop/controller.py` for all strings in events.
 """
 
 from __future__ import annotations
@@ -25,41 +24,41 @@ _SURROGATE = regex("[\ud800-\udfff]")
 
 
 def escape(name: str) -> str:
-    """The name of a file as text that can be written down; most names stay as they are."""
-    return _TO_ESCAPE.sub(lambda found: f"\\x{ord(found[0]) & 0xFF:02x}", name)
+    """Make a file name encodable as UTF-8. Most names are unchanged."""
+    return _TO_ESCAPE.sub(lambda match: f"\\x{ord(match[0]) & 0xFF:02x}", name)
 
 
 def unescape(text: str) -> str:
-    """The name that `escape` was given, as `open` takes it."""
-    return _ESCAPED.sub(lambda found: "\\" if found[1] == "5c" else chr(0xDC00 + int(found[1], 16)), text)
+    """Reverse `escape`, giving a name that `open` accepts."""
+    return _ESCAPED.sub(lambda match: "\\" if match[1] == "5c" else chr(0xDC00 + int(match[1], 16)), text)
 
 
 def encode_json(value: Any) -> bytes:
-    """JSON of a value, whatever texts it holds."""
+    """Encode a value as JSON, escaping any lone surrogates."""
     try:
         return msgspec.json.encode(value)
     except UnicodeEncodeError:
-        return msgspec.json.encode(_mended(msgspec.to_builtins(value)))
+        return msgspec.json.encode(_escape_strings(msgspec.to_builtins(value)))
 
 
 def with_valid_text(value: T) -> T:
-    """The value itself; if a text in it cannot be written down, its like with that text escaped."""
+    """Return the value, or an escaped copy if it contains lone surrogates."""
     try:
         msgspec.json.encode(value)
     except UnicodeEncodeError:
-        return msgspec.convert(_mended(msgspec.to_builtins(value)), type(value))
+        return msgspec.convert(_escape_strings(msgspec.to_builtins(value)), type(value))
     return value
 
 
-def _mended(value: Any) -> Any:
+def _escape_strings(value: Any) -> Any:
     if isinstance(value, str):
         return _SURROGATE.sub(_shown, value)
     if isinstance(value, dict):
-        return {_mended(name): _mended(inner) for name, inner in value.items()}
-    return [_mended(inner) for inner in value] if isinstance(value, list | tuple) else value
+        return {_escape_strings(name): _escape_strings(inner) for name, inner in value.items()}
+    return [_escape_strings(inner) for inner in value] if isinstance(value, list | tuple) else value
 
 
-def _shown(found: re.Match[str]) -> str:
-    """A byte that was no UTF-8 as in names of files; any other half of a pair by its number."""
-    number = ord(found[0])
-    return f"\\x{number & 0xFF:02x}" if 0xDC80 <= number <= 0xDCFF else f"\\u{number:04x}"
+def _shown(match: re.Match[str]) -> str:
+    """Escape an undecodable byte as in file names, and any other surrogate by its code point."""
+    code_point = ord(match[0])
+    return f"\\x{code_point & 0xFF:02x}" if 0xDC80 <= code_point <= 0xDCFF else f"\\u{code_point:04x}"

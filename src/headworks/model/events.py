@@ -1,8 +1,8 @@
-"""What happened, in the past tense: the only things that change what is known.
+"""The input of the control loop, named in the past tense.
 
-The host, operators and programs report them; `core/fold.py` turns them into state. They may come late, twice, or for
-runs long gone: folding one again changes nothing. `HistoryEvent` is the record of it all that people read (`hw events`,
-`hw why`).
+The host, operators and programs report events, and `core/fold.py` applies them to the state. They may arrive late,
+twice, or for runs that ended long ago, so folding is idempotent. `HistoryEvent` is the human-readable log behind `hw
+events` and `hw why`.
 """
 
 from __future__ import annotations
@@ -25,8 +25,10 @@ from headworks.model.triggers import Data, File
 
 
 class BootSeen(msgspec.Struct, frozen=True):
-    """Boot was asked what it has: `alive` run ids with their pids, `ended` ids it still remembers (their ends
-    follow as events). `restored_start`: the platform start during which the backup of a restored home was made.
+    """Boot listed its runs.
+
+    `alive` maps run IDs to PIDs. `ended` lists the finished runs that boot still remembers, whose exits follow as
+    events. In a restored home, `restored_start` is the platform start during which the backup was made.
     """
 
     platform_start: int
@@ -36,26 +38,26 @@ class BootSeen(msgspec.Struct, frozen=True):
 
 
 class BootLost(msgspec.Struct, frozen=True):
-    """Boot does not answer; what it reported last may be old."""
+    """Boot does not respond, so its last report may be stale."""
 
 
 class ShutdownBegan(msgspec.Struct, frozen=True):
-    """Boot stops everything, in order; nothing is started any more."""
+    """Boot is stopping all units in order. Nothing is started any more."""
 
 
 class ClockSet(msgspec.Struct, frozen=True):
-    """The wall clock jumped by so many seconds: it was set, or the machine woke from sleep."""
+    """The wall clock jumped, because it was set or the machine resumed from suspend."""
 
     by_s: float
 
 
 class ConfigApplied(msgspec.Struct, frozen=True):
-    """This is what is wanted from now on. `request`: who asked for it, as it is kept."""
+    """A configuration became the desired state. `request` is the stored request for it."""
 
     spec: PlatformSpec
     by: str = "system"
     request: Request | None = None
-    rolls_back: bool = False  # an earlier one returns, and the current one is not applied again by itself
+    rolls_back: bool = False  # restores an earlier configuration; the current one is not reapplied automatically
 
 
 class Requested(msgspec.Struct, frozen=True):
@@ -66,7 +68,7 @@ class Requested(msgspec.Struct, frozen=True):
 
 
 class RecordsArchived(msgspec.Struct, frozen=True):
-    """The history and all requests that are over were put away under this name."""
+    """The history and all completed requests were archived under this name."""
 
     name: str
     by: str
@@ -81,7 +83,7 @@ class RunStarted(msgspec.Struct, frozen=True):
 
 
 class RunReady(msgspec.Struct, frozen=True):
-    """The run is ready, by whatever its spec calls ready."""
+    """The run passed its readiness check."""
 
     run: str
     how: str = ""
@@ -95,16 +97,14 @@ class LoadFailed(msgspec.Struct, frozen=True):
 
 
 class RunStatus(msgspec.Struct, frozen=True):
-    """The run says what it is doing (`STATUS=` on its notify socket)."""
+    """The run sent `STATUS=` on its notify socket."""
 
     run: str
     text: str
 
 
 class RunNotified(msgspec.Struct, frozen=True):
-    """What else a run can say on its notify socket: it re-reads its settings, it ends by itself, it needs time until
-    the instant `value`, or the process `value` is its main one from now on.
-    """
+    """The run sent another `sd_notify` message. `value` is the new deadline (`extended`) or PID (`mainpid`)."""
 
     run: str
     word: Literal["reloading", "stopping", "extended", "mainpid"]
@@ -112,8 +112,9 @@ class RunNotified(msgspec.Struct, frozen=True):
 
 
 class RunEnded(msgspec.Struct, frozen=True):
-    """Nothing is left of the run: not its process, not its descendants. Also when it could not be started at all.
-    `lease_is_over`: boot has killed it for that.
+    """The run's process and all its descendants have exited, or it could not be spawned.
+
+    `lease_is_over` means that boot killed it because its lease expired.
     """
 
     run: str
@@ -124,27 +125,27 @@ class RunEnded(msgspec.Struct, frozen=True):
 
 
 class StopEscalated(msgspec.Struct, frozen=True):
-    """The run did not end within its grace and was killed."""
+    """The run outlasted its grace period and was killed."""
 
     run: str
 
 
 class StopCommandFailed(msgspec.Struct, frozen=True):
-    """The stop command of a run did not end it, for this reason: it gets the stop signal now."""
+    """The stop command failed to end the run, which now receives the stop signal."""
 
     run: str
     problem: str
 
 
 class WatchdogMissed(msgspec.Struct, frozen=True):
-    """The run promised signs of life and gave none, or said itself that it is broken (`asked`)."""
+    """The run missed its watchdog deadline, or triggered the watchdog itself (`asked`)."""
 
     run: str
     asked: bool = False
 
 
 class ProbeCompleted(msgspec.Struct, frozen=True):
-    """A health probe came back. `detail` is what it saw: a status line, an error, the end of its output."""
+    """A health check finished. `detail` is a status line, an error or the tail of its output."""
 
     run: str
     ok: bool
@@ -152,7 +153,7 @@ class ProbeCompleted(msgspec.Struct, frozen=True):
 
 
 class SignalSent(msgspec.Struct, frozen=True):
-    """A signal that a request asked for was delivered (or could not be: `error`)."""
+    """A requested signal was delivered, or failed with `error`."""
 
     request: str
     instance: str
@@ -167,34 +168,36 @@ class RestartWaitEnded(msgspec.Struct, frozen=True):
 
 
 class EntryChanged(msgspec.Struct, frozen=True):
-    """An entry of the store that a `change` trigger watches was written or deleted, at this revision."""
+    """A store entry that a `change` trigger watches was written or deleted."""
 
     key: str
     revision: int
 
 
 class PrefixWatched(msgspec.Struct, frozen=True):
-    """The entries below a prefix are watched, and all up to this revision is known: what comes later is a change."""
+    """A watch on a prefix was established. Only later revisions count as changes."""
 
     prefix: str
     revision: int
 
 
 class FilesChanged(msgspec.Struct, frozen=True):
-    """The files that a service watches have settled, and look like this now. `names`: those that have changed since the
-    last report, if that is known; `at`: when the last of them did (wall clock).
+    """The files that a service watches have settled with this digest.
+
+    `names` lists those that changed since the last report, if known. `at` is the time of the last change (wall clock).
     """
 
     unit: str
-    watch: Watch  # as the one who looked knows it
+    watch: Watch  # the settings that the watcher used
     digest: str
     at: float
     names: tuple[str, ...] = ()
 
 
 class UpgradeRequested(msgspec.Struct, frozen=True):
-    """A release is to reach its app. `release`: a new one, which has this number. `is_back`: the app returns to the
-    release `number`, or to none for 0.
+    """A deployment or rollback (`is_back`) to release `number` was requested.
+
+    `release` is set if the release is new. A rollback to 0 leaves the app without a release.
     """
 
     app: str
@@ -205,16 +208,17 @@ class UpgradeRequested(msgspec.Struct, frozen=True):
 
 
 class ReleasePrepared(msgspec.Struct, frozen=True):
-    """A release of an app on several nodes could run here now. `release.number` is that of the shared store."""
+    """A release of a cluster app is ready to run here. `release.number` comes from the cluster store."""
 
     release: Release
 
 
 class AssignmentApplied(msgspec.Struct, frozen=True):
-    """This node runs these instances of an app, by the names of the units in the app. If it does not have the app, it
-    gets this release at once, without steps and tests: other nodes run it. `held`: the app is stopped, so what is new
-    here does not start. `came_held`, `came_stopped`: nor do these instances, if they are new here. `came_started`:
-    these do, without a trigger.
+    """This node was assigned these instances of an app, by unit name within the app.
+
+    A node that does not have the app activates the release at once, without waves or smoke tests, because other nodes
+    already run it. Instances that are new here do not start if the app is `held`, or if they are in `came_held` or
+    `came_stopped`. Those in `came_started` start without a trigger.
     """
 
     app: str
@@ -227,8 +231,9 @@ class AssignmentApplied(msgspec.Struct, frozen=True):
 
 
 class UnitLeased(msgspec.Struct, frozen=True):
-    """From now on this node may start a unit that one node at a time may start. `token`: see `UnitLease`. `tenure`: of
-    a task. `record`: what the last node has left that had it.
+    """This node acquired the lease of a unit. For `token`, see `UnitLease`.
+
+    `tenure` applies to tasks, and `record` is the state left by the previous holder.
     """
 
     unit: str
@@ -238,7 +243,7 @@ class UnitLeased(msgspec.Struct, frozen=True):
 
 
 class LeaseLost(msgspec.Struct, frozen=True):
-    """This node may not start the unit, or not any more. `is_elsewhere`: another node has it."""
+    """This node lost or failed to acquire the lease of a unit. `is_elsewhere`: another node holds it."""
 
     unit: str
     reason: str
@@ -246,7 +251,7 @@ class LeaseLost(msgspec.Struct, frozen=True):
 
 
 class StartWithheld(msgspec.Struct, frozen=True):
-    """A run was about to start, and did not. It is a start that waits, as before."""
+    """A run was withheld just before its spawn. Its start returns to the queue."""
 
     run: str
     reason: str
@@ -267,20 +272,20 @@ class RemoteClientsSeen(msgspec.Struct, frozen=True):
 
 
 class RemoteUnitsSeen(msgspec.Struct, frozen=True):
-    """This is all that is known now of the units of other nodes that are waited for."""
+    """A complete snapshot of this node's dependencies on other nodes."""
 
     elsewhere: RemoteUnits
 
 
 class ReachedPublished(msgspec.Struct, frozen=True):
-    """The shared store has these runs of a unit, by `Reached.id`."""
+    """These runs of a unit, given by `Reached.id`, were published to the cluster store."""
 
     unit: str
     ids: tuple[str, ...]
 
 
 class UpgradeControlled(msgspec.Struct, frozen=True):
-    """An operator changed the course of an upgrade; `cancel` returns to the old release."""
+    """An operator paused, resumed or cancelled an upgrade. Cancelling rolls it back."""
 
     app: str
     word: Literal["pause", "resume", "cancel"]
@@ -288,7 +293,7 @@ class UpgradeControlled(msgspec.Struct, frozen=True):
 
 
 class ReleaseMarked(msgspec.Struct, frozen=True):
-    """A user has marked a release, so that it is never removed, or has taken the mark away."""
+    """A user protected a release from pruning, or removed the protection."""
 
     app: str
     number: int
@@ -304,7 +309,7 @@ class ReleasesRebuilt(msgspec.Struct, frozen=True):
 
 
 class SmokeTested(msgspec.Struct, frozen=True):
-    """A run has passed the smoke tests of its release, or failed one; `detail` is the answer."""
+    """A run passed the smoke tests of its release, or failed one. `detail` is the response."""
 
     run: str
     ok: bool
@@ -312,18 +317,18 @@ class SmokeTested(msgspec.Struct, frozen=True):
 
 
 class DataArrived(msgspec.Struct, frozen=True):
-    """What a `data` or `file` trigger watches was looked through, and this was found. The first one only begins."""
+    """The source of a `data` or `file` trigger was scanned. The first scan only sets the baseline."""
 
     unit: str
-    trigger: Data | File  # as the one who looked knows it: an answer to an older question is none
+    trigger: Data | File  # as the scanner saw it; results for an outdated trigger are ignored
     found: tuple[InputItem, ...] = ()
-    places: dict[str, tuple[int, int]] = {}  # topics: from where to where each partition was looked through
-    gone: tuple[str, ...] = ()  # partitions of another topic than before; marks of files that are not there any more
-    cut: dict[str, int] = {}  # partitions that lack the records from this offset on, which had been there
+    places: dict[str, tuple[int, int]] = {}  # topics: the scanned offset range of each partition
+    gone: tuple[str, ...] = ()  # partitions of a recreated topic; marks of deleted files
+    cut: dict[str, int] = {}  # partitions that were truncated at this offset
     put_away: MovedMarks | None = None  # files: marks that have moved to a file
 
 
-HISTORY_KINDS = (  # of notes; what each means: docs/reference/events.md
+HISTORY_KINDS = (  # documented in docs/reference/events.md
     "RunStarted", "RunReady", "RunEnded", "RunFailed", "RunStopping", "RunReloading", "RunStopped", "StopEscalated",
     "StopCommandFailed", "RunDegraded", "RunRecovered", "WatchdogMissed", "Waiting", "LimitReached", "GaveUp",
     "StartSkipped", "StartDropped", "UnitRemoved", "SignalFailed", "ScheduleFired", "ScheduleSkipped", "DataFired",
@@ -338,7 +343,7 @@ HISTORY_KINDS = (  # of notes; what each means: docs/reference/events.md
 
 
 class HistoryEvent(msgspec.Struct, frozen=True):
-    """One line of the platform's own history. `kind` is a stable word, documented with what to do about it."""
+    """One entry of the platform's event log. `kind` is a stable, documented identifier."""
 
     kind: str
     about: str  # instance, unit, request id, or "platform"

@@ -1,14 +1,14 @@
-"""Home format: one number for all that this version writes in a home. It stands in the store (`meta.format`).
+"""The format number of a home, which covers everything written there. It is stored as `meta.format`.
 
-An older version may have to open the home again: after `hw upgrade`, while the new version has not been ready for a
-minute, or when an operator goes back. So whatever an older version cannot read raises `FORMAT`, and is written only in
-a home that has this format. A version that finds a higher number stops and names both.
+An older version may have to reopen the home: within the first minute after `hw upgrade`, or after a downgrade. So any
+data that an older version cannot read increments `FORMAT`, and is written only to a home with that format. A version
+that finds a higher number refuses to start and reports both numbers.
 
-`hw upgrade` starts the new version with the format that the home has. It is raised when the version has proved itself
-(`system/startup/version_trial.py`). Until then the API refuses what would need the new format (`needs_newer`).
+`hw upgrade` starts the new version with the home's current format, which is raised once the version passes its trial
+(`system/startup/version_trial.py`). Until then the API rejects anything that needs the new format (`needs_newer`).
 
-To add something: raise `FORMAT`; write it only if `store.limits.format` is high enough; list new words of stored values
-in `NEW_WORDS`; add a row to docs/reference/compatibility.md. tests/unit/core/test_home_format.py finds forgotten words.
+To add something: increment `FORMAT`; write it only if `store.limits.format` is high enough; list new literal values in
+`NEW_WORDS`; add a row to docs/reference/compatibility.md. tests/unit/core/test_home_format.py detects omissions.
 
 Version 0.1.0 would silently ignore the `EXTENDED_FIELDS` of a unit, and run it without its limits, for example. A home
 has `EXTENDED_FORMAT` only while it stores such a unit, so other homes can still return to that version.
@@ -31,8 +31,8 @@ EXTENDED_FIELDS = (
     "resources", "container", "volumes", "proxy", "bindings", "provides", "program_dirs", "data", "on_apply",
     "more_ports", "peer_ports", "replica_of", "access",
 )  # fmt: skip
-IN_PIECES = 2  # since then the platform writes entries of any size
-NEW_WORDS = {  # words that versions with a lower format refuse to read, with their field
+IN_PIECES = 2  # the first format with chunked entries of any size
+NEW_WORDS = {  # field values that versions with a lower format reject
     2: frozenset({"Probe.kind log"}),
     3: frozenset({"Probe.kind sql", "Probe.kind jmx"}),
 }
@@ -58,13 +58,13 @@ def stored_units(state: State) -> Iterator[UnitSpec]:
 
 
 def needs_newer(value: Any, format: int) -> str:
-    """The first word in a value of the state that versions with this format cannot read; empty when there is none."""
+    """The first of the `NEW_WORDS` in a value that this format does not allow, or an empty string."""
     new = {word for number, words in NEW_WORDS.items() if number > format for word in words}
     return next((word for word in _words(value) if word in new), "") if new else ""
 
 
 def _words(value: Any) -> Iterator[str]:
-    """All texts in the fields of structures, as `Structure.field text`, and the tags of structures."""
+    """Recursively yield the tags and string fields of structs, as `Struct.field value`."""
     if isinstance(value, msgspec.Struct):
         name, config = type(value).__name__, value.__struct_config__
         if config.tag is not None:

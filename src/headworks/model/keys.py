@@ -1,10 +1,10 @@
-"""Keys of the store: which are valid, and which ones the state of the platform has.
+"""Validation of store keys, and the key layout of the platform's state.
 
-Valid keys are the same on every engine and for every writer. The rules are the strictest of the engines we mean to
-offer (ZooKeeper's path rules, PostgreSQL's text without NUL), so that what one store takes every store takes.
+All engines and writers share one set of rules. It combines the strictest limits of the supported engines (ZooKeeper's
+path rules, no NUL in PostgreSQL text), so a key that one store accepts is valid in all.
 
-Who asks: `store/validation.py` for every transaction, `config/building/triggers.py` for what a trigger watches. What is
-kept under the keys of the state: `codec.py`.
+`store/validation.py` checks every transaction, and `config/building/triggers.py` the watched keys. `codec.py` describes
+the values.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ PLATFORM_KEY = "/platform/head"
 ALERTS_KEY = "/platform/alerts"
 OUTBOX = "/outbox"
 CHUNKS = "/platform/chunks"  # parts of values that are too large for one entry
-OWN = ("/platform", "/app", "/request", OUTBOX)  # below these the platform keeps its state
+OWN = ("/platform", "/app", "/request", OUTBOX)  # prefixes reserved for the platform's state
 
 _FORBIDDEN = regex("[\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\uffff]")
 
 
 @lru_cache(maxsize=16_384)
 def key_fault(key: str) -> str | None:
-    """What is wrong with this key, or None."""
+    """Why a key is invalid, or None."""
     if not key.startswith("/"):
         return "keys must begin with '/'"
     if not (key.isascii() and key.isprintable()) and _FORBIDDEN.search(key):
@@ -51,23 +51,23 @@ def key_fault(key: str) -> str | None:
     return None
 
 
-def _key(folder: str, name: str) -> str:
+def _key(section: str, name: str) -> str:
     app, rest = split_app(name)
-    return f"/app/{app}/{folder}/{rest}"
+    return f"/app/{app}/{section}/{rest}"
 
 
 def spec_key(unit: str) -> str:
-    """Where a unit's spec is kept."""
+    """The key of a unit's `UnitSpec`."""
     return _key("specs", unit)
 
 
 def trigger_state_key(unit: str) -> str:
-    """Where the memory of a unit's triggers is kept."""
+    """The key of a unit's `TriggerState`."""
     return _key("armed", unit)
 
 
 def instance_key(name: str) -> str:
-    """Where an instance is kept."""
+    """The key of an `Instance`."""
     return _key("processes", name)
 
 
@@ -77,7 +77,7 @@ def previous_key(unit: str, digest: str) -> str:
 
 
 def retired_key(name: str) -> str:
-    """Where the number of a removed instance's last run is kept."""
+    """The key of a removed instance's last run number."""
     return _key("retired", name)
 
 
@@ -87,27 +87,27 @@ def release_key(release: str) -> str:
 
 
 def deployment_key(app: str) -> str:
-    """The key of what is known of a deployed app."""
+    """The key of an app's `Deployment`."""
     return _key("upgrade", f"{app}/state")
 
 
 def request_key(request_id: str) -> str:
-    """Where a request is kept."""
+    """The key of a `Request`."""
     return f"/request/{request_id}"
 
 
 def outbox_key(turn: int, place: int) -> str:
-    """Where a part of the history of a turn waits for its journal."""
+    """The key under which part of a turn's history waits to be written to its journal."""
     return f"{OUTBOX}/{turn:016d}/{place:04d}"
 
 
 def turn_in(key: str) -> int:
-    """The turn in an `outbox_key`. Raises ValueError for a key that names none."""
+    """The turn number in an `outbox_key`. Raises ValueError if there is none."""
     return int(name_in(key))
 
 
 def name_in(key: str) -> str:
-    """`edge-1` for `/share/edge-1`: what follows the first segment, up to the next one."""
+    """The second segment of a key: `edge-1` for `/share/edge-1`."""
     return key.split("/", 3)[2]
 
 
@@ -117,16 +117,16 @@ def entry_of_chunk(key: str) -> str:
 
 
 def split_app_key(key: str) -> tuple[str, str]:
-    """`specs` and `main/web` for `/app/main/specs/web`; empty texts for a key that is not below `/app`."""
+    """Split `/app/main/specs/web` into `specs` and `main/web`. Keys outside `/app` give empty strings."""
     parts = key.split("/", 4)
     return (parts[3], f"{parts[2]}/{parts[4]}") if len(parts) == 5 and parts[1] == "app" else ("", "")
 
 
 def names_in(keys: Iterable[str], *folders: str) -> set[str]:
-    """The names whose entries in these folders of an app are among the keys."""
-    return {name for folder, name in map(split_app_key, keys) if folder in folders}
+    """The full names in those keys that belong to these sections of an app."""
+    return {name for section, name in map(split_app_key, keys) if section in folders}
 
 
 def request_in(key: str) -> str:
-    """The id of the request that is kept there; empty for other keys."""
+    """The request ID in a `request_key`; empty for other keys."""
     return key.removeprefix("/request/") if key.startswith("/request/") else ""

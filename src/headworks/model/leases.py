@@ -1,11 +1,11 @@
-"""Leases of units, as the shared store has them. Values only.
+"""The entries of the cluster store for unit leases.
 
-    /lease/APP/UNIT    UnitHolder    the node that may start the unit, for as long as its lease lives
-    /task/APP/UNIT/N   TaskRecord    what another node needs to continue a task; written before each of its runs starts
+    /lease/APP/UNIT    UnitHolder    the node that may start the unit until its lease expires
+    /task/APP/UNIT/N   TaskRecord    the state that another node needs to take over a task; written before each run
 
-The revision at which the first entry was created is the fencing token of the unit.
+The creation revision of the first entry is the unit's fencing token.
 
-Who writes them: `system/nodes/unit_leases.py`. What follows on a node: `core/cluster/leases.py`.
+Read next: `system/nodes/unit_leases.py` writes them, and `core/cluster/leases.py` applies them on a node.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from headworks.model.state import Instance, Now, Request, TriggerState
 from headworks.model.triggers import Trigger
 
 LEASES, TASKS = "/lease", "/task"
-EPOCH_BITS = 40  # above the revision in a token: it grows also when the store was restored
+EPOCH_BITS = 40  # the epoch sits above the revision, so tokens still increase after a restore of the store
 
 
 class UnitHolder(Struct, frozen=True):
-    """A node that may start a unit. `place`: its home, and the start of its machine."""
+    """The node that holds a unit's lease. `place` identifies its home and the current boot of its machine."""
 
     node: str
     place: str
@@ -30,8 +30,10 @@ class UnitHolder(Struct, frozen=True):
 
 
 class TaskRecord(Struct, frozen=True):
-    """All that a node knows of a task, at the instant `at`. `tenure`: names the time for which it has been that node's,
-    as in `TriggerState`. `triggers`: those that `trigger_state` speaks of. `requests`: those that have booked a run.
+    """A snapshot of a task's state on one node.
+
+    `tenure` identifies the period in which that node owns the task, as in `TriggerState`. `triggers` are those that
+    `trigger_state` refers to, and `requests` those that have scheduled a run.
     """
 
     node: str
@@ -45,12 +47,12 @@ class TaskRecord(Struct, frozen=True):
 
 
 class StartPermit(NamedTuple):
-    """A run may start. `until`: it has to end then (CLOCK_BOOTTIME); 0: it may live on without its lease."""
+    """Permission to start a run. It must end at `until` (CLOCK_BOOTTIME), or may outlive its lease if that is 0."""
 
     token: int
     until: float
 
 
 def fencing_token(epoch: int, revision: int) -> int:
-    """A number that grows from holder to holder, and fits into 64 bits."""
+    """A 64-bit number that increases with each new holder."""
     return (epoch << EPOCH_BITS) + revision

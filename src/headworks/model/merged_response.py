@@ -1,6 +1,6 @@
-"""Answers that several nodes give together: each shape says how its parts become one. Values only.
+"""Base types for API responses that combine several nodes. Each subclass defines its own merge.
 
-Who asks the nodes: `system/api/all_nodes.py`. On a platform of one node these fields are not there.
+`system/api/all_nodes.py` queries the nodes. On a single-node platform, these fields are omitted.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 
 class Unreachable(Struct, frozen=True, omit_defaults=True):
-    """A node that has not answered. That is no failure for an `edge` node."""
+    """A node that did not respond. For an `edge` node, that is not a failure."""
 
     node: str
     reason: str
@@ -20,41 +20,39 @@ class Unreachable(Struct, frozen=True, omit_defaults=True):
 
 
 class NodeResponse(Struct, frozen=True, kw_only=True):
-    """An answer that other nodes can give as well. `node`: the one that answers. `unreachable`: those that should have
-    told something, too.
-    """
+    """A response that any node can give. `node` is the responder; `unreachable` lists the nodes that are missing."""
 
     node: str | UnsetType = UNSET
     unreachable: list[Unreachable] | UnsetType = UNSET
 
 
 class MergedResponse(NodeResponse, frozen=True, kw_only=True):
-    """An answer that can be made from those of several nodes."""
+    """A response that can be merged from those of several nodes."""
 
     @classmethod
     def joined(cls, answers: Mapping[str, Self], here: str, query: Mapping[str, str]) -> Self:
-        """One answer from those of these nodes, of which there is at least one. `here`: the node that was called, which
-        comes first. `query`: what it was asked.
-        """
+        """Merge the responses of one or more nodes. `here` received the request with `query`, and comes first."""
         raise NotImplementedError
 
     @classmethod
     def part_of(cls, query: Mapping[str, str]) -> dict[str, Any]:
-        """The fields of a query that differ when a part of the answer is asked for: by default none."""
+        """The query parameters to override when requesting one node's part. None by default."""
         return {}
 
 
 def on_the_node(text: str, node: str, here: str) -> str:
-    """A sentence of another node, with its name."""
+    """Append the node's name to a message, unless it is this node."""
     return text if node == here else f"{text} (on {node})"
 
 
 def joined_trouble(answers: Mapping[str, Any], here: str) -> str:
-    """Why nothing can be written down on some nodes: the field `trouble` of their answers."""
-    return "; ".join(on_the_node(one.trouble, node, here) for node, one in answers.items() if one.trouble)
+    """Join the `trouble` fields of the responses, which explain why a node's store is not writable."""
+    return "; ".join(
+        on_the_node(response.trouble, node, here) for node, response in answers.items() if response.trouble
+    )
 
 
 def counted(query: Mapping[str, str], name: str) -> int | None:
-    """A number in a query, which each node has checked; None when it is not there."""
+    """An integer query parameter that each node has already validated; None if it is absent."""
     text = query.get(name, "")
     return int(text) if text.isdecimal() else None

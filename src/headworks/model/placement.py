@@ -1,7 +1,7 @@
-"""Placement: on which nodes the units of deployed apps may run, and on which they do. Values only.
+"""Types for placing the units of deployed apps on nodes.
 
-A unit says with `node:` where it may run, and with `needs:` how much room it takes. `core/cluster/placement.py`
-decides, and gives each node its share.
+A unit declares eligible nodes with `node:` and its resource requests with `needs:`. `core/cluster/placement.py`
+computes the assignment of each node.
 """
 
 from __future__ import annotations
@@ -10,22 +10,22 @@ from typing import Any
 
 import msgspec
 
-NODE_LEASE_S = 6.0  # a node that has not reported for this time counts as gone
-UNIT_LEASE_S = 6.0  # of an exclusive unit, unless it has a `lease:` of its own
-STAYS = "but it stays there"  # in the reason of an instance that has a node
+NODE_LEASE_S = 6.0  # a node without a heartbeat for this long is considered lost
+UNIT_LEASE_S = 6.0  # the default `lease:` of a singleton
+STAYS = "but it stays there"  # part of the reason for an instance that keeps its node
 
-Here = tuple[int, ...] | None  # the numbers of a unit's instances on one node; None: all that the unit has there
+Here = tuple[int, ...] | None  # the instance numbers of a unit on one node; None: the whole unit
 
 
 class NodeChoice(msgspec.Struct, frozen=True):
-    """Where a unit may run: on the nodes with one of these names, or with all of these labels. With neither: on any."""
+    """Selects nodes that have one of these names, or all of these labels. With neither, any node matches."""
 
     names: tuple[str, ...] = ()
     labels: dict[str, str] = {}
-    every: bool = False  # an instance on each of them, not on one
+    every: bool = False  # one instance on each matching node
 
     def __str__(self) -> str:
-        """As the file has it."""
+        """The notation of the configuration file."""
         if self.labels:
             labels = f"{{{', '.join(f'{name}: {value}' for name, value in self.labels.items())}}}"
             return f"{{every: {labels}}}" if self.every else labels
@@ -33,22 +33,22 @@ class NodeChoice(msgspec.Struct, frozen=True):
 
 
 def may_move(node: NodeChoice | None) -> bool:
-    """Whether an instance may come to one node or another."""
+    """Whether placement can choose between several nodes for an instance."""
     return node is not None and not node.every and len(node.names) != 1
 
 
 def is_placed_singly(node: NodeChoice | None, instances: int | None, concurrency: int | None) -> bool:
-    """Whether the instances of a unit are placed one by one. Else a node gets all of the unit, or nothing."""
+    """Whether instances are placed individually, as opposed to the unit as a whole."""
     return instances is not None and concurrency is None and not (node is not None and node.every)
 
 
 def same_placement(one: NodeChoice | None, other: NodeChoice | None) -> bool:
-    """Whether two units run on the same nodes, whatever happens."""
+    """Whether two units are guaranteed to run on the same nodes."""
     return one == other and not may_move(one)
 
 
 class Needs(msgspec.Struct, frozen=True):
-    """The room that one instance takes on its node. It is no limit for its programs."""
+    """The resources that placement reserves for one instance. They are not enforced as limits."""
 
     memory_bytes: int = 0
     cpus: float = 0.0
@@ -63,15 +63,15 @@ def required_capabilities(needs: Needs | None) -> tuple[str, ...]:
 
 
 class Node(msgspec.Struct, frozen=True):
-    """A node, as placement sees it. `memory_bytes` and `cpus` are for units; None: not known, and without a limit."""
+    """A node as seen by placement. `memory_bytes` and `cpus` are its capacity for units; None is unlimited."""
 
     name: str
     labels: dict[str, str] = {}
     memory_bytes: int | None = None
     cpus: float | None = None
-    draining: bool = False  # an operator empties it
-    gone_at: float | None = None  # since when it has not reported (steady); None: it is there
-    ends_runs: bool = True  # its boot process is new enough for exclusive units
+    draining: bool = False
+    gone_at: float | None = None  # when it was considered lost (steady); None while it is alive
+    ends_runs: bool = True  # its boot process is new enough for singletons
     stuck_with: frozenset[str] | None = None  # as in `NodeReport`
     unready: frozenset[str] = frozenset()  # apps whose current release it cannot start now; other nodes are preferred
     unfit: frozenset[str] = frozenset()  # apps whose current release it failed to prepare; movable units avoid it
@@ -84,27 +84,27 @@ class Node(msgspec.Struct, frozen=True):
 
     @property
     def is_open(self) -> bool:
-        """Whether units can be on it."""
+        """Whether it can host units."""
         return not self.draining and self.gone_at is None
 
     @property
     def takes_more(self) -> bool:
-        """Whether units can come to it."""
+        """Whether it accepts additional units."""
         return self.is_open and self.stuck_with is None
 
     def has_given_up(self, unit: str) -> bool:
-        """Whether it leaves a unit to other nodes, if that unit needs a lease."""
+        """Whether it cedes a leased unit to other nodes."""
         return self.stuck_with is not None and unit not in self.stuck_with
 
 
 class Assignments(msgspec.Struct, frozen=True):
-    """What each node runs: its units by their full names, with the numbers of their instances there.
+    """The result of placement: for each node, the instance numbers by full unit name.
 
-    `reasons`: why an instance (`shop/api.2`, or `shop/poller@edge-1`) is on no node, or still on one that it should
-    leave. `again_at`: when to calculate again if nothing happens before (steady).
+    `reasons` explains why an instance (`shop/api.2` or `shop/poller@edge-1`) is unplaced or has yet to move. `again_at`
+    is when to recompute if nothing changes earlier (steady).
     """
 
     by_node: dict[str, dict[str, Here]] = {}
     reasons: dict[str, str] = {}
     again_at: float | None = None
-    basis: Any = None  # what it was calculated from: the next calculation looks only at what is different
+    basis: Any = None  # the inputs, which let the next computation be incremental

@@ -1,21 +1,21 @@
-"""Pools: which instances have the slots of a pool, and which wait for one.
+"""The instances that hold or wait for the slots of a pool.
 
-This is derived from the instances and never stored, so it cannot differ from them after a crash.
-`core/scheduling/pools.py` keeps it up to date and decides with it.
+This is derived from the instances and never stored, so a crash cannot make the two disagree. `core/scheduling/pools.py`
+maintains and uses it.
 """
 
 from __future__ import annotations
 
 import msgspec
 
-Place = tuple[float, str]  # since when an instance waits (steady), and its name
+Place = tuple[float, str]  # when an instance began to wait (steady), and its name
 
 
 class PoolUse(msgspec.Struct):
-    """The use of one pool. States share it: only the turn that has made a copy changes that."""
+    """The occupancy of one pool. States share it, so a turn must copy it before changing it."""
 
     slots: int
-    running: set[str] = set()  # instances; more than `slots` after the pool was made smaller
+    running: set[str] = set()  # instances; may exceed `slots` after the pool has shrunk
     waiting: list[Place] = []  # in order; only instances that wait for nothing else
 
     @property
@@ -24,5 +24,5 @@ class PoolUse(msgspec.Struct):
         return max(0, self.slots - len(self.running))
 
     def copy(self) -> PoolUse:
-        """Another one that may be changed."""
+        """Return an independent copy."""
         return PoolUse(self.slots, set(self.running), list(self.waiting))

@@ -1,4 +1,4 @@
-"""Predicates: the `where:` of a data trigger, as a small language of its own. Pure.
+"""The expression language of `where:` in data triggers. Pure.
 
     value.temperature > 80 and headers.site == "north"
     key in ["pump-1", "pump-2"] or not value.ok
@@ -6,13 +6,13 @@
     either   = both { "or" both }
     both     = single { "and" single }
     single   = "not" single | "(" either ")" | term [ ("==" "!=" "<" "<=" ">" ">=" "in" "contains") term ]
-    term     = number | text in quotes | true | false | null | "[" term, … "]" | name { "." name }
+    term     = number | quoted string | true | false | null | "[" term, … "]" | name { "." name }
 
-A name begins with `key`, `value` (read as JSON), `headers`, `partition`, `offset` or `time` (seconds since 1970). What
-a record does not have is null. Things of different kinds are neither equal nor in any order, so a text where a number
-was expected does not match, and never fails. Alone, a term holds unless it is null, false, 0 or empty.
+A name begins with `key`, `value` (parsed as JSON), `headers`, `partition`, `offset` or `time` (Unix time). Missing
+fields are null. Values of different types are unequal and unordered, so a type mismatch never raises an error. A term
+on its own is true unless it is null, false, 0 or empty.
 
-Who uses this: config/schema/data_triggers.py checks it, system/triggers/topic_records.py asks it about every record.
+config/schema/data_triggers.py validates expressions, and system/triggers/topic_records.py evaluates them.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _WORDS = ("and", "or", "not", "in", "contains")
 
 @lru_cache(maxsize=1000)
 def parse(text: str) -> Test:
-    """A function from a record's facts to what the text says about them. ValueError, with a sentence."""
+    """Compile an expression into a function of a record's fields. Raises ValueError with a message for the user."""
     if len(text) > LENGTH_MAX:
         raise ValueError(f"the expression is longer than {LENGTH_MAX} characters")
     parser = _Parser(_tokens(text))
@@ -55,20 +55,20 @@ def parse(text: str) -> Test:
 
 
 def _tokens(text: str) -> list[tuple[str, str]]:
-    found, at = [], 0
+    tokens, position = [], 0
     text = text.rstrip()
-    while at < len(text):
-        match = _TOKEN.match(text, at)
+    while position < len(text):
+        match = _TOKEN.match(text, position)
         if match is None:
-            raise ValueError(f"syntax error at `{text[at:].strip()[:20]}`")
+            raise ValueError(f"syntax error at `{text[position:].strip()[:20]}`")
         kind, word = str(match.lastgroup), match[str(match.lastgroup)]
-        found.append(("sign" if word in _WORDS else kind, word))
-        at = match.end()
-    return found
+        tokens.append(("sign" if word in _WORDS else kind, word))
+        position = match.end()
+    return tokens
 
 
 class _Parser:
-    """Takes tokens from `left`, one rule of the grammar a method."""
+    """A recursive descent parser that consumes the tokens in `left`."""
 
     def __init__(self, tokens: list[tuple[str, str]]) -> None:
         self.left = tokens
@@ -150,15 +150,15 @@ def _path(word: str) -> Test:
         )
 
     def read(facts: Facts) -> Any:
-        found = facts.get(first)
+        value = facts.get(first)
         for step in steps:
-            if isinstance(found, Mapping):
-                found = found.get(step)
-            elif isinstance(found, list) and step.isdigit() and int(step) < len(found):
-                found = found[int(step)]
+            if isinstance(value, Mapping):
+                value = value.get(step)
+            elif isinstance(value, list) and step.isdigit() and int(step) < len(value):
+                value = value[int(step)]
             else:
                 return None
-        return found
+        return value
 
     return read
 
@@ -182,7 +182,7 @@ def _is_in(left: Any, right: Any) -> bool:
         return isinstance(left, str) and left in right
     if isinstance(right, Mapping):
         return isinstance(left, str) and left in right
-    return isinstance(right, list) and any(_equal(left, one) for one in right)
+    return isinstance(right, list) and any(_equal(left, item) for item in right)
 
 
 _COMPARE: dict[str, Callable[[Any, Any], bool]] = {

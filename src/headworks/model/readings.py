@@ -1,7 +1,7 @@
-"""Readings: what the kernel says about the machine at one moment.
+"""Snapshots of the machine's resource usage, as reported by the kernel and read by `host/machine/`.
 
-Numbers that only grow, such as processor time, are kept as they are: `core/health/` compares two readings. What cannot
-be read is in `Machine.unreadable`, with the reason. Who reads: `host/machine/`.
+Counters such as CPU time stay cumulative, and `core/health/` compares two readings. Anything that cannot be read is
+listed in `Machine.unreadable` with the reason.
 """
 
 from __future__ import annotations
@@ -10,32 +10,32 @@ import msgspec
 
 
 class Processors(msgspec.Struct, frozen=True):
-    """Processor time. `count`: how many this platform may use, which a container may limit to a part of one."""
+    """CPU time. `count` is the number of CPUs available to the platform, which may be fractional in a container."""
 
     busy_s: float
     count: float
-    load: float = 0.0  # programs that run or wait, on average over the last minute
-    limited: bool = False  # by a control group
-    of_machine: int = 0  # all processors: `load` is that of the whole machine, also in a container
+    load: float = 0.0  # the one-minute load average
+    limited: bool = False  # by a cgroup
+    of_machine: int = 0  # all CPUs, because `load` covers the whole machine even in a container
 
 
 class Memory(msgspec.Struct, frozen=True):
-    """`available_bytes`: what programs can get without swapping."""
+    """`available_bytes` can be allocated without swapping."""
 
     size_bytes: int
     available_bytes: int
-    limited: bool = False  # by a control group
+    limited: bool = False  # by a cgroup
 
 
 class Pressure(msgspec.Struct, frozen=True):
-    """For how long programs had to wait for a resource: some of them, and all at once."""
+    """Pressure stall times: how long some tasks, or all at once, have waited for a resource."""
 
     some_s: float
     full_s: float
 
 
 class LimitedResource(msgspec.Struct, frozen=True):
-    """Something of which there is a limited number: open files, processes. `owner`: whose limit it is."""
+    """A countable resource such as open files or processes. `owner` is the scope of the limit."""
 
     used: int
     limit: int
@@ -43,28 +43,28 @@ class LimitedResource(msgspec.Struct, frozen=True):
 
 
 class FileSystem(msgspec.Struct, frozen=True):
-    """A mounted file system. `size_bytes` is what users can fill: without the part that is reserved for root."""
+    """A mounted file system. `size_bytes` excludes the space reserved for root."""
 
-    path: str  # where it is mounted
+    path: str  # the mount point
     size_bytes: int = 0
     free_bytes: int = 0
-    files: int = 0  # 0: it does not count them
+    files: int = 0  # inodes; 0 if the file system does not count them
     free_files: int = 0
     read_only: bool = False
     needed: bool = False  # Headworks itself writes there
-    silent_s: float = 0.0  # it has not answered for so long; then nothing else is known
-    operations: int = 0  # of its device, since the machine's start; 0: unknown
-    operations_s: float = 0.0  # how long these took together
+    silent_s: float = 0.0  # how long it has been unresponsive; if set, nothing else is known
+    operations: int = 0  # on its device since boot; 0: unknown
+    operations_s: float = 0.0  # their total duration
     error: str = ""
-    written_bytes: int = 0  # to its device, since the machine's start
+    written_bytes: int = 0  # to its device since boot
 
 
 class NetworkInterface(msgspec.Struct, frozen=True):
-    """A network interface. The counters have grown since it exists."""
+    """A network interface, with counters since its creation."""
 
     name: str
     up: bool
-    packets: int = 0  # with those that were lost
+    packets: int = 0  # including lost ones
     errors: int = 0
     dropped: int = 0
     received_bytes: int = 0
@@ -73,7 +73,7 @@ class NetworkInterface(msgspec.Struct, frozen=True):
 
 
 class Machine(msgspec.Struct, frozen=True):
-    """One reading. `at_s` is on a clock that never jumps."""
+    """One reading. `at_s` is monotonic."""
 
     at_s: float
     processors: Processors | None = None
@@ -83,4 +83,4 @@ class Machine(msgspec.Struct, frozen=True):
     processes: tuple[LimitedResource, ...] = ()
     file_systems: tuple[FileSystem, ...] = ()
     links: tuple[NetworkInterface, ...] | None = None
-    unreadable: dict[str, str] = {}  # by the field above: why
+    unreadable: dict[str, str] = {}  # the reason, by field name

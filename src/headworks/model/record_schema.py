@@ -1,14 +1,14 @@
-"""Record schemas: whether the value of a record is valid by its topic's schema. Pure.
+"""Validates record values against the schema of their topic. Pure.
 
-    fits = Fitting(schema)          # the text of a JSON Schema, draft 7
-    fits.fault(b'{"level": "x"}')   # "level must be number"; empty when it fits
+    schema = RecordSchema(text)       # a JSON Schema, draft 7
+    schema.fault(b'{"level": "x"}')   # "level must be number"; empty if valid
 
-A schema becomes Python code once, so that a record costs some microseconds. References to other files or machines are
-refused: what a record means may not depend on who answers today. Who asks: the broker for what it is given, units and
-commands before they write, consumers for what they read.
+A schema is compiled to Python once, so validation takes microseconds. External references are rejected, because the
+meaning of a record must not depend on another file or server. The broker validates what it receives, units and commands
+what they write, and consumers what they read.
 
-Programs may go on writing older versions that readers convert. So the broker's schema also holds those of such
-versions, as texts under a word that JSON Schema does not know, and a record is compared with the one that it names.
+Producers may keep writing older versions that readers convert. The broker's schema therefore embeds their schemas as
+strings under a custom keyword, and each record is validated against the version that it declares.
 """
 
 from __future__ import annotations
@@ -24,21 +24,21 @@ from headworks.errors import Refused
 from headworks.model.schema_versions import converters_for
 from headworks.model.wire_format import without_schema_id
 
-CONVERTED = "hw-converted"  # by version, the schemas of records that readers convert; empty: it is not known
+CONVERTED = "hw-converted"  # the schemas of convertible records, by version; empty if unknown
 TYPES = ("null", "boolean", "integer", "number", "string", "array", "object")
-CONSTRAINTS = frozenset({  # the keywords that can refuse a record
+CONSTRAINTS = frozenset({  # the keywords that can reject a record
     "type", "enum", "const", "minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf", "minLength",
     "maxLength", "pattern", "format", "required", "properties", "additionalProperties", "patternProperties",
     "propertyNames", "minProperties", "maxProperties", "dependencies", "items", "additionalItems", "minItems",
     "maxItems", "uniqueItems", "contains", "allOf", "anyOf", "oneOf", "not", "if",
 })  # fmt: skip
-_DATA = ("enum", "const", "default", "examples")  # what stands there is no schema
-_BY_NAME = ("properties", "patternProperties", "dependencies", "definitions", "$defs")  # their keys are no keywords
+_DATA = ("enum", "const", "default", "examples")  # their values are not schemas
+_BY_NAME = ("properties", "patternProperties", "dependencies", "definitions", "$defs")  # their keys are not keywords
 _OLD_DRAFT = re.compile(r"/draft-0\d/")
 
 
 class RecordSchema:
-    """One schema, ready to judge records."""
+    """A validator for one schema."""
 
     def __init__(self, schema: str) -> None:
         self._schema = msgspec.json.decode(schema)
@@ -46,14 +46,16 @@ class RecordSchema:
 
     @cached_property
     def _check(self) -> Any:
-        import fastjsonschema  # only who has schemas pays for it
+        import fastjsonschema  # imported lazily, because many topics have no schema
 
         schemes = dict.fromkeys(("http", "https", "ftp", "file", ""), _refuse_reference)
         return fastjsonschema.compile(as_draft_7(self._schema), handlers=schemes, use_default=False)
 
     def fault(self, value: bytes | memoryview | None, version: str = "") -> str:
-        """Why a record's value does not fit; empty when it does. None (a tombstone) always fits. `version`: what the
-        record says about itself. Without the schema of a version that is converted, only its readers can judge it.
+        """Why a record's value is invalid, or an empty string. A tombstone (None) is always valid.
+
+        `version` is the one that the record declares. If it is convertible but its schema is unknown, validation is
+        left to the readers.
         """
         if value is None:
             return ""
@@ -66,54 +68,55 @@ class RecordSchema:
             return f"invalid JSON: {error}"
         try:
             self._check(data)
-        except ValueError as error:  # JsonSchemaValueException is one
+        except ValueError as error:  # includes JsonSchemaValueException
             return str(error).removeprefix("data.").replace("data ", "it ", 1)
         return ""
 
 
 def names_old_draft(schema: Any) -> bool:
-    """Whether its `$schema` is draft 7 or an older one, in which keywords beside a `$ref` mean nothing."""
+    """Whether `$schema` is draft 7 or older, which ignore the siblings of `$ref`."""
     return isinstance(schema, dict) and _OLD_DRAFT.search(str(schema.get("$schema", ""))) is not None
 
 
 def as_draft_7(schema: Any) -> Any:
-    """The same schema for a reader that ignores keywords beside a `$ref`. They count since draft 2019-09, and pydantic
-    writes them without naming a draft.
+    """Rewrite a schema for a validator that ignores the siblings of `$ref`.
+
+    They apply since draft 2019-09, and pydantic emits them without declaring a draft.
     """
     return schema if names_old_draft(schema) else _references_apart(schema)
 
 
 def _references_apart(schema: Any) -> Any:
-    """Each `$ref` with constraints beside it goes to the end of `allOf`, so pointers into the schema stay valid."""
+    """Move each `$ref` that has sibling constraints to the end of `allOf`, which keeps JSON pointers valid."""
     if isinstance(schema, list):
-        return [_references_apart(one) for one in schema]
+        return [_references_apart(subschema) for subschema in schema]
     if not isinstance(schema, dict):
         return schema
-    found = dict(schema)
+    rewritten = dict(schema)
     for key, value in schema.items():
         if key in _BY_NAME and isinstance(value, dict):
-            found[key] = {name: _references_apart(one) for name, one in value.items()}
+            rewritten[key] = {name: _references_apart(subschema) for name, subschema in value.items()}
         elif key not in _DATA:
-            found[key] = _references_apart(value)
-    others = found.get("allOf", [])
-    if isinstance(found.get("$ref"), str) and isinstance(others, list) and not CONSTRAINTS.isdisjoint(found):
-        found["allOf"] = [*others, {"$ref": found.pop("$ref")}]
-    return found
+            rewritten[key] = _references_apart(value)
+    others = rewritten.get("allOf", [])
+    if isinstance(rewritten.get("$ref"), str) and isinstance(others, list) and not CONSTRAINTS.isdisjoint(rewritten):
+        rewritten["allOf"] = [*others, {"$ref": rewritten.pop("$ref")}]
+    return rewritten
 
 
 @lru_cache(maxsize=256)
 def record_schema(schema: str) -> RecordSchema:
-    """As `RecordSchema`, made once for each schema."""
+    """A cached `RecordSchema`."""
     return RecordSchema(schema)
 
 
 def schema_fault(schema: Any) -> str:
-    """Why this is no schema that records can be judged by; empty when it is."""
+    """Why a schema is unusable, or an empty string."""
     try:
         RecordSchema(msgspec.json.encode(schema).decode())._check(None)
     except Refused as error:
         return error.message
-    except Exception as error:  # the library has many kinds; a judgement about None is fine too
+    except Exception as error:  # the library raises many types; rejecting None is not a schema error
         from fastjsonschema import JsonSchemaValueException
 
         if isinstance(error, JsonSchemaValueException):
@@ -122,23 +125,23 @@ def schema_fault(schema: Any) -> str:
     return ""
 
 
-def _unknown_types(schema: Any, where: str) -> Iterator[str]:
-    """The types that JSON Schema does not have, each with its place: `properties.level`."""
+def _unknown_types(schema: Any, path: str) -> Iterator[str]:
+    """Yield an error for each unknown type, with its path, such as `properties.level`."""
     if isinstance(schema, list):
-        for at, one in enumerate(schema):
-            yield from _unknown_types(one, f"{where}[{at}]")
+        for index, item in enumerate(schema):
+            yield from _unknown_types(item, f"{path}[{index}]")
     if not isinstance(schema, dict):
         return
     kind = schema.get("type", [])
-    for one in kind if isinstance(kind, list) else [kind]:
-        if isinstance(one, str | int | None) and one not in TYPES:
-            yield f"unknown type `{one}`{where and ' in ' + where}; valid types are {', '.join(TYPES)}"
+    for item in kind if isinstance(kind, list) else [kind]:
+        if isinstance(item, str | int | None) and item not in TYPES:
+            yield f"unknown type `{item}`{path and ' in ' + path}; valid types are {', '.join(TYPES)}"
     for key, value in schema.items():
         if key == "properties" and isinstance(value, dict):  # a field may be called `type`
-            for name, one in value.items():
-                yield from _unknown_types(one, f"{where}.{key}.{name}".lstrip("."))
+            for name, item in value.items():
+                yield from _unknown_types(item, f"{path}.{key}.{name}".lstrip("."))
         elif key not in _DATA:
-            yield from _unknown_types(value, f"{where}.{key}".lstrip("."))
+            yield from _unknown_types(value, f"{path}.{key}".lstrip("."))
 
 
 def _refuse_reference(address: str) -> Any:

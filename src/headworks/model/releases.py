@@ -1,10 +1,10 @@
-"""Releases: the versions of a deployed app, and the upgrade from one to another.
+"""The releases of a deployed app, and upgrades between them.
 
-A release is a folder of files and the specs that were resolved for it. A change of either makes a new release, with a
-number of its own; its name labels the folder. An app is either deployed or declared in platform.yaml, never both.
+A release consists of a directory of files and the specs resolved for it. Changing either creates a release with a new
+number; its name labels the directory. An app is either deployed or declared in platform.yaml, never both.
 
-The units that are wanted now are always in `State.spec`. During an upgrade those are units of two releases:
-`core/releases/upgrade_waves.py` mixes them, and `core/releases/upgrades.py` decides about the next step.
+`State.spec` always holds the desired units. During an upgrade they come from two releases:
+`core/releases/upgrade_waves.py` combines them, and `core/releases/upgrades.py` decides the next step.
 """
 
 from __future__ import annotations
@@ -24,53 +24,56 @@ Outcome = Literal["", "released", "rolled back"]
 
 
 class Release(msgspec.Struct, frozen=True):
-    """A version of an app: immutable, except for what became of it."""
+    """A version of an app. Its content is immutable."""
 
     app: str
-    name: str  # 1.4: labels the folder
-    digest: str  # of the source files; a folder without one in the store does not count
+    name: str  # such as 1.4; labels the directory
+    digest: str  # of the source files; a directory without a digest in the store is ignored
     spec: PlatformSpec  # only the units and topics of this app, `${version_dir}` unexpanded
-    number: int = 0  # given by the system process
+    number: int = 0  # assigned by the system process
     source: str = ""  # "folder", "archive shop-1.4.tar.gz", "commit 3fa9c1"
     by: str = ""
     at: float = 0.0  # wall clock
     outcome: Outcome = ""  # of its last upgrade
     reason: str = ""  # why it was rolled back
     ended_at: float | None = None  # when that upgrade ended, wall clock
-    kept: bool = False  # marked by a user: it is never removed
+    kept: bool = False  # protected from pruning by a user
     request: str = ""  # of its last upgrade
-    elsewhere: dict[str, UnitSpec] = {}  # units that run on other nodes, whole; those in `spec` say what is `here`
-    keep: int = 0  # how many good releases its app.yaml wants to have
+    elsewhere: dict[str, UnitSpec] = {}  # complete specs of units on other nodes; those in `spec` have `here`
+    keep: int = 0  # the number of good releases to retain, from its app.yaml
 
     @property
     def id(self) -> str:
-        """`shop/7`, by which the state has it."""
+        """Its key in `State.releases`, such as `shop/7`."""
         return release_id(self.app, self.number)
 
 
 class Rollout(msgspec.Struct, frozen=True):
-    """An upgrade on its way from one release to another, or back. `wave`: units up to this position in
-    `upgrade_waves.waves` have the new release; -1: none.
+    """An upgrade or rollback in progress.
+
+    Units up to the index `wave` of `upgrade_waves.waves` have the new release; -1 means none.
     """
 
-    old: int  # number of the release that is replaced; 0: there is none
+    old: int  # the number of the release being replaced; 0 if there is none
     new: int
     request: str = ""  # closed with the upgrade
     wave: int = -1
     units: frozenset[str] = frozenset()  # those that this wave changes
-    is_back: bool = False  # the old release returns
-    is_asked_back: bool = False  # … because an operator wants it, not because the new one has failed
+    is_back: bool = False  # it is rolling back
+    is_asked_back: bool = False  # … at an operator's request rather than after a failure
     reason: str = ""  # … for this reason
     tasks_done: frozenset[str] = frozenset()  # instances of this wave's tasks that have succeeded
-    spent_s: float = 0.0  # of this wave's deadline until `counted_at`: only while the platform ran
+    spent_s: float = 0.0  # time counted against this wave's deadline up to `counted_at`, excluding downtime
     counted_at: float = 0.0  # steady
     paused: str = ""  # by whom, or why
     drained_s: float = 0.0  # `spent_s` when the last replaced run of this wave ended; the deadline counts from then
 
 
 class Deployment(msgspec.Struct, frozen=True):
-    """What is known of a deployed app. `current` is the release that all its units have; during an upgrade the one that
-    they had. `queued`: the number of the release that follows the upgrade, and the request for it.
+    """The state of a deployed app.
+
+    `current` is the release of all its units, or the old release during an upgrade. `queued` holds the number and the
+    request of the release to deploy next.
     """
 
     app: str
@@ -89,7 +92,7 @@ def is_release_task(unit: UnitSpec) -> bool:
 
 
 def release_id(app: str, number: int) -> str:
-    """Names a release in the state."""
+    """The key of a release in `State.releases`."""
     return f"{app}/{number}"
 
 

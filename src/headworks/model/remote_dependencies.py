@@ -1,14 +1,14 @@
-"""Elsewhere: what nodes tell each other about units that a unit of another node waits for. Values only.
+"""The entries of the cluster store for dependencies between units on different nodes.
 
-    /awaited/NODE                      NodeInstances   for `depends_on`: how these units are on a node now
-    /reached/APP/INSTANCE/CONDITION    Reached         for `after`: the last run that came to a condition, on any node
-    /told/APP/INSTANCE/CONDITION/0|1   LastReached     the last one of each node, so that none is told twice
+    /awaited/NODE                      NodeInstances   for `depends_on`: the current state of a node's instances
+    /reached/APP/INSTANCE/CONDITION    Reached         for `after`: the last run on any node that met a condition
+    /told/APP/INSTANCE/CONDITION/0|1   LastReached     the last such run of each node, for deduplication
 
-The first is a state, and a node replaces it as a whole. The second is an event: it stays when its node or its unit has
-gone, and each trigger remembers which one it has answered.
+The first is state, which a node replaces as a whole. The second is an event: it outlives its node and its unit, and
+each trigger remembers the last one that it handled.
 
-Who writes and reads them: `system/nodes/awaited_units.py`. What follows on a node:
-`core/cluster/remote_dependencies.py`.
+Read next: `system/nodes/awaited_units.py` writes and reads them, and `core/cluster/remote_dependencies.py` applies them
+on a node.
 """
 
 from __future__ import annotations
@@ -23,12 +23,13 @@ AWAITED, REACHED, TOLD = "/awaited", "/reached", "/told"
 
 
 class OtherInstance(Struct, frozen=True, omit_defaults=True):
-    """An instance on a node. `holds`: the conditions that it is in. `why`: what keeps it from the others, as the end of
-    a sentence; `hopeless`: nothing will change that by itself. `version`: the release of a task that runs when a new
-    one reaches it, such as a migration.
+    """An instance as published to other nodes.
 
-    For `follow`: `run` has the number of its newest run, and how many of its starts followed a failure. `has_ended`: it
-    has no run, or that is told to end. `is_stopped`: and it is not wanted. `is_changing`: an update or a restart waits.
+    `holds` lists the conditions that it meets. `why` is a sentence ending that explains the others, and `hopeless`
+    means that they need intervention. `version` is the release of a release task, such as a migration.
+
+    For `follow`, `run` holds the latest run number and the number of restarts after failures. `has_ended`: it has no
+    run, or that run is stopping. `is_stopped`: nor should it run. `is_changing`: an update or restart is pending.
     """
 
     name: str
@@ -45,15 +46,17 @@ class OtherInstance(Struct, frozen=True, omit_defaults=True):
 
 
 class NodeInstances(Struct, frozen=True):
-    """The awaited instances of a node. `started_at`: of the system process that says so, as in its sign of life."""
+    """The instances of a node that others depend on. `started_at` identifies its system process, as in heartbeats."""
 
     started_at: float = 0.0
     instances: tuple[OtherInstance, ...] = ()
 
 
 class Reached(Struct, frozen=True, omit_defaults=True):
-    """A run has come to a condition, `at` an instant of the wall clock. `version`: the release that its node had.
-    `kind`, `text` and `data`: of the event that says so. `serial`: counts the runs that the store has had here.
+    """A run met a condition at the wall-clock time `at`.
+
+    `version` is the release that its node had. `kind`, `text` and `data` come from the corresponding history event.
+    `serial` counts the runs published under this key.
     """
 
     run: str
@@ -67,22 +70,22 @@ class Reached(Struct, frozen=True, omit_defaults=True):
 
     @property
     def id(self) -> str:
-        """Tells it from all others, also from a run with the same number on another node."""
+        """A unique ID, even among runs with the same number on different nodes."""
         return f"{self.run.partition('@')[0]} {self.at!r}"
 
 
 class LastReached(Struct, frozen=True):
-    """By node, the number and the instant of its last run that the store has had. `serial`: as in `Reached`."""
+    """The number and time of each node's last published run. `serial` is as in `Reached`."""
 
     runs: dict[str, tuple[int, float]] = {}
     serial: int = 0
 
 
 class RemoteUnits(Struct, frozen=True):
-    """What a node knows of the others. `instances`: by their units. `reached`: by `reached_name`.
+    """A node's view of the others, with `instances` by unit and `reached` by `reached_name`.
 
-    `source` is `pending` until the shared store answers, and `away` if it does not; after its first answer the last one
-    counts. `none`: this home is no node any more.
+    `source` is `pending` until the cluster store first responds, or `away` if it does not. After that, the last
+    response stays valid. `none` means that this home has left the cluster.
     """
 
     source: Literal["pending", "store", "away", "none"] = "pending"

@@ -1,7 +1,7 @@
-"""Report limits: what a program may report about itself, and how much. Pure, and standard library only.
+"""Limits on what a program may report about itself. Pure, and standard library only.
 
-Programs check their own words with it (`headworks/unit`), so that a mistake is told where it was made; the platform
-checks the same again (`headworks/values`, `headworks/system`), since not all programs use our client.
+The client (`headworks/unit`) checks them so that errors surface in the calling program. The platform checks them again
+(`headworks/values`, `headworks/system`), because not all programs use that client.
 """
 
 from __future__ import annotations
@@ -12,15 +12,15 @@ from typing import Any
 
 NAME_MAX = 200
 TEXT_MAX = 4096
-WHOLE_MIN, WHOLE_MAX = -(2**63), 2**64 - 1  # what every client can read
+WHOLE_MIN, WHOLE_MAX = -(2**63), 2**64 - 1  # the range that every client can decode
 REPORT_BYTES_MAX = 1 << 20
-DETAIL_MAX = 500  # of a status, and of what goes with a health
+DETAIL_MAX = 500  # of a status or a health detail
 KINDS = "values must be numbers, strings, true, false or null"
 _NAME = re.compile(r"[\w.:/@%+=-]+(?: [\w.:/@%+=-]+)*")
 
 
 def value_fault(name: str, value: Any) -> str:
-    """What is wrong with a reading whose value is of a kind that values have; empty when it can be taken."""
+    """Why a reading is invalid, or an empty string. The caller has checked the type of the value."""
     if len(name) > NAME_MAX or not _is_name(name):
         return f"names must consist of 1 to {NAME_MAX} letters, digits or any of . : / @ % + = _ -"
     if isinstance(value, int):
@@ -32,5 +32,5 @@ def value_fault(name: str, value: Any) -> str:
 
 @lru_cache(maxsize=10_000)
 def _is_name(name: str) -> bool:
-    """Sources say the same names again and again, thousands of times a second."""
+    """Cached, because sources repeat the same names thousands of times a second."""
     return _NAME.fullmatch(name) is not None

@@ -1,14 +1,15 @@
-"""Versions of a topic's schema, and which converters bring a record to the newest one. Pure.
+"""Versions of a topic's schema, and the converters that bring a record up to date. Pure.
 
-    convert:                            # the schema is of version 1.2
-      "1.0": what makes 1.1 of it       a record of 1.0 passes both, one of 1.1 the second
-      "1.1": what makes 1.2 of it
+    convert:                            # the schema has version 1.2
+      "1.0": SQL that produces 1.1      a 1.0 record passes through both, a 1.1 record through the second
+      "1.1": SQL that produces 1.2
 
-A record passes the converters of its own version and of all later ones. So a new version needs one more converter at
-most, and those before it stay as they are. A version that has none goes with the one after it, as `compatibility:`
-demands. That holds within a major version only: a record of an older one is converted if one of its own versions is.
+A record passes through the converters of its own and all later versions. A new version therefore needs at most one new
+converter, and the earlier ones never change. A version without a converter is compatible with its successor, as
+`compatibility:` requires. That holds only within a major version: a record is converted only if the first of those
+converters has its major version.
 
-Who asks: readers (`streams/client/conversion.py`), and the broker, which takes what readers can convert.
+Used by readers (`streams/client/conversion.py`), and by the broker, which accepts what readers can convert.
 """
 
 from __future__ import annotations
@@ -22,15 +23,15 @@ Converter = TypeVar("Converter")
 
 
 def ordered(version: str) -> tuple[int, int] | None:
-    """A version as a value that can be compared; None for what is none."""
-    found = VERSION.fullmatch(version)
-    return (int(found[1]), int(found[2])) if found else None
+    """Parse a version into a comparable tuple; None if it is invalid."""
+    match = VERSION.fullmatch(version)
+    return (int(match[1]), int(match[2])) if match else None
 
 
 def converters_for(version: str, converters: Mapping[str, Converter]) -> list[Converter]:
-    """Those that a record of this version passes, in their order. `converters`: by version, each one valid."""
+    """The converters to apply to a record of this version, in order. `converters` is keyed by version."""
     own = ordered(version)
     if own is None:
         return []
-    later = sorted((at, one) for one in converters if (at := ordered(one)) is not None and at >= own)
-    return [converters[one] for _, one in later] if later and later[0][0][0] == own[0] else []
+    later = sorted((parsed, key) for key in converters if (parsed := ordered(key)) is not None and parsed >= own)
+    return [converters[key] for _, key in later] if later and later[0][0][0] == own[0] else []

@@ -1,9 +1,9 @@
-"""Selection: the units that `-l team=plc`, `-a APP` and `--all` mean, for every command and call of the API. Pure.
+"""Resolves `-l team=plc`, `-a APP` and `--all` to units, for all commands and API requests. Pure.
 
-A selection starts no unit unexpectedly. For `restart` and `reload` it means the running services, for `start` the
+A selection starts no unit unexpectedly. For `restart` and `reload` it covers the running services, for `start` the
 services that start with the platform, for `run` and `backfill` the tasks, and for all other verbs every unit.
 
-Who calls this: `cli/options.py`, `system/api/requests.py`.
+Used by `cli/options.py` and `system/api/requests.py`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from headworks.errors import NotFound, Refused
 from headworks.names import app_of, never, refuse_runs, resolve_all, unit_of
 
-if TYPE_CHECKING:  # every command of `hw` imports this module, and most of them need no specifications
+if TYPE_CHECKING:  # every `hw` command imports this module, and most need no specs
     from headworks.model.specs import UnitSpec
 
 RUNS = frozenset({"starting", "ready", "degraded", "reloading", "stopping", "backoff", "retrying", "unknown"})
@@ -26,9 +26,9 @@ _ANOTHER = re.compile(r",\s*!?[^\s!=,()]+\s*!?=")
 
 
 class Selector(NamedTuple):
-    """What units must be to be selected; without anything, all are."""
+    """Criteria for selecting units. An empty selector matches all."""
 
-    labels: tuple[str, ...] = ()  # each as `read_label` takes it
+    labels: tuple[str, ...] = ()  # in the syntax of `read_label`
     app: str | None = None
 
     def fits(self, name: str, labels: Mapping[str, str]) -> bool:
@@ -54,19 +54,21 @@ class WantedLabel(NamedTuple):
 
 @lru_cache
 def read_label(text: str) -> WantedLabel:
-    """`name=value`, `name!=value`, `name` with any value, or `!name`; as for Kubernetes, `==` is `=`, and spaces around
-    these signs do not count. Raises Refused for anything else: with a `!=` it would select every unit.
+    """Parse `name=value`, `name!=value`, `name` or `!name`.
+
+    As in Kubernetes, `==` equals `=`, and spaces around operators are ignored. Anything else raises Refused, because a
+    malformed selector with `!=` would match every unit.
     """
-    found = _LABEL.fullmatch(text.strip())
-    several = found is not None and found[4] and _ANOTHER.search(found[4])
-    if found is None or several or (found[1] and found[4] is not None):
+    match = _LABEL.fullmatch(text.strip())
+    several = match is not None and match[4] and _ANOTHER.search(match[4])
+    if match is None or several or (match[1] and match[4] is not None):
         hint = "use `-l team=data`, `-l team!=data`, `-l team` or `-l '!team'`; repeat `-l` for each label"
         raise Refused(f"cannot select units by `{text}`: invalid label selector", hint=hint)
-    return WantedLabel(found[2], found[4], bool(found[1] or found[3]))
+    return WantedLabel(match[2], match[4], bool(match[1] or match[3]))
 
 
 class Candidates(NamedTuple):
-    """What a selection is made from."""
+    """The instances and units to select from."""
 
     instances: Sequence[Mapping[str, Any]]  # entries of `hw.ps/1`
     units: Mapping[str, UnitSpec]  # by full name
@@ -75,22 +77,23 @@ class Candidates(NamedTuple):
 
 
 def targets(verb: str, words: Sequence[str], choice: Selector, candidates: Candidates) -> list[str]:
-    """The names that `hw VERB` applies to: the instances that `words` name and `choice` selects. Without words: units,
-    or instances where only some of a unit are selected. Raises NotFound when no unit fits.
+    """The names that `hw VERB` applies to: the instances that match both `words` and `choice`.
+
+    Without `words`, a fully selected unit is returned by its own name. Raises NotFound if the selector matches nothing.
     """
-    by_name, units, now = {_name(one): one for one in candidates.instances}, candidates.units, candidates.now
-    fitting = [name for name in by_name if choice.fits(name, _labels(units, name))]
+    by_name, units, now = {_name(entry): entry for entry in candidates.instances}, candidates.units, candidates.now
+    matching = [name for name in by_name if choice.fits(name, _labels(units, name))]
     if words:
         refuse_runs(verb, words)
         named = set(resolve_all(words, by_name, candidates.was_unit))
-        fitting = [name for name in fitting if name in named]
-    if any(choice) and not fitting:
-        raise _nothing_fits(
+        matching = [name for name in matching if name in named]
+    if any(choice) and not matching:
+        raise _no_match_error(
             f"cannot {verb}: {'none of these units' if words else 'no unit'} has {choice}", choice, units
         )
     if words:
-        return fitting
-    chosen = {name for name in fitting if _is_meant(verb, by_name[name], units.get(unit_of(name)), now)}
+        return matching
+    chosen = {name for name in matching if _verb_applies(verb, by_name[name], units.get(unit_of(name)), now)}
     partly = {unit_of(name) for name in by_name if name not in chosen}
     return sorted({name if unit_of(name) in partly else unit_of(name) for name in chosen})
 
@@ -100,7 +103,7 @@ def _labels(units: Mapping[str, UnitSpec], name: str) -> Mapping[str, str]:
     return unit.labels if unit is not None else {}
 
 
-def _nothing_fits(message: str, choice: Selector, units: Mapping[str, UnitSpec]) -> NotFound:
+def _no_match_error(message: str, choice: Selector, units: Mapping[str, UnitSpec]) -> NotFound:
     if any("," in label for label in choice.labels):
         hint = "repeat `-l` for each label"
     else:
@@ -114,7 +117,7 @@ def _name(entry: Mapping[str, Any]) -> str:
     return f"{entry['app']}/{entry['name']}" + (f".{number}" if number is not None else "")
 
 
-def _is_meant(verb: str, instance: Mapping[str, Any], unit: UnitSpec | None, now: float) -> bool:
+def _verb_applies(verb: str, instance: Mapping[str, Any], unit: UnitSpec | None, now: float) -> bool:
     if verb in ("restart", "reload"):  # also a failed service that is about to start again
         return bool(instance["kind"] == "service" and instance["wanted"] == "up" and instance["found"] in RUNS)
     if verb in ("run", "backfill"):
@@ -125,10 +128,11 @@ def _is_meant(verb: str, instance: Mapping[str, Any], unit: UnitSpec | None, now
 
 
 def begins(unit: UnitSpec, now: float) -> bool:
-    """Whether this is a service that starts with the platform; a service with `calendar:` does so within its hours."""
+    """Whether this is a service that starts with the platform. With `calendar:`, its window must be open."""
     from headworks.model.triggers import Hours, OnStart
     from headworks.schedules.windows import is_open
 
     return unit.kind == "service" and any(
-        isinstance(one, OnStart) or (isinstance(one, Hours) and is_open(one.window, now)) for one in unit.triggers
+        isinstance(trigger, OnStart) or (isinstance(trigger, Hours) and is_open(trigger.window, now))
+        for trigger in unit.triggers
     )

@@ -1,8 +1,8 @@
-"""What the configuration asks for, after classes, layers and checks: the *wanted* side.
+"""The desired state: the configuration after classes, layers and validation.
 
-`config/` makes these; `core/` compares them with what is found. Text fields of a unit (`command`, `env`,
-`directory`, paths and addresses of probes) may still hold `${…}`: they are expanded late, when a run starts, by
-`config/reading/variables.py`. Durations are seconds, sizes bytes. A unit's full name is `app/unit`; an instance is
+`config/` builds these specs, and `core/` compares them with the actual state. String fields of a unit (`command`,
+`env`, `directory`, paths and addresses of probes) may still contain `${…}`, which `config/reading/variables.py` expands
+when a run starts. Durations are in seconds, sizes in bytes. A unit's full name is `app/unit`; an instance is
 `app/unit.2`, or `app/unit` without `instances:`.
 """
 
@@ -27,14 +27,12 @@ from headworks.names import split_instance
 
 Kind = Literal["service", "task"]
 ReadyKind = Literal["spawned", "alive", "notify", "fd", "log", "http", "tcp", "exec"]
-Follow = Literal["restart", "stop", "end"]  # each does what those before it do
+Follow = Literal["restart", "stop", "end"]  # each includes the preceding ones
 RestartPolicy = Literal["never", "on-success", "on-failure", "on-abnormal", "on-abort", "on-watchdog", "always"]
 
 
 class Restart(msgspec.Struct, frozen=True):
-    """When an ended run starts again (`core/supervision/restart.py`). At most `burst` failures per `interval_s`; then
-    `on_limit`.
-    """
+    """The restart policy (`core/supervision/restart.py`). `on_limit` applies beyond `burst` failures per interval."""
 
     policy: RestartPolicy = "always"
     backoff_s: float = 0.1
@@ -44,14 +42,16 @@ class Restart(msgspec.Struct, frozen=True):
     burst: int = 10
     interval_s: float = 300.0
     on_limit: Literal["slow", "fail"] = "slow"
-    reset_after_s: float | None = None  # ready for so long clears the count; None: max(10 × backoff, backoff_max)
+    reset_after_s: float | None = None  # uptime that resets the count; None: max(10 × backoff, backoff_max)
     prevent: tuple[int, ...] = ()  # exit codes that never restart
     force: tuple[int, ...] = ()  # exit codes that always restart
 
 
 class Stop(msgspec.Struct, frozen=True):
-    """How a run is stopped: signal, then grace, then KILL for the whole tree. `to`: the first to get the signal.
-    `command` asks the program to end; the signal follows if it does not within the grace.
+    """How a run is stopped: the signal, the grace period, then SIGKILL for the whole process tree.
+
+    `to` selects the recipients of the signal. A `command` runs first, and the signal follows if the program does not
+    exit within the grace period.
     """
 
     signal: str = "TERM"
@@ -61,23 +61,25 @@ class Stop(msgspec.Struct, frozen=True):
 
 
 class Probe(msgspec.Struct, frozen=True):
-    """A question to a running unit. `target`: a URL (http), `host:port` or port (tcp), an argument vector (exec). Only
-    in smoke tests: a regular expression for a line of its output (log), a query (sql), `NAME#ATTRIBUTE` (jmx).
+    """A check of a running unit.
+
+    `target` is a URL (http), `host:port` or a port (tcp), or an argument vector (exec). Smoke tests also allow a
+    regular expression for a line of output (log), a query (sql) and `NAME#ATTRIBUTE` (jmx).
     """
 
     kind: Literal["http", "tcp", "exec", "log", "sql", "jmx"]
     target: str | tuple[str, ...]
     every_s: float = 10.0
     timeout_s: float = 1.0
-    failures: int = 3  # so many in a row make the unit unhealthy
+    failures: int = 3  # consecutive failures that make the unit unhealthy
     status: int | None = None  # http: this code only; None: any 2xx or 3xx; see also `NO_SERVER_ERROR`
-    address: str = ""  # sql, jmx: whom to ask
-    expect: str = ""  # sql, jmx: the only good answer; empty: any but 0, false and nothing
+    address: str = ""  # sql, jmx: the server
+    expect: str = ""  # sql, jmx: the expected result; empty: anything but 0, false or no result
     headers: dict[str, str] = {}  # http: request headers
 
 
 class Ready(msgspec.Struct, frozen=True):
-    """What makes a started run ready. `within_s`: no readiness by then is a failure of the run (kind `timeout`)."""
+    """The readiness check. A run that is not ready after `within_s` fails with the cause `timeout`."""
 
     kind: ReadyKind = "alive"
     alive_s: float = 1.0  # for `alive`
@@ -88,8 +90,9 @@ class Ready(msgspec.Struct, frozen=True):
 
 
 class Watch(msgspec.Struct, frozen=True):
-    """Files that a service reads: pairs of a folder (it ends with `/`) and a pattern. When they have changed, and then
-    not for `settle_s`, it is reloaded or restarted.
+    """Files whose changes reload or restart a service, once they have been stable for `settle_s`.
+
+    Each entry of `files` is a directory, ending with `/`, and a pattern.
     """
 
     files: tuple[tuple[str, str], ...]
@@ -98,14 +101,14 @@ class Watch(msgspec.Struct, frozen=True):
 
 
 class FinishBy(msgspec.Struct, frozen=True):
-    """The times by which a task must have finished. `stop`: whether a run that has not is ended."""
+    """The deadlines of a task. With `stop`, a run that misses one is stopped."""
 
     at: Cron
     stop: bool = False
 
 
 class Logs(msgspec.Struct, frozen=True):
-    """What is kept of a unit's output."""
+    """Retention limits for a unit's output."""
 
     keep_bytes: int = 64 * 1024 * 1024
     keep_s: float = 30 * 86400.0
@@ -113,38 +116,38 @@ class Logs(msgspec.Struct, frozen=True):
 
 
 class EnvFile(msgspec.Struct, frozen=True):
-    """A file with variables for the environment, read when a run starts."""
+    """A file of environment variables, read when a run starts."""
 
     path: str  # absolute, or with ${…}
     required: bool = True
 
 
 class Upgrade(msgspec.Struct, frozen=True):
-    """How the instances of a unit get a new release of their app. Only deployed apps have releases (`releases.py`)."""
+    """How a unit's instances move to a new release. Only deployed apps have releases (`releases.py`)."""
 
     sequence: int = 0  # units with equal numbers are upgraded together, lower numbers first
     smoke: tuple[Probe, ...] = ()  # tests of each new run, which decide whether the upgrade continues
-    healthy_for_s: float = 5.0  # so long a new run must be healthy before the next instance is replaced
+    healthy_for_s: float = 5.0  # how long a new run must be healthy before the next instance is replaced
     deadline_s: float = 300.0  # the release is rolled back if its units are not healthy by then
     surge: int = 0  # instances of the new release that are added during the upgrade of the unit
     files: tuple[str, ...] = ()  # files of the release that the unit uses; none: all
     on_failure: Literal["rollback", "pause"] = "rollback"
-    restart: bool = True  # no: it gets the new release at its next start
+    restart: bool = True  # False: the new release takes effect at its next start
     first: bool = (
         False  # `sequence: 0` is explicit; otherwise 0 means the default order (`core/releases/upgrade_waves.py`)
     )
 
 
 class Publish(msgspec.Struct, frozen=True):
-    """A port of a service that other machines can use, wherever the service runs."""
+    """A port of a service that other machines can reach, wherever the service runs."""
 
     port: int  # nodes reach it at 127.0.0.1 with this number
-    name: str = ""  # browsers reach it at https://NAME; empty: they do not
-    rate_limit: int = 1000  # their requests a second, from one address; 0: no limit
+    name: str = ""  # browsers reach it at https://NAME; empty: not served to browsers
+    rate_limit: int = 1000  # browser requests per second and client address; 0: unlimited
 
 
 class SnapshotSpec(msgspec.Struct, frozen=True):
-    """How a running server takes part in the instant of a backup (`operations/backup/servers.py`)."""
+    """How a running server takes part in a point-in-time backup (`operations/backup/servers.py`)."""
 
     command: tuple[str, ...] = ()  # coordinates a base copy and a log; empty: the server is paused
     flush: tuple[str, ...] = ()  # runs just before the pause
@@ -175,9 +178,9 @@ class UnitSpec(msgspec.Struct, frozen=True):
     directory: str  # absolute, or with ${…}
     env: dict[str, str] = {}
     vars: dict[str, str] = {}  # the unit's own scope for late expansion: platform, class and unit vars merged
-    instances: int | None = None  # None: one, without a number
+    instances: int | None = None  # None: a single, unnumbered instance
     depends_on: dict[str, Condition] = {}  # full unit names
-    follows: dict[str, Follow] = {}  # those of them with which a service restarts, stops or ends
+    follows: dict[str, Follow] = {}  # the dependencies with which a service restarts, stops or ends
     triggers: tuple[Trigger, ...] = ()
     ready: Ready = Ready()
     health: Probe | None = None
@@ -192,11 +195,11 @@ class UnitSpec(msgspec.Struct, frozen=True):
     stdin: Literal["null", "fifo"] = "null"
     stderr: Literal["own", "merge"] = "own"
     success_exit: tuple[int, ...] = ()
-    timeout_s: float | None = None  # a task's run is stopped after so long: a failure
+    timeout_s: float | None = None  # a task's run is stopped after this long, and fails
     finish_by: FinishBy | None = None
-    retries: int = 0  # a task's failed run is tried again so often
+    retries: int = 0  # how often a task's failed run is retried
     rerun_safe: bool = False
-    listen: dict[str, str] = {}  # name: address; held by boot, handed over as LISTEN_FDS
+    listen: dict[str, str] = {}  # name: address; boot holds the sockets and passes them as LISTEN_FDS
     watchdog_s: float | None = None
     watch: Watch | None = None
     reload_signal: str | None = None  # `hw reload` sends it; None: reload means restart
@@ -204,28 +207,28 @@ class UnitSpec(msgspec.Struct, frozen=True):
     logs: Logs = Logs()
     version: str = "0"
     origin: str = ""  # file:line of the unit's declaration
-    concurrency: int | None = None  # a task's runs at once: so many instances, of which each firing takes a free one
-    zone: str = "UTC"  # IANA name: TZ, `${run_date}` and `${run_time}` follow it
-    streams: str = "embedded"  # the platform's `engines: {streams: …}`: HEADWORKS_BOOTSTRAP follows it
-    release: str = ""  # the target of the platform's folder if that is a symbolic link such as `current`
-    description: str = ""  # one line for people
-    env_file: tuple[EnvFile, ...] = ()  # `env` wins over them, and later ones over earlier ones
-    upgrade: Upgrade | None = None  # for a task: it runs once when a release reaches it
+    concurrency: int | None = None  # a task's concurrent runs: this many instances, of which a firing takes a free one
+    zone: str = "UTC"  # IANA name; determines TZ, `${run_date}` and `${run_time}`
+    streams: str = "embedded"  # the platform's `engines: {streams: …}`; determines HEADWORKS_BOOTSTRAP
+    release: str = ""  # the target of the platform's directory if that is a symbolic link such as `current`
+    description: str = ""  # one line, for display
+    env_file: tuple[EnvFile, ...] = ()  # `env` overrides them, and later files override earlier ones
+    upgrade: Upgrade | None = None  # on a task, makes it a release task
     stage: StageSpec | None = None  # for a service that `stages:` declares
-    content: str = ""  # names the files that a unit of a release uses; `version` is the release. Empty: from a file
+    content: str = ""  # digest of the release files that the unit uses; `version` is the release. Empty if not deployed
     node: NodeChoice | None = None  # where it may run; None: only where it was applied
     needs: Needs | None = None
-    exclusive: bool = False  # one run at a time on the whole platform …
+    exclusive: bool = False  # a singleton: at most one run in the cluster …
     lease_s: float = 0.0  # … under a lease of this length
     publish: Publish | None = None  # for a service
     proxy: ServiceProxy | None = None
-    leased: bool = False  # it may move, and only the node that has its lease may start it
-    awaited: tuple[str, ...] = ()  # by units of other nodes: `DEPENDS`, and the conditions of their `after` triggers
-    here: Here = None  # the numbers of the instances that run on this node; without `instances`, any number means it
+    leased: bool = False  # it can move between nodes, and only the lease holder may start it
+    awaited: tuple[str, ...] = ()  # by units on other nodes: `DEPENDS`, and the conditions of their `after` triggers
+    here: Here = None  # the instance numbers on this node; without `instances`, any number selects the unit
     pool: str = ""  # each run of a task needs a slot of this pool
-    skip: bool = False  # triggers of a task start no program, and each of their starts counts as a successful run
-    tty: bool = False  # its standard streams are a pseudo terminal
-    bypass: bool = False  # only to be shown: `stage` then has no query, program or plugin
+    skip: bool = False  # a task's triggers start no process, and each start counts as a successful run
+    tty: bool = False  # its standard streams are a pseudoterminal
+    bypass: bool = False  # for display only; `stage` then has no query, program or plugin
     data: DataSpec | None = None
     on_apply: bool = False  # the task's `OnStart` trigger also fires when its run digest changes
     provides: Provision | None = None  # on the main unit of a recipe
@@ -273,26 +276,26 @@ class UnitSpec(msgspec.Struct, frozen=True):
 
     def instance_names(self) -> tuple[str, ...]:
         """Names of the instances on this node: `app/unit`, or those of `app/unit.1` … `app/unit.N` that run here."""
-        name, many = self.full_name, self.instances if self.concurrency is None else self.concurrency
-        if many is None:
+        name, count = self.full_name, self.instances if self.concurrency is None else self.concurrency
+        if count is None:
             return (name,) if self.here is None or self.here else ()
         if self.here is None:
-            return _numbered(name, many)
-        return tuple(f"{name}.{number}" for number in sorted({one for one in self.here if 1 <= one <= many}))
+            return _numbered(name, count)
+        return tuple(f"{name}.{number}" for number in sorted({index for index in self.here if 1 <= index <= count}))
 
     def has_instance(self, name: str) -> bool:
-        """Whether `instance_names` holds a name, without making them all."""
-        many = self.instances if self.concurrency is None else self.concurrency
+        """Whether `instance_names` contains a name, without building the tuple."""
+        count = self.instances if self.concurrency is None else self.concurrency
         number = split_instance(name)[1]
-        if many is None or not number:
-            return many is None and name == self.full_name and (self.here is None or bool(self.here))
-        if name != f"{self.full_name}.{number}" or number[0] == "0" or not 1 <= int(number) <= many:
+        if count is None or not number:
+            return count is None and name == self.full_name and (self.here is None or bool(self.here))
+        if name != f"{self.full_name}.{number}" or number[0] == "0" or not 1 <= int(number) <= count:
             return False
         return self.here is None or int(number) in self.here
 
 
 DEPENDS = "depends_on"  # in `UnitSpec.awaited`
-RUN_FIELDS = (  # what a running process was given: a change of these restarts a service; all others apply in place
+RUN_FIELDS = (  # changing one of these restarts a service; all other fields apply in place
     "proxy", "container",
     "command", "directory", "env", "vars", "user", "group", "umask", "limits", "nice", "cpus", "stdin", "stderr",
     "listen", "watchdog_s", "version", "zone", "streams", "release", "env_file",
@@ -301,7 +304,7 @@ RUN_FIELDS = (  # what a running process was given: a change of these restarts a
 
 
 def run_digest(spec: UnitSpec) -> str:
-    """Names what a run of this spec is given: equal digests mean that a running process needs no restart."""
+    """A digest of the settings that a run receives. While it is unchanged, a running process needs no restart."""
     fields = {name: getattr(spec, name) for name in RUN_FIELDS}
     if spec.streams == "embedded":  # runs from before these fields existed keep their digests
         del fields["streams"]
@@ -313,9 +316,9 @@ def run_digest(spec: UnitSpec) -> str:
         del fields["own_process"]
     if spec.uses_topics:
         del fields["uses_topics"]
-    if spec.stage is not None:  # other stages are no reason for a restart
+    if spec.stage is not None:  # changes to other stages must not restart this one
         fields["stage"] = msgspec.structs.replace(spec.stage, wiring={})
-    fields["leased"] = spec.leased and spec.exclusive  # a run that has none cannot get one
+    fields["leased"] = spec.leased and spec.exclusive  # a run that started without a lease cannot acquire one
     for name in ("release", "env_file", "content", "stage", "leased", "tty", "program_dirs", "resources"):
         if not fields[name]:
             del fields[name]
@@ -325,20 +328,20 @@ def run_digest(spec: UnitSpec) -> str:
 
 
 class TopicSchema(msgspec.Struct, frozen=True):
-    """What the records of a topic look like. `text` is a JSON Schema in its shortest form."""
+    """The schema of a topic's records. `text` is a minified JSON Schema."""
 
     text: str
-    version: str = "1.0"  # major.minor: `hw-version` of records written by it
+    version: str = "1.0"  # major.minor; the `hw-version` of records written with it
     compatibility: Literal["backward", "forward", "full", "none"] = "backward"
     violation: Literal["refuse", "dead-letter"] = "refuse"
-    convert: dict[str, str] = {}  # by older version: SQL that makes the next one of its records
+    convert: dict[str, str] = {}  # by older version: SQL that converts its records to the next version
 
 
 DEFAULT_RETENTION_S = 7 * 86400.0
 
 
 class TopicSpec(msgspec.Struct, frozen=True):
-    """A topic that the platform looks after. None: no limit."""
+    """A topic that the platform manages. None means unlimited."""
 
     name: str
     partitions: int = 1
@@ -347,12 +350,12 @@ class TopicSpec(msgspec.Struct, frozen=True):
     durability: Literal["group", "each", "none"] = "group"
     compact: bool = False
     schema: TopicSchema | None = None
-    accepts: tuple[int, ...] = ()  # major versions that consumers take; none: all
-    attempts: int = 5  # so often a consumer tries a record before it is a dead letter
+    accepts: tuple[int, ...] = ()  # major versions that consumers accept; empty: all
+    attempts: int = 5  # before a consumer dead-letters a record
     backoff_s: float = 1.0  # before the second attempt; doubled for each further one
     origin: str = ""  # file:line of its declaration
-    replicas: int | None = None  # copies in a cluster; None: 3, or as many as there are nodes
-    settings: dict[str, str] = {}  # others, by Kafka's names
+    replicas: int | None = None  # in a cluster; None: 3, or the number of nodes if lower
+    settings: dict[str, str] = {}  # further settings, by their Kafka names
     fixed_retention: bool = False  # `retention` is explicit, although it equals the default
 
     @property
@@ -363,18 +366,20 @@ class TopicSpec(msgspec.Struct, frozen=True):
 
 
 class ProxySpec(msgspec.Struct, frozen=True):
-    """A reverse proxy that logs in the users of the console, and names them in a header."""
+    """A reverse proxy that authenticates console users and passes their names in a header."""
 
-    addresses: tuple[str, ...]  # only requests from there may do so
+    addresses: tuple[str, ...]  # the headers are trusted only from these addresses
     user_header: str = "X-Forwarded-User"
     groups_header: str = "X-Forwarded-Groups"
-    operators: tuple[str, ...] = ()  # users and groups that may change something; the others may look
+    operators: tuple[str, ...] = ()  # users and groups that may make changes; all others are read-only
 
 
 class ConsoleSpec(msgspec.Struct, frozen=True):
-    """The web page of the platform. `listen`: HOST:PORT; empty: a port of the loopback, chosen once. `url`: where
-    browsers reach it, when that is another address. `frames`: origins of pages that may show its status page. `zone`:
-    in which all users see times; empty: that of the machine.
+    """The settings of the web console.
+
+    `listen` is HOST:PORT, or empty for a loopback port that is chosen once. `url` is the public address, if different.
+    `frames` lists the origins that may embed the status page. `zone` is the time zone for all users, by default the
+    machine's.
     """
 
     listen: str = ""
@@ -390,15 +395,16 @@ class BrokerUserSpec(msgspec.Struct, frozen=True):
     password: str
     read: tuple[str, ...] = ()
     write: tuple[str, ...] = ()
-    groups: tuple[str, ...] = ()  # consumer groups and transactional ids
-    write_rate: int | None = None  # bytes a second
+    groups: tuple[str, ...] = ()  # consumer groups and transactional IDs
+    write_rate: int | None = None  # bytes per second
     read_rate: int | None = None
 
 
 class BrokerSpec(msgspec.Struct, frozen=True):
-    """Who may use the embedded broker with a password. `listen`: HOST:PORT for clients of other machines, over TLS;
-    empty: there is none. `address`: HOST:PORT that these are told; empty: the one that they used. `local_login`:
-    programs of other users of this machine need a password, too.
+    """Password authentication for the embedded broker.
+
+    `listen` is the HOST:PORT of an optional TLS listener for remote clients. `address` is the advertised HOST:PORT, by
+    default the one that the client connected to. With `local_login`, other users of this machine need a password too.
     """
 
     users: dict[str, BrokerUserSpec]
@@ -410,48 +416,48 @@ class BrokerSpec(msgspec.Struct, frozen=True):
 
 
 class HealthSettings(msgspec.Struct, frozen=True):
-    """When the machine counts as degraded (`core/health/`). Shares are from 0 to 1."""
+    """The thresholds at which the machine is degraded (`core/health/`). Ratios range from 0 to 1."""
 
     enabled: bool = True
-    disk: float | None = None  # of a file system in use; None: 0.9, unless much is left
+    disk: float | None = None  # the used fraction of a file system; None: 0.9, unless plenty of space is left
     memory: float = 0.9
     cpu: float = 0.95
-    patience_s: float = 900.0  # what passes sooner is no fault
-    folders: tuple[str, ...] = ()  # whose file systems are watched, beside those of the home and the units
+    patience_s: float = 900.0  # shorter problems are transient
+    folders: tuple[str, ...] = ()  # whose file systems are monitored, besides those of the home and the units
 
 
 class AlertSettings(msgspec.Struct, frozen=True):
-    """When a problem becomes an alert, and how often people are reminded of it (`core/alerts.py`)."""
+    """When a problem raises an alert, and how often reminders are sent (`core/alerts.py`)."""
 
     after_s: float = 30.0
     remind_s: float = 7200.0  # 0: never
-    failed_after_s: float = 0.0  # in place of `after_s`, for a unit that is not tried again
+    failed_after_s: float = 0.0  # replaces `after_s` for a unit that is not retried
     to: tuple[str, ...] = ()  # URLs, which may hold `${secret:…}`
     heartbeat: str = ""
     heartbeat_every_s: float = 60.0
 
 
 class PlatformSpec(msgspec.Struct, frozen=True):
-    """One applied configuration. `digest` names its content; equal digests mean nothing to apply."""
+    """An applied configuration. If `digest`, the hash of its content, is unchanged, there is nothing to apply."""
 
     name: str
     units: dict[str, UnitSpec]  # by full name
     engines: dict[str, str] = {}
     vars: dict[str, str] = {}
-    root: str = ""  # the folder of platform.yaml
+    root: str = ""  # the directory of platform.yaml
     digest: str = ""
     topics: dict[str, TopicSpec] = {}
     shared_topics: tuple[str, ...] = ("*",)  # topics that other users may use
     console: ConsoleSpec | None = None  # None: only `hw console` starts it
     health: HealthSettings = HealthSettings()
     alerts: AlertSettings = AlertSettings()
-    disk_limit_bytes: int | None = None  # for everything in the home and in the folder of the apps
+    disk_limit_bytes: int | None = None  # for the home and the apps directory together
     apps_directory: str = ""  # where deployed apps are; empty: in the home
     broker: BrokerSpec | None = None
-    pools: dict[str, int] = {}  # name: slots, which is how many runs of its tasks there may be at a time
+    pools: dict[str, int] = {}  # name: slots, the maximum number of concurrent runs of its tasks
 
 
 @lru_cache(maxsize=32)
 def _numbered(unit: str, count: int) -> tuple[str, ...]:
-    """Remembered: decisions about one of a thousand instances ask for the names of all."""
+    """Cached, because a decision about one of a thousand instances needs the names of all."""
     return tuple(f"{unit}.{number}" for number in range(1, count + 1))

@@ -1,11 +1,11 @@
-"""Stages: what `stages:` asks for, and the addresses of their sources and targets. Pure.
+"""The specs of stages, and the addresses of their sources and targets. Pure.
 
     plc.good                                          a topic of the platform
     kafka://central:9093/plant-7.minutes              a topic of another cluster
-    shared:minutes                                    a topic of all nodes, also from a node with topics of its own
+    shared:minutes                                    a cluster-wide topic, even from a node with its own topics
     postgresql://writer@db/plant?table=minutes        a table; as a source also `&by=id`
     sqlite:readings.db?table=minutes
-    parquet:archive/                                  a folder of files
+    parquet:archive/                                  a directory of files
 
 Read next: `headworks/connectors/`, which parses addresses; `headworks/stage/`, which moves the records.
 """
@@ -22,8 +22,8 @@ from headworks.addresses import without_login
 
 Start = Literal["oldest", "newest"]
 SHARED = "shared"  # in place of a cluster
-READS_HERE = "stage"  # the first word of the metadata of an offset that is the position of a stage
-HANDS_OVER = ("leaving", "paused", "joining")  # likewise, while its chain is changed
+READS_HERE = "stage"  # the first word of the offset metadata that marks a stage's position
+HANDS_OVER = ("leaving", "paused", "joining")  # likewise, while its chain is being changed
 READS_NO_MORE = ("left", "closed", "retired")  # likewise, after its chain was changed: `stage/notes.py`
 _TO = ".to."  # between stage and target
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}", re.ASCII)
@@ -32,18 +32,18 @@ _OTHER = re.compile(r"[^A-Za-z0-9._-]+", re.ASCII)
 
 
 class StageSpec(msgspec.Struct, frozen=True):
-    """What a stage does. Addresses may hold `${…}` until it starts."""
+    """The configuration of a stage. Addresses may contain `${…}` until it starts."""
 
     source: str
     targets: tuple[str, ...]
     sql: str = ""
     program: tuple[str, ...] = ()
-    start: Start = "oldest"  # where it begins in a topic that it has never read
-    window_s: float = 0.0  # the query sees all records of so much time; 0: one record
-    late_s: float = 0.0  # so long a window waits for late records
+    start: Start = "oldest"  # the initial position in a topic that it has never read
+    window_s: float = 0.0  # the query runs over windows of this length; 0: over each record
+    late_s: float = 0.0  # how long a window waits for late records
     instances: int = 1  # which share the partitions
-    wiring: dict[str, str] = {}  # of all stages that topics connect with this one: by group, the topic that it reads
-    formerly: str = ""  # the name under which its positions are kept, if that is not its own
+    wiring: dict[str, str] = {}  # the source topic of each stage that topics connect to this one, by group
+    formerly: str = ""  # the name under which its positions are stored, if not its own
     plugin: str = ""  # the name of its entry point
     options: dict[str, str] = {}  # for the plugin
     fields: tuple[tuple[str, str], ...] = ()  # names and definitions, for a Modbus source
@@ -54,23 +54,25 @@ class StageSpec(msgspec.Struct, frozen=True):
         return list(filter(is_topic, map(without_topic_options, self.targets)))
 
     def texts(self) -> dict[tuple[str | int, ...], str]:
-        """All that may hold `${…}`, by its place in the configuration."""
+        """All strings that may contain `${…}`, by their path in the configuration."""
         return {
             ("from",): self.source,
             ("sql",): self.sql,
-            **{("to", at): text for at, text in enumerate(self.targets)},
-            **{("command", at): text for at, text in enumerate(self.program)},
+            **{("to", index): text for index, text in enumerate(self.targets)},
+            **{("command", index): text for index, text in enumerate(self.program)},
             **{("options", name): text for name, text in self.options.items()},
         }
 
     def position_name(self, app: str, name: str) -> str:
-        """What its groups, and its positions in the targets, are named after: `main.good`."""
+        """The name that identifies its consumer groups and its positions in targets, such as `main.good`."""
         return f"{app}.{self.formerly or name}"
 
 
 class TargetState(msgspec.Struct, frozen=True):
-    """How a running stage gets on with one target. `problem`: why no records move; empty while they can. `since`: the
-    time of the oldest record that is `waiting`; 0 when none is. The other numbers count records of this run.
+    """The progress of a running stage towards one target.
+
+    `problem` explains why no records are moving. `since` is the time of the oldest `waiting` record, or 0. The other
+    counters cover the current run.
     """
 
     target: str
@@ -84,11 +86,11 @@ class TargetState(msgspec.Struct, frozen=True):
     late: int = 0
     lost: int = 0
     warning: str = ""  # why the result may be incomplete or wrong
-    batch_s: float = 0.0  # how long records wait in any case, for a window or a batch
+    batch_s: float = 0.0  # the delay that a window or a batch always adds
 
 
 class Address(NamedTuple):
-    """Where records come from or go to. `place`: the cluster, database or folder; `name`: the topic or table."""
+    """A source or target. `place` is the cluster, database or directory, and `name` the topic or table."""
 
     kind: str  # the name of the scheme
     place: str
@@ -108,7 +110,7 @@ class Address(NamedTuple):
 
     @property
     def label(self) -> str:
-        """A short name without secrets, as a part of names of consumer groups."""
+        """A short name without secrets, for use in consumer group names."""
         if self.kind == "topic":
             return self.name
         place = without_login(self.place).removeprefix(f"{self.kind}://")
@@ -116,7 +118,7 @@ class Address(NamedTuple):
 
     @property
     def shown(self) -> str:
-        """The address for people, without user, password and settings."""
+        """The address for display, without credentials and options."""
         if self.kind == "topic":
             return self.name
         place = without_login(self.place).removeprefix(f"{self.kind}://")
@@ -128,43 +130,43 @@ class Address(NamedTuple):
 
 
 def group_of(stage: str, target: Address) -> str:
-    """The consumer group with which a stage reads for a target. `stage`: `main.good`."""
+    """The consumer group in which a stage, such as `main.good`, reads for a target."""
     return f"{stage}{_TO}{target.label}"
 
 
 def stage_of_group(group: str) -> str:
-    """The `position_name` in a group; empty if that is no group of a stage."""
+    """The `position_name` in a group's name; empty unless the group belongs to a stage."""
     name, to, _ = group.partition(_TO)
     return name if to else ""
 
 
 def is_position(group: str, metadata: str) -> bool:
-    """Whether an offset of this group, with this metadata, says where a stage reads."""
+    """Whether a committed offset with this group and metadata is the position of a stage."""
     return _TO in group and metadata.partition(" ")[0] in (READS_HERE, *HANDS_OVER)
 
 
 def is_of_other_topic(group: str, metadata: str, topic_id: str) -> bool:
-    """Whether a stage keeps this offset at the topic that it writes, while it means a place in a source elsewhere."""
+    """Whether this offset is a position in another source, which a stage stores with its target topic."""
     return is_position(group, metadata) and not metadata.partition(" ")[2].startswith(topic_id)
 
 
 def target_of_group(group: str) -> str:
-    """The label of the target in a group; empty if that is no group of a stage."""
+    """The target's label in a group's name; empty unless the group belongs to a stage."""
     return group.partition(_TO)[2]
 
 
 def units_of_group(group: str) -> tuple[str, ...]:
-    """The full names that the unit with this consumer group can have: groups are named after units."""
+    """The possible full names of the unit after which a consumer group is named."""
     name = group.partition(_TO)[0]
     return name, name.replace(".", "/", 1), f"main/{name}"
 
 
 def shared_name(text: str) -> str | None:
-    """The topic in `shared:TOPIC`; None for other addresses. ValueError for what is meant as one, but mistyped."""
-    found = _LIKE_SHARED.fullmatch(text)
-    if found is None:
+    """The topic in `shared:TOPIC`, or None for other addresses. Raises ValueError for a mistyped one."""
+    match = _LIKE_SHARED.fullmatch(text)
+    if match is None:
         return None
-    name = found[1].rstrip()
+    name = match[1].rstrip()
     if not name:
         raise ValueError(f"missing topic name after `{SHARED}:`; write {SHARED}:readings, without a space")
     if not is_topic(name):
@@ -186,5 +188,5 @@ def without_topic_options(address: str) -> str:
 
 
 def quoted(secret: str) -> str:
-    """A password as it stands in an address."""
+    """Percent-encode a password for use in an address."""
     return quote(secret, safe="")

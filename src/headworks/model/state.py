@@ -1,10 +1,10 @@
-"""What is known: the *found* side, with what people and triggers asked for beside it.
+"""The runtime state: what is actually running, and what operators and triggers have requested.
 
-`State` is a value: `core/fold.py` makes a new one from an old one and what happened. Its entries are frozen and
-small, each written to the store under a key of its own (`codec.py`), all that one turn changed in one commit.
+`State` is a value: `core/fold.py` derives a new one from the previous state and an event. Its entries are small and
+frozen. Each has its own key in the store (`codec.py`), and all changes of one turn are committed together.
 
-*wanted* and *found* are two fields and never mixed. Instants `_at` are seconds since the epoch on a clock that is
-not moved while the system process lives (`Now.steady`); only nominal instants of schedules are wall clock.
+Desired and actual state are always separate fields. Fields ending in `_at` are seconds since the epoch on a clock that
+never jumps during the life of the system process (`Now.steady`). Only scheduled times use the wall clock.
 """
 
 from __future__ import annotations
@@ -26,21 +26,21 @@ from headworks.model.trigger_input import RunInput, TriggerInput, WatchedInput
 
 
 class Status(StrEnum):
-    """What an instance is doing, in one word (the diagram: `core/supervision/lifecycle.py`)."""
+    """The actual state of an instance. The transitions are in `core/supervision/lifecycle.py`."""
 
-    INACTIVE = "inactive"  # nothing runs, nothing is asked for
-    WAITING = "waiting"  # a start is asked for and waits: for a dependency, or its turn
+    INACTIVE = "inactive"  # not running, and no start is requested
+    WAITING = "waiting"  # a requested start waits for a dependency or for its turn
     STARTING = "starting"
     READY = "ready"
-    DEGRADED = "degraded"  # runs, but its health probe fails
+    DEGRADED = "degraded"  # running, but its health check fails
     RELOADING = "reloading"
     STOPPING = "stopping"
-    BACKOFF = "backoff"  # failed, will be started again at a known instant
-    RETRYING = "retrying"  # failed too often: tried again rarely, loudly
-    FAILED = "failed"  # ended badly, nothing follows by itself
-    DONE = "done"  # ended well
-    SKIPPED = "skipped"  # a start is asked for, but what it depends on has failed
-    UNKNOWN = "unknown"  # boot cannot be asked
+    BACKOFF = "backoff"  # failed; restarts at a known time
+    RETRYING = "retrying"  # failed too often; retried at long intervals and reported as a problem
+    FAILED = "failed"  # failed; not restarted automatically
+    DONE = "done"  # succeeded
+    SKIPPED = "skipped"  # a start is requested, but a dependency has failed
+    UNKNOWN = "unknown"  # boot is unreachable
 
     @property
     def phrase(self) -> str:
@@ -50,15 +50,15 @@ class Status(StrEnum):
 
 
 NOT_READY = "not ready yet: "  # prefix of the status of a run whose `ready:` probe fails
-PLATFORM_START = "platform start"  # the cause of what an on-start trigger starts
+PLATFORM_START = "platform start"  # the cause of runs started by an on-start trigger
 
 
 class Now(msgspec.Struct, frozen=True, omit_defaults=True):
-    """This instant. `steady` never jumps (for durations), `wall` is what clocks on walls show (for schedules)."""
+    """The current time. `steady` is monotonic, for durations; `wall` is the wall clock, for schedules."""
 
     steady: float
     wall: float
-    settles_at: float = 0.0  # steady; until then the wall clock is in doubt, because it has jumped
+    settles_at: float = 0.0  # steady; after a jump, the wall clock is not trusted until then
     is_stale: bool = False  # the machine booted with a wall clock that is still behind
     false_gap: tuple[float, float] | None = None  # wall; a step away from the synchronised time skipped these readings
 
@@ -72,7 +72,7 @@ class Exit(msgspec.Struct, frozen=True):
     known: bool = True
     cause: Literal["exit", "timeout", "watchdog", "health", "spawn", "resources", "records"] = "exit"
     detail: str = ""
-    left: int = 0  # processes that outlived the main one, and were ended
+    left: int = 0  # leftover processes that were terminated after the main one exited
     skipped: bool = False  # no program was started: its task has `skip`
 
     def __str__(self) -> str:
@@ -101,38 +101,38 @@ class Run(msgspec.Struct, frozen=True):
 
     id: str
     number: int
-    cause: str  # why it was started, for people
-    digest: str  # `specs.run_digest` of what it was given
+    cause: str  # why it was started, for display
+    digest: str  # `specs.run_digest` of its spec
     platform_start: int
     intended_at: float
-    nominal_at: float | None = None  # the schedule's instant, wall clock
+    nominal_at: float | None = None  # the scheduled time, wall clock
     request: str | None = None
     attempt: int = 1
     pid: int | None = None
     started_at: float | None = None
     ready_at: float | None = None
-    status: str = ""  # its own words (STATUS= on the notify socket)
-    more_until: float = 0.0  # it has asked for time until then (EXTEND_TIMEOUT_USEC=)
+    status: str = ""  # its last STATUS= on the notify socket
+    more_until: float = 0.0  # the deadline that it requested with EXTEND_TIMEOUT_USEC=
     stop_at: float | None = None  # when the stop was decided
     stop_cause: str = ""
     stop_kind: str = ""  # asked | timeout | watchdog | health
     stop_signal: str | None = None  # None: the spec's own
-    is_over: bool = False  # boot remembers its end, and tells it next
-    is_last_try: bool = False  # it was ended for good: its `retries` do not apply
+    is_over: bool = False  # boot has seen it exit, and reports the exit next
+    is_last_try: bool = False  # it was stopped for good, so `retries` does not apply
     stop_problem: str = ""  # why its stop command did not end it
     exit: Exit | None = None
     ended_at: float | None = None
     ran_s: float | None = None
-    ok: bool | None = None  # ended well, by the unit's own rules
+    ok: bool | None = None  # succeeded, by the unit's own criteria
     smoke_ok: bool | None = None  # whether it has passed the smoke tests of its release; None: not tested (yet)
-    smoke: str = ""  # … and the answers
-    version: str = ""  # the release in whose folder it was started; empty for apps of platform.yaml
-    trigger_input: TriggerInput | None = msgspec.field(default=None, name="footprint")  # the records or files it is for
+    smoke: str = ""  # … and their responses
+    version: str = ""  # the release that it was started from; empty for apps of platform.yaml
+    trigger_input: TriggerInput | None = msgspec.field(default=None, name="footprint")  # its input records or files
     one_off: bool = False  # as in its `Start`
     again: str = ""  # as in its `Start`
     arguments: tuple[str, ...] = ()  # as in its `Start`
     after: tuple[str, ...] = ()  # as in its `Start`
-    pool: str = ""  # in which it was given a slot
+    pool: str = ""  # in which it holds a slot
     route: RunRoute | None = None  # for a service with `proxy:`
 
     @property
@@ -143,12 +143,12 @@ class Run(msgspec.Struct, frozen=True):
 
     @property
     def input(self) -> RunInput:
-        """What another run needs to do the same work."""
+        """The input that another run needs to repeat this one."""
         return RunInput(self.id, self.nominal_at, self.trigger_input, self.arguments, self.after)
 
 
 class Start(msgspec.Struct, frozen=True):
-    """A start that was asked for and has not happened yet."""
+    """A requested start that is still queued."""
 
     cause: str
     at: float
@@ -156,35 +156,35 @@ class Start(msgspec.Struct, frozen=True):
     request: str | None = None
     attempt: int = 1
     not_before_at: float | None = None
-    replace: Literal["no", "stop", "kill"] = "no"  # the living run makes room for this one
-    deadline_at: float | None = None  # given up if it could not start by then
-    trigger_input: TriggerInput | None = msgspec.field(default=None, name="footprint")  # the records or files it is for
+    replace: Literal["no", "stop", "kill"] = "no"  # how to end the active run in favour of this one
+    deadline_at: float | None = None  # dropped if it has not started by then
+    trigger_input: TriggerInput | None = msgspec.field(default=None, name="footprint")  # its input records or files
     one_off: bool = False  # requested by an `after` or `change` trigger, which will not repeat it
-    again: str = ""  # the earlier run whose input it gets, by request
-    arguments: tuple[str, ...] = ()  # of its request, behind those of the command
+    again: str = ""  # the earlier run whose input it repeats
+    arguments: tuple[str, ...] = ()  # from its request; appended to the command
     after: tuple[str, ...] = ()  # the runs of other units that an `after` trigger has waited for
-    when_settled: bool = False  # the living run makes room once all that its unit depends on is as it should be
-    has_new_input: bool = False  # no run has had its records or files: if it is dropped, its trigger gets them back
+    when_settled: bool = False  # replace the active run only once all dependencies are satisfied
+    has_new_input: bool = False  # no run has received its input yet, so dropping it returns the input to the trigger
 
 
 class Instance(msgspec.Struct, frozen=True):
-    """All that is known of one instance of a unit."""
+    """The desired and actual state of one instance of a unit."""
 
     name: str
     unit: str  # full name of its unit
-    up: bool = False  # wanted: a service is to run (once it is free, when it is held)
-    held: bool = False  # wanted: an operator's hold; nothing starts it but `unhold`
+    up: bool = False  # desired: the service should run, unless it is held
+    held: bool = False  # desired: held by an operator; nothing starts it until `unhold`
     status: Status = msgspec.field(default=Status.INACTIVE, name="found")
     reason: str = "never started"
     since_at: float = 0.0
     number: int = 0  # of its newest run
-    run: Run | None = None  # the one that lives, or is about to
-    last: Run | None = None  # the one that ended last
-    starts: tuple[Start, ...] = ()  # asked for, in order
-    failures: int = 0  # in a row
-    recent: tuple[float, ...] = ()  # instants of the newest failures, within the restart interval
+    run: Run | None = None  # the active or imminent run
+    last: Run | None = None  # the last finished run
+    starts: tuple[Start, ...] = ()  # queued, in order
+    failures: int = 0  # consecutive
+    recent: tuple[float, ...] = ()  # times of the latest failures, within the restart interval
     restarts: int = 0  # starts that followed a failure, since the platform start
-    again_at: float | None = None  # a back-off ends
+    again_at: float | None = None  # when the backoff ends
     healthy: bool = True
     bad_probes: int = 0
     keeps: str = ""  # digest of the previous spec that it uses until its update; empty: the applied one
@@ -195,8 +195,9 @@ class Instance(msgspec.Struct, frozen=True):
 
 
 class Pause(msgspec.Struct, frozen=True):
-    """Who paused the schedules and triggers of a unit, when, and why. `everything`: those of all units at once; units
-    that get schedules meanwhile are paused, too.
+    """Who paused a unit's triggers, when and why.
+
+    With `everything`, the pause covers all units, including those that gain a schedule later.
     """
 
     by: str
@@ -208,34 +209,34 @@ class Pause(msgspec.Struct, frozen=True):
 class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True):
     """What a time trigger must not repeat after the clock was set back (core/scheduling/clock_steps.py)."""
 
-    ranges: tuple[tuple[float, float], ...] = ()  # first and last of consecutive instants that were started, in order
+    ranges: tuple[tuple[float, float], ...] = ()  # first and last of each series of started occurrences, in order
     former_cursors: tuple[float, ...] = ()  # from which the cursor was moved back
 
 
 class TriggerState(msgspec.Struct, frozen=True):
-    """What the triggers of a unit remember. Keys of `seen`: `<trigger index>:<instance name>`, values: run ids."""
+    """The persistent state of a unit's triggers. `seen` maps `<trigger index>:<instance name>` to run IDs."""
 
     unit: str
-    platform_start: int = 0  # on-start fired for this one
-    cursors: dict[str, float] = {}  # trigger index: every instant up to here is on record
+    platform_start: int = 0  # the last one for which on-start fired
+    cursors: dict[str, float] = {}  # by trigger index: all occurrences up to this time are recorded
     seen: dict[str, str] = {}
     paused_until: float | None = None  # wall clock; time triggers skip, the others wait
-    booked: dict[str, float] = {}  # request id: the wall clock instant it asked for (`hw run --at`)
-    judged_until: float | None = None  # `finish_by`: every time up to here is on record
-    late: str = ""  # by when it should have finished, and why it had not
-    late_since: float = 0.0  # a run that ends well after this makes up for it
-    watched_files: str = ""  # how the files of `watch:` looked last
-    watched: dict[str, WatchedInput] = {}  # trigger index: what a `data` or `file` trigger has found
-    pause: Pause | None = None  # what is known of the pause until `paused_until`
-    tenure: str = ""  # of a task that may move: since when this node has it (core/cluster/task_records.py)
+    booked: dict[str, float] = {}  # request ID: the requested wall-clock time (`hw run --at`)
+    judged_until: float | None = None  # `finish_by`: all deadlines up to this time are recorded
+    late: str = ""  # the missed deadline, and why it was missed
+    late_since: float = 0.0  # a run that succeeds after this time clears `late`
+    watched_files: str = ""  # the last digest of the files in `watch:`
+    watched: dict[str, WatchedInput] = {}  # by trigger index, for `data` and `file` triggers
+    pause: Pause | None = None  # details of the pause that lasts until `paused_until`
+    tenure: str = ""  # of a movable task: this node's period of ownership (core/cluster/task_records.py)
     untold: dict[
         str, Reached
-    ] = {}  # its runs that other nodes have not been told of (core/cluster/remote_dependencies.py) …
-    heard: dict[str, str] = {}  # … and those of other units that it has answered: with `after`, or with `follow`
+    ] = {}  # its runs that are not yet published to other nodes (core/cluster/remote_dependencies.py)
+    heard: dict[str, str] = {}  # runs of other units that it has handled, for `after` or `follow`
     histories: dict[str, RunHistory] = {}  # by trigger index
 
 
-REQUEST_TTL = 16  # how many requests in a row may follow from each other
+REQUEST_TTL = 16  # the maximum length of a chain of requests that cause each other
 
 Verb = Literal["start", "stop", "restart", "reload", "run", "hold", "unhold", "pause", "resume", "backfill", "cancel"]
 
@@ -244,7 +245,7 @@ class Request(msgspec.Struct, frozen=True):
     """A requested change. It stays open until it is fulfilled or has failed."""
 
     id: str
-    verb: Verb | Literal["apply"]  # a configuration that was applied is a request, too: one that is over at once
+    verb: Verb | Literal["apply"]  # applying a configuration is a request that completes at once
     targets: tuple[str, ...]  # instance names
     by: str  # a user, "system", a session
     at: float
@@ -252,18 +253,18 @@ class Request(msgspec.Struct, frozen=True):
     status: Literal["open", "done", "failed"] = "open"
     result: str = ""
     ended_at: float | None = None
-    runs: dict[str, int] = {}  # instance: the number of its newest run when this was asked
-    ended: int = 0  # runs it caused that ended well …
-    failed: int = 0  # … and badly
-    taken_back: int = 0  # starts that were cancelled before their turn came
-    parent: str | None = None  # the request that it follows from: a trigger saw what that one did, or it asked itself
-    ancestors: tuple[str, ...] = ()  # the parent, its parent, …: the nearest first
-    ttl: int = REQUEST_TTL  # so many more may follow from it; one less than its parent's, and below 0 it is not done
-    deadline_at: float | None = None  # given up when it is not over by then
+    runs: dict[str, int] = {}  # instance: its latest run number at the time of the request
+    ended: int = 0  # runs that it caused and that succeeded …
+    failed: int = 0  # … or failed
+    taken_back: int = 0  # starts that were cancelled while queued
+    parent: str | None = None  # the request that caused it, through a trigger or from one of its runs
+    ancestors: tuple[str, ...] = ()  # nearest first
+    ttl: int = REQUEST_TTL  # one less than its parent's; below 0, the request is not executed
+    deadline_at: float | None = None  # it fails if it is still open by then
 
 
 def request_chain(id: str, ttl: int, ancestors: tuple[str, ...]) -> str:
-    """The HEADWORKS_REQUEST of a program that runs for a request: what it asks for becomes a child of that request."""
+    """The value of HEADWORKS_REQUEST for a request's runs, which makes their requests its children."""
     return " ".join([id, str(ttl - 1), *ancestors])
 
 
@@ -282,13 +283,15 @@ class PreviousSpec(msgspec.Struct, frozen=True):
     """An earlier configuration of a unit, kept while one of its instances uses it."""
 
     unit: UnitSpec
-    root: str = ""  # the folder of platform.yaml at that time
-    rejected: str = ""  # how the applied one failed in an instance that no longer has it: the update stays stopped
+    root: str = ""  # the directory of platform.yaml at that time
+    rejected: str = ""  # how the applied spec failed in an instance that was since reverted; keeps the update stopped
 
 
 class UnitLease(msgspec.Struct, frozen=True):
-    """Whether this node may start a unit that one node at a time may start. `token`: grows from holder to holder; 0: it
-    may not, for this reason. `is_elsewhere`: because another node has the unit.
+    """This node's lease on a unit.
+
+    `token` is the fencing token. It is 0 without the lease, and `reason` explains why. `is_elsewhere` means that
+    another node holds it.
     """
 
     token: int = 0
@@ -297,7 +300,7 @@ class UnitLease(msgspec.Struct, frozen=True):
 
 
 class State(msgspec.Struct):
-    """Everything that is known. `due`, `index` and what stands below it are derived, and never written down."""
+    """The complete state of a node. `codec.py` lists the stored fields; all others exist only in memory."""
 
     spec: PlatformSpec | None = None
     platform_start: int = 0
@@ -305,25 +308,25 @@ class State(msgspec.Struct):
     trigger_states: MutableMapping[str, TriggerState] = {}
     requests: dict[str, Request] = {}
     shutting_down: bool = False  # boot has begun the ordered shutdown
-    timers: TimerQueue = msgspec.field(default_factory=TimerQueue)  # names to look at again later (steady)
-    restart_budget: float = 200.0  # restarts after failures that the machine makes at once; below 0: so many wait
+    timers: TimerQueue = msgspec.field(default_factory=TimerQueue)  # names to re-evaluate later (steady)
+    restart_budget: float = 200.0  # token bucket for restarts after failures; negative while restarts wait
     restart_budget_at: float = 0.0
     index: Dependents = Dependents()
-    retired: dict[str, int] = {}  # removed instance: number of its last run; no two runs ever have one id
+    retired: dict[str, int] = {}  # removed instance: its last run number, so that run IDs are never reused
     rolling: set[str] = set()  # units whose instances may wait for each other's update or restart
     previous: dict[str, dict[str, PreviousSpec]] = {}  # full unit name → `specs.run_digest` → earlier configuration
     incomplete_targets: dict[str, int] = {}  # open request → position of an incomplete target
     deployments: dict[str, Deployment] = {}  # apps that were deployed; all others come from platform.yaml
     releases: dict[str, Release] = {}  # by `Release.id`
-    alerts: dict[str, Alert] = {}  # open ones, by what they are about
-    awaited: dict[str, str] = {}  # app that is upgraded → an instance without which its wave cannot pass
-    leases: dict[str, UnitLease] = {}  # of units that may move, as long as this process lives
+    alerts: dict[str, Alert] = {}  # open alerts, by subject
+    awaited: dict[str, str] = {}  # upgrading app → an instance that blocks its current wave
+    leases: dict[str, UnitLease] = {}  # of movable units
     pools: dict[str, PoolUse] = {}  # by name
-    elsewhere: RemoteUnits = RemoteUnits()  # awaited units of other nodes, as long as this process lives
+    elsewhere: RemoteUnits = RemoteUnits()  # dependencies on other nodes
     claim_holders: dict[str, list[str]] = {}  # removed instances by their `claims`; replaced, never modified
 
     def copy(self) -> State:
-        """A new value that shares the entries (they are frozen)."""
+        """Return a copy that shares the frozen entries."""
         return State(
             self.spec, self.platform_start, copy_of(self.instances), copy_of(self.trigger_states), dict(self.requests),
             self.shutting_down, self.timers.copy(), self.restart_budget, self.restart_budget_at, self.index,
@@ -334,7 +337,7 @@ class State(msgspec.Struct):
         )  # fmt: skip
 
     def unit(self, name: str) -> UnitSpec | None:
-        """The spec of an instance's or unit's unit; None when it is no longer in the configuration."""
+        """The spec for a unit or instance name; None if the unit is no longer configured."""
         if self.spec is None:
             return None
         spec = self.spec.units.get(name)
@@ -352,19 +355,23 @@ class State(msgspec.Struct):
         """The spec of an instance's current run, or of its next run; None when its unit is no longer configured.
         Of a previous spec's dependencies, only those that the applied spec has, too, still count.
         """
-        spec, before = self.spec.units.get(instance.unit) if self.spec is not None else None, self._before(instance)
-        if spec is None or before is None:
+        spec, previous = self.spec.units.get(instance.unit) if self.spec is not None else None, self._before(instance)
+        if spec is None or previous is None:
             return spec
-        needs = {name: condition for name, condition in before.unit.depends_on.items() if name in spec.depends_on}
+        needs = {name: condition for name, condition in previous.unit.depends_on.items() if name in spec.depends_on}
         return (
-            before.unit if needs == before.unit.depends_on else msgspec.structs.replace(before.unit, depends_on=needs)
+            previous.unit
+            if needs == previous.unit.depends_on
+            else msgspec.structs.replace(previous.unit, depends_on=needs)
         )
 
     def platform_of(self, instance: Instance) -> PlatformSpec | None:
         """The configuration that belongs to `spec_of`, limited to the parts that runs get."""
-        before = self._before(instance)
+        previous = self._before(instance)
         return (
-            self.spec if self.spec is None or before is None else msgspec.structs.replace(self.spec, root=before.root)
+            self.spec
+            if self.spec is None or previous is None
+            else msgspec.structs.replace(self.spec, root=previous.root)
         )
 
     def _before(self, instance: Instance) -> PreviousSpec | None:

@@ -1,14 +1,14 @@
-"""The input of triggered runs: records of a topic, or files of a folder, that match a trigger.
+"""The input of triggered runs: the records of a topic or files of a directory that match a trigger.
 
-An `InputItem` names one of them, and a `TriggerInput` those that one run is for. Only names are kept, never content: a
-run is given the content when it starts (system/triggers/input_watcher.py).
+An `InputItem` refers to one of them, and a `TriggerInput` to all those of one run. The state holds only references; a
+run receives the content when it starts (system/triggers/input_watcher.py).
 
 | | `source` | `place` | `number` | `at` |
 |---|---|---|---|---|
-| records | the topic | the partition | the offset | the record's own time |
-| files | the folder, which ends with `/` | the path in it | a mark of path, inode, time, size | when it was written |
+| records | topic | partition | offset | record timestamp |
+| files | directory, ending with `/` | relative path | a *mark* of path, inode, time and size | modification time |
 
-What becomes of them: core/scheduling/data_triggers.py.
+Read next: core/scheduling/data_triggers.py.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from typing import Protocol
 
 import msgspec
 
-INPUT_NAMES_BYTES_MAX = 65_536  # total size of their names: more wait only for a run that needs a `count` of them
-INPUT_ITEMS_MAX = 500  # that wait for one trigger, and so that one run can get; the rest stays where it is until then
-EVENTS_TOPIC = "events"  # the topic of the platform itself that triggers may name: what `hw events` shows
-TRIGGER_GROUP = "trigger."  # and a unit: the group that shows how far its data trigger is
-OFFSETS_TEXT_MAX = 60  # characters of a list of offsets in a text for people
+INPUT_NAMES_BYTES_MAX = 65_536  # total size of pending names; exceeded only to reach a trigger's `count`
+INPUT_ITEMS_MAX = 500  # pending per trigger, and therefore per run; the rest stays in the source
+EVENTS_TOPIC = "events"  # the built-in topic that lets triggers consume `hw events`
+TRIGGER_GROUP = "trigger."  # plus a unit name: the consumer group that shows its data trigger's progress
+OFFSETS_TEXT_MAX = 60  # characters in a displayed list of offsets
 
 
 class InputItem(msgspec.Struct, frozen=True, array_like=True):
-    """One record or file that matches. `at`: wall clock, and never later than it was found."""
+    """A matching record or file. `at` is wall clock, and never later than its discovery."""
 
     place: str
     number: int
@@ -34,40 +34,40 @@ class InputItem(msgspec.Struct, frozen=True, array_like=True):
 
 
 class TriggerInput(msgspec.Struct, frozen=True):
-    """What a run is for."""
+    """The input of one run."""
 
     source: str
-    items: tuple[InputItem, ...] = msgspec.field(default=(), name="arrivals")  # none: it is for their absence
+    items: tuple[InputItem, ...] = msgspec.field(default=(), name="arrivals")  # empty: the run reports their absence
 
     @property
     def is_files(self) -> bool:
-        """Whether these are files, and not records."""
+        """Whether the items are files rather than records."""
         return self.source.endswith("/")
 
     def __str__(self) -> str:
-        """In a few words: `3 records of plc.raw (0:17-18 1:4)`, `inbox/a.csv and 2 more`."""
-        many = len(self.items)
-        if not many:
+        """A summary: `3 records from plc.raw (0:17-18 1:4)`, `inbox/a.csv and 2 more`."""
+        count = len(self.items)
+        if not count:
             return f"no input from {self.source}"
         if self.is_files:
-            return f"{self.source}{self.items[0].place}" + (f" and {many - 1} more" if many > 1 else "")
-        places = offsets(self.items)
-        shown = places if len(places) <= OFFSETS_TEXT_MAX else f"{places[:OFFSETS_TEXT_MAX]}…"
-        return f"{many} record{'s' if many > 1 else ''} from {self.source} ({shown})"
+            return f"{self.source}{self.items[0].place}" + (f" and {count - 1} more" if count > 1 else "")
+        ranges = offsets(self.items)
+        shown = ranges if len(ranges) <= OFFSETS_TEXT_MAX else f"{ranges[:OFFSETS_TEXT_MAX]}…"
+        return f"{count} record{'s' if count > 1 else ''} from {self.source} ({shown})"
 
 
 class WatchedInput(msgspec.Struct, frozen=True):
-    """What a trigger remembers. Whatever matched is in `pending`, or was given to a run, or lies after `places`."""
+    """The state of a data or file trigger. Every match is in `pending`, was given to a run, or lies after `places`."""
 
     places: dict[str, int] = {}  # topics: the next offset of each partition; files: the marks of known ones …
     pending: tuple[InputItem, ...] = ()
-    last_at: float = 0.0  # steady: when something matched last, or since when we wait for that
-    silent: bool = False  # its absence has been answered; the next arrival ends that
+    last_at: float = 0.0  # steady: the last match, or when the wait for one began
+    silent: bool = False  # it has fired for the absence of input; the next match resets this
     older: str = ""  # … except the older ones, in the file of this name (system/triggers/new_files.py)
 
 
 class HasInput(Protocol):
-    """A run, or a start that waits."""
+    """A run or a queued start."""
 
     @property
     def nominal_at(self) -> float | None: ...
@@ -80,7 +80,7 @@ class HasInput(Protocol):
 
 
 class RunInput(msgspec.Struct, frozen=True):
-    """The input of a run, so that another run can get the same (`hw run NAME --again RUN`)."""
+    """The input of a run, kept so that another run can repeat it (`hw run NAME --again RUN`)."""
 
     run: str
     nominal_at: float | None = None
@@ -106,7 +106,7 @@ class RunInput(msgspec.Struct, frozen=True):
 
 
 class MovedMarks(msgspec.Struct, frozen=True):
-    """Marks that moved from `Watched.places` to the file `new`, which also has all marks of the file `old`."""
+    """Marks that moved from `WatchedInput.places` to the file `new`, which also has all marks of the file `old`."""
 
     old: str
     new: str
@@ -114,20 +114,20 @@ class MovedMarks(msgspec.Struct, frozen=True):
 
 
 def mark(number: int) -> str:
-    """How a file's number is written in `Watched.places`."""
+    """Format a file's number as a key of `WatchedInput.places`."""
     return f"{number:x}"
 
 
 def offsets(arrivals: tuple[InputItem, ...]) -> str:
-    """`0:17-19,25 1:4`: partitions, each with its offsets."""
-    told = []
-    ordered = sorted(arrivals, key=lambda one: (int(one.place), one.number))
-    for partition, group in groupby(ordered, key=lambda one: one.place):
+    """Format offset ranges by partition: `0:17-19,25 1:4`."""
+    parts = []
+    ordered = sorted(arrivals, key=lambda item: (int(item.place), item.number))
+    for partition, group in groupby(ordered, key=lambda item: item.place):
         spans: list[list[int]] = []
-        for one in group:
-            if spans and one.number == spans[-1][1] + 1:
-                spans[-1][1] = one.number
+        for item in group:
+            if spans and item.number == spans[-1][1] + 1:
+                spans[-1][1] = item.number
             else:
-                spans.append([one.number, one.number])
-        told.append(f"{partition}:" + ",".join(f"{a}-{b}" if b > a else f"{a}" for a, b in spans))
-    return " ".join(told)
+                spans.append([item.number, item.number])
+        parts.append(f"{partition}:" + ",".join(f"{a}-{b}" if b > a else f"{a}" for a, b in spans))
+    return " ".join(parts)

@@ -1,8 +1,7 @@
-"""What starts a unit. One class a kind; `specs.UnitSpec.triggers` holds any number of them.
+"""The kinds of trigger that start a unit. `specs.UnitSpec.triggers` holds any number of them.
 
-A trigger says *when*; what becomes of an instant that comes while the unit is busy, or while the system process is
-away, is said by the fields that all timed triggers share. Next: `core/scheduling/fire_times.py` (which instants there
-are), `core/scheduling/fire_triggers.py` (what becomes of them).
+Read next: `core/scheduling/fire_times.py` computes the occurrences of a schedule, and
+`core/scheduling/fire_triggers.py` decides what to do with each.
 """
 
 from __future__ import annotations
@@ -22,38 +21,36 @@ Mode = Literal["each", "batch", "coalesce"]
 
 
 class TimeTrigger(msgspec.Struct, frozen=True, kw_only=True):
-    """What becomes of an instant that comes while the unit is busy or the system process is away."""
+    """The policies for occurrences that fall due while the unit is busy or the system process is down."""
 
     missed: Missed = "latest"
-    missed_within_s: float | None = None  # older missed instants are never started; None: no limit
+    missed_within_s: float | None = None  # older missed occurrences are never started; None: no limit
     overlap: Overlap = "skip"
     start_within_s: float | None = None  # a start that waited longer is dropped
-    offset_s: float = 0.0  # `spread:` moves every instant by a fixed share of it, derived from the unit's name
+    offset_s: float = 0.0  # `spread:` shifts every occurrence by a fixed offset, derived from the unit's name
 
 
 class OnStart(msgspec.Struct, frozen=True, tag="on-start"):
-    """Once at each platform start (a first `up` after a completed `down`, or under a new boot of the machine)."""
+    """Fires once per platform start: the first `up` after a completed `down` or a reboot."""
 
 
 class Manual(msgspec.Struct, frozen=True, tag="manual"):
-    """Only when a person or program asks."""
+    """The unit starts only on request."""
 
 
 class Cron(TimeTrigger, frozen=True, tag="cron", cache_hash=True):
-    """At the instants of a cron expression, evaluated on the wall clock of `zone` (an IANA name)."""
+    """Fires according to a cron expression, evaluated in `zone` (an IANA name)."""
 
     expression: str
     zone: str = "UTC"
-    seed: str = ""  # what `H` in the expression is derived from
+    seed: str = ""  # for `H` in the expression
     clock: ClockChange = CRON_RULE
     days: DayRule | None = None
     blackouts: tuple[Blackout, ...] = ()
 
 
 class Every(TimeTrigger, frozen=True, tag="every", cache_hash=True, gc=False):
-    """At a fixed rate: instants are whole multiples of `every_s` seconds since the epoch. Or, with `pause`, so long
-    after the last run ended.
-    """
+    """Fires at multiples of `every_s` since the epoch or, with `pause`, that long after the last run ended."""
 
     every_s: float
     pause: bool = False
@@ -66,8 +63,9 @@ class Hours(msgspec.Struct, frozen=True, tag="hours"):
 
 
 class After(msgspec.Struct, frozen=True, tag="after"):
-    """When all named units (full names `app/unit`), or any of them, came to their condition since this unit last
-    started; reset after each start. With `within_s`, what is older than that does not count.
+    """Fires when all of the units (full names), or `any` of them, have met their condition.
+
+    Each start of this unit resets the trigger. Events older than `within_s` are ignored.
     """
 
     units: dict[str, Condition]
@@ -77,40 +75,40 @@ class After(msgspec.Struct, frozen=True, tag="after"):
 
 
 class StoreChange(msgspec.Struct, frozen=True, tag="change"):
-    """When the entry `prefix` of the store changes, or one below it. Changes while the unit is busy are one start."""
+    """Fires when a store entry at or below `prefix` changes. Changes while the unit is busy cause one start."""
 
     prefix: str
     overlap: Overlap = "buffer_one"
 
 
 class InputTrigger(msgspec.Struct, frozen=True, kw_only=True):
-    """When what arrives starts a run, and what the run gets.
+    """Determines when arriving input starts a run, and which items the run receives.
 
-    `each`: a run for every `count` arrivals, which lie within `within_s` if that is said. `batch`: as soon as there are
-    `count`, or `within_s` after the first. `coalesce`: as soon as `each` would, and with all that is there.
+    `each` starts a run for every `count` items, which must arrive within `within_s` if that is set. `batch` fires at
+    `count` items, or `within_s` after the first. `coalesce` fires when `each` would, with all pending items.
     """
 
     mode: Mode = "each"
     count: int = 1
     within_s: float | None = None
-    absent_s: float | None = None  # instead of all these: when nothing has arrived for so long
+    absent_s: float | None = None  # instead, fire when nothing has arrived for this long
 
 
 class Data(InputTrigger, frozen=True, tag="data"):
-    """Records of a topic whose key fits a pattern and of which a predicate holds (`model/predicate.py`)."""
+    """Matches the records of a topic by key pattern and predicate (`model/predicate.py`)."""
 
     topic: str
-    key: str = ""  # a pattern as in a shell; empty: any record
+    key: str = ""  # a glob pattern; empty: any record
     where: str = ""
 
     @property
     def source(self) -> str:
-        """What is watched: a trigger that only judges it differently continues from where its predecessor was."""
+        """The watched topic. A changed trigger with the same source resumes at its predecessor's position."""
         return self.topic
 
 
 class File(InputTrigger, frozen=True, tag="file"):
-    """Files below `folder` (it ends with `/`) that fit `pattern`, once they have not changed for `stable_s`."""
+    """Matches files by `pattern` below `folder` (ending with `/`), once they are unchanged for `stable_s`."""
 
     folder: str
     pattern: str
@@ -119,7 +117,7 @@ class File(InputTrigger, frozen=True, tag="file"):
 
     @property
     def source(self) -> str:
-        """What is watched."""
+        """The watched directory."""
         return self.folder
 
 
@@ -127,17 +125,21 @@ Trigger = OnStart | Manual | Cron | Every | Hours | After | StoreChange | Data |
 
 
 def any_case(pattern: str) -> str:
-    """The glob pattern that matches the same paths in capitals and small letters: `*.[cC][sS][vV]` for `*.csv`."""
+    """Make a glob pattern case-insensitive: `*.csv` becomes `*.[cC][sS][vV]`."""
 
-    def others(first: str, last: str) -> str:
-        """The counterparts of the letters in a range that are not in it."""
+    def other_cases(first: str, last: str) -> str:
+        """The opposite-case forms of the letters in a range, unless the range contains them."""
         swapped = (chr(code).swapcase() for code in range(ord(first), ord(last) + 1))
-        return "".join(one for one in swapped if len(one) == 1 and not first <= one <= last)
+        return "".join(char for char in swapped if len(char) == 1 and not first <= char <= last)
 
-    def both(part: re.Match[str]) -> str:
+    def either_case(part: re.Match[str]) -> str:
         if len(text := part[0]) == 1:
-            return f"[{text}{others(text, text)}]" if others(text, text) or text == "[" else text
-        begin = "[!" if text[1] == "!" else "["  # a set: each of its letters and ranges gets its counterparts
-        return begin + re.sub(r".-.|.", lambda one: one[0] + others(one[0][0], one[0][-1]), text[len(begin) : -1]) + "]"
+            return f"[{text}{other_cases(text, text)}]" if other_cases(text, text) or text == "[" else text
+        begin = "[!" if text[1] == "!" else "["  # a character class: extend each of its letters and ranges
+        return (
+            begin
+            + re.sub(r".-.|.", lambda match: match[0] + other_cases(match[0][0], match[0][-1]), text[len(begin) : -1])
+            + "]"
+        )
 
-    return re.sub(r"\[!?+\]?+[^\]/]*\]|.", both, pattern)
+    return re.sub(r"\[!?+\]?+[^\]/]*\]|.", either_case, pattern)

@@ -1,7 +1,7 @@
-"""Lists of units: filtered, counted, sorted and cut, for `GET /v1/units` and for the pages of the console. Pure.
+"""Filters, counts and sorts lists of units, for `GET /v1/units` and for the console. Pure.
 
-Both use the same functions, so a page shows what `curl` gets. The system process has the units in its state; the
-console keeps them for all open pages (`console/changes.py`), so that these do not ask the platform again and again.
+Both use these functions, so a page shows the same result as `curl`. The system process reads the units from its state.
+The console caches them for all open pages (`console/changes.py`), so that pages need not poll the platform.
 """
 
 from __future__ import annotations
@@ -48,22 +48,22 @@ class UnitShape(Struct, frozen=True):
     again_at: float | None = None
     cpu_percent: float | None = None
     rss_bytes: int | None = None
-    ok: bool = True  # wanted = found
-    update: Literal["", "pending", "stopped"] = ""  # it still runs with the previous configuration; the reason is in …
+    ok: bool = True  # the actual state matches the desired state
+    update: Literal["", "pending", "stopped"] = ""  # set while it runs with the previous configuration
     update_reason: str = ""
     on_start: bool = False  # it starts with the platform, by itself or `after` other units that do
     description: str = ""
-    late: str = ""  # by when a task should have finished, and why it had not
-    hangs: str = ""  # why a task counts as hanging: its schedule cannot start it, since it still runs
+    late: str = ""  # the deadline that a task missed, and why
+    hangs: str = ""  # why a task counts as hung: its active run blocks its schedule
     backlog: str = ""  # of a stage: how many records wait for which target, and why
     bypass: bool = False  # a stage with `bypass: true`
-    failures: int = 0  # ends in a row of a service that is wanted, since it last ran for a while
+    failures: int = 0  # consecutive exits of a service that should run, since it was last stable
     deploying: bool = False  # not `ok` only because a deployment is replacing it
     limits: ResourceLimits | UnsetType = UNSET
     cgroup: CgroupUsage | UnsetType = UNSET  # of the current run
     oom_kills: int | UnsetType = UNSET  # absent until the first one
-    node: str | UnsetType = UNSET  # where it is, in answers of several nodes
-    here: bool | UnsetType = UNSET  # whether that is the node that answers
+    node: str | UnsetType = UNSET  # in merged responses
+    here: bool | UnsetType = UNSET  # whether `node` is the responding node
 
     @property
     def has_problem(self) -> bool:
@@ -72,27 +72,27 @@ class UnitShape(Struct, frozen=True):
 
     @property
     def full_name(self) -> str:
-        """That of the instance: `main/web.2`, on another node `main/web.2@edge-1`."""
+        """The instance's full name: `main/web.2`, or `main/web.2@edge-1` on another node."""
         name = full_name(self.app, self.name, self.instance)
         return on_node(name, self.node) if self.here is False and self.node else name
 
 
 def full_name(app: str, name: str, instance: int | None) -> str:
-    """`main/web.2`; a unit without `instances:` has one without a number."""
+    """`main/web.2`, or `main/web` for a unit without `instances:`."""
     return f"{app}/{name}" + ("" if instance is None else f".{instance}")
 
 
-TEXTS = ("reason", "update_reason", "description", "late", "hangs")  # that people and programs have written
+TEXTS = ("reason", "update_reason", "description", "late", "hangs")  # free text from users and programs
 
 
 def with_texts(unit: UnitShape, change: Callable[[str], str]) -> UnitShape:
-    """A unit whose texts are changed: secrets may be in them."""
+    """Apply `change` to a unit's free-text fields, which may contain secrets."""
     texts = {name: text for name in TEXTS if (text := getattr(unit, name))}
     changed = {name: change(text) for name, text in texts.items()}
     return unit if changed == texts else replace(unit, **changed)
 
 
-# What `show` chooses. A unit may be of several kinds.
+# The values of `show`. A unit may match several.
 KINDS: dict[str, Callable[[UnitShape], Any]] = {
     "all": lambda unit: True,
     "problems": lambda unit: unit.has_problem,
@@ -111,11 +111,11 @@ _SEVERITY["inactive"] = _SEVERITY["offline"] = 3
 
 
 def severity(found: str) -> int:
-    """Less for a worse state."""
+    """A sort key that puts worse states first."""
     return _SEVERITY.get(found, 0)
 
 
-# What `sort` compares. Units that are equal stay in the order of their names.
+# The values of `sort`. Ties are ordered by name.
 ORDERS: dict[str, Callable[[UnitShape], Any]] = {
     "name": lambda unit: (f"{unit.app}/{unit.name}", unit.instance or 0),
     "state": lambda unit: (unit.ok, severity(unit.found)),
@@ -127,8 +127,9 @@ ORDERS: dict[str, Callable[[UnitShape], Any]] = {
 
 
 class UnitQuery(Struct, frozen=True):
-    """Which units, in which order. `filter`: only those with this text in their name, state, reason or description;
-    `-` before the order turns it round.
+    """Selects and orders units.
+
+    `filter` is a substring of the name, state, reason or description. A leading `-` reverses `sort`.
     """
 
     filter: str = ""
@@ -136,7 +137,7 @@ class UnitQuery(Struct, frozen=True):
     sort: str = "name"
 
     def check(self) -> None:
-        """Raises Refused for a kind or an order that there is not."""
+        """Raise Refused for an unknown value of `show` or `sort`."""
         if self.show not in KINDS:
             raise Refused(f"cannot use show={self.show[:100]!r}", hint=f"use one of {', '.join(KINDS)}")
         if self.sort.removeprefix("-") not in ORDERS:
@@ -147,16 +148,16 @@ class UnitQuery(Struct, frozen=True):
 
 
 class ListedUnit:
-    """A unit with what lists need to know of it."""
+    """A unit with precomputed fields for filtering."""
 
     def __init__(self, unit: UnitShape) -> None:
         self.unit = unit
         self.name = unit.full_name
-        self.kinds = [name for name, is_one in KINDS.items() if is_one(unit)]
+        self.kinds = [name for name, matches in KINDS.items() if matches(unit)]
 
     @cached_property
     def text(self) -> str:
-        """What a filter looks at, in small letters."""
+        """The lowercase text that filters search."""
         unit = self.unit
         parts = (
             self.name,
@@ -175,10 +176,10 @@ Listed = TypeVar("Listed", bound=ListedUnit)
 
 
 def count(units: Iterable[ListedUnit]) -> dict[str, int]:
-    """How many there are of each kind."""
+    """Count the units of each kind."""
     counts = dict.fromkeys(KINDS, 0)
-    for one in units:
-        for kind in one.kinds:
+    for entry in units:
+        for kind in entry.kinds:
             counts[kind] += 1
     return counts
 
@@ -186,18 +187,17 @@ def count(units: Iterable[ListedUnit]) -> dict[str, int]:
 def select(
     units: Iterable[Listed], query: UnitQuery, ranks: dict[str, Any] | None = None
 ) -> tuple[list[Listed], dict[str, int]]:
-    """The units that fit, in their order, and how many of each kind fit the filter.
+    """Return the matching units in order, and the counts by kind of those that pass the text filter.
 
-    `ranks` remembers by what each unit was sorted: with the same `ranks`, units keep their places while their values
-    change.
+    `ranks` caches each unit's sort key. Reusing it keeps the order stable while values change.
     """
-    words = short(query.filter.strip().lower())
-    fitting = [one for one in units if words in one.text] if words else list(units)
-    shown = [one for one in fitting if query.show in one.kinds]
-    shown.sort(key=lambda one: ORDERS["name"](one.unit))
+    needle = short(query.filter.strip().lower())
+    matching = [entry for entry in units if needle in entry.text] if needle else list(units)
+    shown = [entry for entry in matching if query.show in entry.kinds]
+    shown.sort(key=lambda entry: ORDERS["name"](entry.unit))
     ranks, rank = {} if ranks is None else ranks, ORDERS[query.sort.removeprefix("-")]
-    for one in shown:
-        if one.name not in ranks:
-            ranks[one.name] = rank(one.unit)
-    shown.sort(key=lambda one: ranks[one.name], reverse=query.sort.startswith("-"))
-    return shown, count(fitting)
+    for entry in shown:
+        if entry.name not in ranks:
+            ranks[entry.name] = rank(entry.unit)
+    shown.sort(key=lambda entry: ranks[entry.name], reverse=query.sort.startswith("-"))
+    return shown, count(matching)
