@@ -1,9 +1,10 @@
-"""hwboot <home> [down]: start, adopt running processes, serve until the shutdown.
+"""hwboot <home> [down]: adopt any running processes, then serve requests until shutdown.
 
-With `down` the shutdown begins at once: this ends the children of a boot that was killed in order, too.
+With `down`, the shutdown begins at once, which stops the children of a killed boot process in order.
 
-Read on in `requests` (what boot answers), `shutdown`, `run_states` (what a run is and how it ends), `runs` (processes
-and signals), `adopt` (after kill -9 of boot). The wire is in `wire` and `server`, the processes in `spawn` and `proc`.
+Read next: `requests` (the operations), `shutdown`, `run_states` (the life cycle of a run), `runs` (processes and
+signals), `adopt` (recovery after kill -9). The protocol is in `wire` and `server`, process handling in `spawn` and
+`proc`.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-sys.path[0] = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))  # the folder that holds the package hwboot
+sys.path[0] = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))  # the parent directory of the package
 
 from hwboot import linux, proc  # noqa: E402
 from hwboot.adopt import adopt_all  # noqa: E402
@@ -36,16 +37,16 @@ HOME_EVERY_S = 15.0
 
 def main(home: str, down: bool) -> int:
     os.chdir("/")
-    folder = home + "/runtime/boot"
-    os.makedirs(folder + "/notify", 0o711, exist_ok=True)
-    with open(folder + "/lock", "a") as lock:
-        if not take_lock(lock.fileno(), folder):
-            return already(home, folder) if answers(folder) else EXIT_LOCKED
-        replace(folder + "/pid", f"{os.getpid()} {proc.stat(os.getpid())[3]} {proc.boot_id()}\n")
+    directory = home + "/runtime/boot"
+    os.makedirs(directory + "/notify", 0o711, exist_ok=True)
+    with open(directory + "/lock", "a") as lock:
+        if not take_lock(lock.fileno(), directory):
+            return already(home, directory) if answers(directory) else EXIT_LOCKED
+        replace(directory + "/pid", f"{os.getpid()} {proc.stat(os.getpid())[3]} {proc.boot_id()}\n")
         linux.become_subreaper()
         reserve_descriptors()
         loop = Loop()
-        runs = Runs(home, loop, raise_soft_limit(), failpoint(folder))
+        runs = Runs(home, loop, raise_soft_limit(), failpoint(directory))
         adopt_all(runs)
         runs.pipes.start()
         handler = RequestHandler(home, loop, runs, lock.fileno())
@@ -57,15 +58,15 @@ def main(home: str, down: bool) -> int:
 
 
 def watch_home(loop: Loop, handler: RequestHandler) -> None:
-    """Look at the home regularly, also while no client asks boot anything."""
+    """Check periodically that the home is still in place, even when no requests arrive."""
     loop.after(HOME_EVERY_S, watch_home, loop, handler)
     handler.see_home()
 
 
 def take_lock(lock: int, folder: str) -> bool:
-    """One boot a home. A boot that was just killed may hold its lock a little longer; only one that answers lives."""
-    until = time.monotonic() + LOCK_WAIT_S
-    while time.monotonic() < until:
+    """Take the home's boot lock. A killed boot may hold it briefly, so wait unless the holder responds."""
+    deadline = time.monotonic() + LOCK_WAIT_S
+    while time.monotonic() < deadline:
         with suppress(BlockingIOError):
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             return True
@@ -77,39 +78,39 @@ def take_lock(lock: int, folder: str) -> bool:
 
 
 def already(home: str, folder: str) -> int:
-    """Exit code 0, so that systemd does not restart it; the message tells the user."""
+    """Log that boot is already running. Returns exit status 0, so that systemd does not restart it."""
     pid = proc.read(folder + "/pid").partition(b" ")[0].decode()
     log(f"boot process {pid} is already running for {home}; stop it first with `hw down`")
     return 0
 
 
 def answers(folder: str) -> bool:
-    """Whether a living boot serves this home, and will go on."""
-    where = os.open(folder, os.O_PATH)
+    """Whether a boot process serves this home and is not shutting down."""
+    directory_fd = os.open(folder, os.O_PATH)
     try:
         with suppress(OSError), socket.socket(socket.AF_UNIX) as client:
             client.settimeout(1.0)
-            client.connect(f"/proc/self/fd/{where}/sock")
+            client.connect(f"/proc/self/fd/{directory_fd}/sock")
             client.sendall(b'{"op":"hello"}\n')
             return b'"closing":false' in client.recv(4096)
         return False
     finally:
-        os.close(where)
+        os.close(directory_fd)
 
 
 def raise_soft_limit() -> int:
-    """Boot needs a few descriptors for each run. The old limit is returned: children get it back."""
+    """Raise the descriptor limit, as each run needs a few. Returns the old one, which children inherit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     return soft
 
 
 def failpoint(folder: str) -> Callable[[str], None]:
-    """For the tests: `"die_at": "after_spawn main/web#1"` in settings.json ends boot by SIGKILL at that point."""
+    """For tests: `"die_at": "after_spawn main/web#1"` in settings.json makes boot SIGKILL itself at that point."""
     point = ""
     with suppress(ValueError, AttributeError):
         point = json.loads(proc.read(folder + "/settings.json")).get("die_at")
-    return lambda here: os.kill(os.getpid(), signal.SIGKILL) if here == point else None
+    return lambda reached: os.kill(os.getpid(), signal.SIGKILL) if reached == point else None
 
 
 if __name__ == "__main__":

@@ -1,10 +1,9 @@
-"""Adopt: a new boot takes over the runs of a boot that was killed.
+"""Adopts the runs of a boot process that was killed.
 
-For each run the old boot had written an intent, and usually a pid. The process of an intent without a pid is found by
-its environment; until it has become its program it has none, but it already holds the lock, so while the lock is held
-we look again. A process that is just being killed may hold the lock a moment longer as well: that is why there is a
-deadline, and why a held lock alone proves nothing. Nothing is ever started here. What cannot be found has ended in an
-unknown way.
+For each run, the previous boot recorded an intent and usually a PID. Without a PID, the process is found by its
+environment. That is not readable until exec, but the process already holds the run's lock, so the search repeats while
+the lock is held. A dying process may also hold the lock briefly, so a held lock alone proves nothing and the search has
+a deadline. Nothing is started here. A run that cannot be found has ended with an unknown status.
 """
 
 from __future__ import annotations
@@ -25,21 +24,21 @@ from hwboot.spawn import LOCK_FD
 from hwboot.type_hints import Any
 
 LOCK_WAIT_S = 30.0
-LOCK_WAIT_SHARED_S = 5.0  # another run of the same instance lives, and holds the lock too
+LOCK_WAIT_SHARED_S = 5.0  # another live run of the same instance also holds the lock
 
 
 def adopt_all(runs: Runs) -> None:
-    """Everything that was written down, then processes that carry our mark without a record (the disk was full)."""
-    for facts in sorted(runs.records.all(), key=lambda facts: "pid" not in facts):
-        adopt(runs, facts)
-    picture = proc.Processes(runs.home)
-    for name in picture.by_run.keys() - runs.runs.keys():
-        pid = leader_of(name, picture)
-        with suppress(OSError, wire.RequestError):  # it keeps the lock of its folder open: so we know the folder
-            folder = os.path.dirname(os.readlink(f"/proc/{pid}/fd/{LOCK_FD}"))
+    """Adopt all recorded runs, then those whose record is missing (a full disk), by their environment."""
+    for record in sorted(runs.records.all(), key=lambda record: "pid" not in record):
+        adopt(runs, record)
+    snapshot = proc.Processes(runs.home)
+    for name in snapshot.by_run.keys() - runs.runs.keys():
+        pid = leader_of(name, snapshot)
+        with suppress(OSError, wire.RequestError):  # its open lock file reveals its directory
+            directory = os.path.dirname(os.readlink(f"/proc/{pid}/fd/{LOCK_FD}"))
             kind = SYSTEM if name.startswith("system#") else "service"
-            spec = {"run": name, "dir": folder, "notify": "", "kind": kind}
-            adopt(runs, {"spec": spec, "boot_id": proc.boot_id(), "pid": pid, "start": picture.all[pid][3]})
+            spec = {"run": name, "dir": directory, "notify": "", "kind": kind}
+            adopt(runs, {"spec": spec, "boot_id": proc.boot_id(), "pid": pid, "start": snapshot.all[pid][3]})
     used = {run.spec["notify"] for run in runs.runs.values() if run.state != ENDED}
     for socket_file in os.scandir(runs.home + "/runtime/boot/notify"):
         if socket_file.path not in used:
@@ -50,22 +49,22 @@ def adopt(runs: Runs, facts: dict[str, Any]) -> None:
     """Take over one run. An invalid record is skipped, so that boot always starts."""
     try:
         take_over(runs, facts)
-    except Exception as problem:
-        log(f"cannot adopt {facts['spec']}: {problem!r}")
+    except Exception as error:
+        log(f"cannot adopt {facts['spec']}: {error!r}")
 
 
 def take_over(runs: Runs, facts: dict[str, Any]) -> None:
-    spec = {**wire.SPAWN, **facts["spec"]}  # an older boot knew fewer fields
+    spec = {**wire.SPAWN, **facts["spec"]}  # an older boot recorded fewer fields
     run = runs.runs[spec["run"]] = Run({**spec, "stop": {**wire.STOP, **spec["stop"], **facts.get("stop", {})}})
     if "ended" in facts:
-        for what in ("exited", "gone"):
-            run.step(what)
+        for event in ("exited", "gone"):
+            run.step(event)
         runs.emit(run, "ended", **facts["ended"])
         return
     run.adopted = True
     runs.pipes.adopt(run)
     run.started_at, run.started_mono = facts.get("started_at", time.time()), facts.get("started_mono", time.monotonic())
-    if facts["boot_id"] == proc.boot_id():  # after a reboot every pid means another process
+    if facts["boot_id"] == proc.boot_id():  # PIDs are meaningless after a reboot
         run.pid, run.start_ticks = (facts["pid"], facts["start"]) if "pid" in facts else search(runs, run)
         run.session, run.session_start = facts.get("session", (run.pid, run.start_ticks))
         if "stopping" in facts:
@@ -89,21 +88,21 @@ def take_over(runs: Runs, facts: dict[str, Any]) -> None:
 
 
 def search(runs: Runs, run: Run) -> tuple[int, int]:
-    """The main process of an intent without a pid, or zeros when it never was or is gone."""
+    """The PID and start time for an intent without a PID; zeros if the process never started or has exited."""
     others = (other for other in runs.runs.values() if other is not run and other.state != ENDED)
     shared = any(other.spec["dir"] == run.spec["dir"] for other in others)
-    until = time.monotonic() + (LOCK_WAIT_SHARED_S if shared else LOCK_WAIT_S)
+    deadline = time.monotonic() + (LOCK_WAIT_SHARED_S if shared else LOCK_WAIT_S)
     while True:
-        free = lock_is_free(run.spec["dir"] + "/lock")  # checked first: its holder is in the list that is read next
-        picture = proc.Processes(runs.home)
-        pid = leader_of(run.name, picture)
-        if pid or free or time.monotonic() > until:
-            return pid, picture.all.get(pid, proc.NO_PROCESS)[3]
+        free = lock_is_free(run.spec["dir"] + "/lock")  # checked first, so that any holder is in the snapshot
+        snapshot = proc.Processes(runs.home)
+        pid = leader_of(run.name, snapshot)
+        if pid or free or time.monotonic() > deadline:
+            return pid, snapshot.all.get(pid, proc.NO_PROCESS)[3]
         time.sleep(0.02)
 
 
 def leader_of(name: str, picture: proc.Processes) -> int:
-    """The main process of a run that is not on record: the leader of its own session."""
+    """The main process of an unrecorded run, which is a session leader; 0 if there is none."""
     return min((pid for pid in picture.by_run.get(name, ()) if picture.all[pid][2] == pid), default=0)
 
 
@@ -117,10 +116,10 @@ def lock_is_free(path: str) -> bool:
 
 
 def take_listeners(runs: Runs, run: Run) -> None:
-    """The old boot's listening sockets live on in its children: take duplicates, where the kernel lets us."""
-    for number, (name, address) in enumerate(run.spec["listens"].items()):
+    """Recover the previous boot's listening sockets by duplicating them from a child, if the kernel allows it."""
+    for index, (name, address) in enumerate(run.spec["listens"].items()):
         if name not in runs.listeners and "pidfd" in run.ears:
-            with suppress(OSError):  # else the system process has duplicates too, and returns them
-                held = socket.socket(fileno=linux.take_descriptor(run.ears["pidfd"].fileno(), 3 + number))
-                if address_of(held) == address:
-                    runs.listeners[name] = held
+            with suppress(OSError):  # otherwise the system process supplies its duplicates
+                listener = socket.socket(fileno=linux.take_descriptor(run.ears["pidfd"].fileno(), 3 + index))
+                if address_of(listener) == address:
+                    runs.listeners[name] = listener

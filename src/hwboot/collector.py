@@ -1,13 +1,13 @@
-"""collector.py <folder>: the process that moves the output of programs from their FIFOs into files.
+"""collector.py <directory>: the process that moves the output of runs from their FIFOs into files.
 
-Boot starts it and keeps it running: `pipes` says what is in the folder, `collector_client` what the two tell each
-other. When boot is killed the collector goes on until the last program has ended, or until that of the next boot takes
-its place.
+Boot starts and supervises it. `pipes` describes the directory, and `collector_client` the protocol. If boot is killed,
+the collector keeps running until the last program exits or the next boot's collector replaces it.
 
-A program waits while its FIFO is full. So that one is made larger, and is read again at once. The others are read
-after a short rest, so that several lines share a look. Read next: `fifos` (how bytes are moved), `write_order` (in
-which order), `look_queue` (when hundreds of programs write all the time), `collector_standby` (what happens when this
-process is killed), `extra_collector` (and when it cannot have so many open files).
+A program blocks while its FIFO is full, so a full FIFO is enlarged and read again at once. The others are read after a
+short pause, which batches several lines into one read.
+
+Read next: `fifos` (moving bytes), `write_order` (ordering stdout and stderr), `look_queue` (hundreds of busy writers),
+`collector_standby` (crash recovery), `extra_collector` (the descriptor limit).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-sys.path[0] = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))  # the folder that holds the package hwboot
+sys.path[0] = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))  # the parent directory of the package
 
 from hwboot import proc  # noqa: E402
 from hwboot.collector_standby import Standby  # noqa: E402
@@ -34,21 +34,21 @@ from hwboot.write_order import ERR, MARK_S_MAX, NONE, OUT  # noqa: E402
 from hwboot.write_packets import PACKET_BYTES_MAX  # noqa: E402
 from hwboot.write_signals import START, Marks  # noqa: E402
 
-BOOT = 0  # the descriptor on which boot speaks
-REST_SHARE = 3  # after the work comes a rest so many times as long
+BOOT = 0  # the descriptor of the socket to boot
+REST_SHARE = 3  # the pause after a pass, as a multiple of its duration
 REST_S_MAX = 0.03
-STEADY_LOOKS, STEADY_REST_S = 8, 0.01  # after so many looks without a pause, the rest is at least so long
+STEADY_LOOKS, STEADY_REST_S = 8, 0.01  # the minimum pause after this many back-to-back passes
 LOOKS_PER_S, WAIT_S_MAX = 1000, 1.0  # for steady writers
-SHORT_REST_S = 0.00005  # while an order is not certain yet
-BEHIND_S_MAX = 0.3  # after a lost mark each write takes that of the next one, while the program makes no long pause
-READ_BYTES = 1 << 16  # a larger buffer would be new memory each time
+SHORT_REST_S = 0.00005  # while the order is uncertain
+BEHIND_S_MAX = 0.3  # after a lost mark, each write takes the next one's mark until the program pauses
+READ_BYTES = 1 << 16  # a larger buffer would need a fresh allocation for each read
 RETRY_S, GIVE_UP_S = 0.1, 1.0  # on a full disk
-DESCRIPTORS_MAX = 1 << 17  # where the machine allows as many
-OWN_DESCRIPTORS = 32  # so many are not for FIFOs
+DESCRIPTORS_MAX = 1 << 17  # if the limit allows
+OWN_DESCRIPTORS = 32  # reserved for purposes other than FIFOs
 
 
 class Collector:
-    """`folder` is a descriptor, as the home may be moved; `lock` is held by all collectors of a home together."""
+    """`folder` is a descriptor, because the home may move. All collectors of a home share `lock`."""
 
     def __init__(self, folder: int, lock: int, marks: Marks, standby: Standby | None = None) -> None:
         self._folder, self._lock, self._marks, self._standby = folder, lock, marks, standby
@@ -58,59 +58,60 @@ class Collector:
         self._streams: dict[int, tuple[Pair, int]] = {}  # by descriptor
         self._poll = select.epoll()
         self._nothing = os.open(os.devnull, os.O_WRONLY)
-        self._copies = os.pipe2(os.O_CLOEXEC), os.pipe2(os.O_CLOEXEC)  # for looking into FIFOs without taking anything
+        self._copies = os.pipe2(os.O_CLOEXEC), os.pipe2(os.O_CLOEXEC)  # for peeking into FIFOs with `tee`
         self._copy_bytes = self._enlarge_copies()
         self._boot_lives = True
         self._said = b""
         self._stuck: set[Pair] = set()
         self._queue = LookQueue(LOOKS_PER_S, WAIT_S_MAX)
-        self._written: set[int] = set()  # descriptors with new marks: epoll does not tell of a write that has to wait
+        self._written: set[int] = set()  # descriptors with new marks; epoll does not report a blocked write
 
     def _enlarge_copies(self) -> int:
-        """What fits into a copy now. Linux refuses large pipes to a user who has very many."""
+        """Enlarge the peek pipes and return their capacity. Linux denies large pipes to a user with many."""
         with suppress(OSError):
             for copy in self._copies:
                 fcntl.fcntl(copy[0], fcntl.F_SETPIPE_SZ, PIPE_BYTES_MAX)
         return min(fcntl.fcntl(copy[0], fcntl.F_GETPIPE_SZ) for copy in self._copies)
 
     def close(self) -> None:
-        """Others take the rest."""
+        """Close the epoll instance. The standby inherits or closes all other descriptors."""
         self._poll.close()
 
     def _spares(self) -> list[str]:
-        """Those that no run has taken yet: a killed collector may not have told boot that they are open."""
-        here = set(os.listdir(f"/proc/self/fd/{self._folder}"))
-        return [name for name in names(self._folder) if name + SUFFIXES[OUT] + TARGET not in here]
+        """The pairs that no run uses yet. A killed collector may not have reported them to boot as open."""
+        files = set(os.listdir(f"/proc/self/fd/{self._folder}"))
+        return [name for name in names(self._folder) if name + SUFFIXES[OUT] + TARGET not in files]
 
     def run(self, names: list[str]) -> bool:
-        """Move what these and later ones bring, until boot is dead and the last program has ended. True: the collector
-        was killed, and this process is its standby.
+        """Collect from these pairs and later ones, until boot is gone and the last program has exited.
+
+        Returns True in the standby, after the collector was killed.
         """
         self._poll.register(BOOT, select.EPOLLIN)
-        self._begun_with = set(names)  # boot may name some of them as well
+        self._begun_with = set(names)  # boot may also announce some of them
         count = self._streams_max // len(SUFFIXES)
         if names[count:]:
-            self._start_further(names[count:])
+            self._start_extra(names[count:])
         for name in names[:count]:
             self._add(name)
         if self._standby:
             self._standby.close_rest()
             self._take(self._standby.left())
-            if self._tend(self._standby):
+            if self._maintain_standby(self._standby):
                 return True
             sign(self._lock)
             self.send(f"up {os.getpid()}", *self._spares())
         due: set[Pair] = set()
-        looks, rested_at = 0, 0.0
+        passes, rested_at = 0, 0.0
         while self._boot_lives or self._pairs or self._further:
-            if self._standby and self._tend(self._standby):
+            if self._standby and self._maintain_standby(self._standby):
                 return True
             ready = self._poll.poll(0 if due else self._idle_s())
             began_at = time.monotonic()
-            looks = looks + 1 if began_at - rested_at < STEADY_REST_S else 0
+            passes = passes + 1 if began_at - rested_at < STEADY_REST_S else 0
             due = self._collect(due | self._stuck | self._due(ready, began_at))
             if not due:
-                least_s = max(STEADY_REST_S, self._queue.wait_s) if looks >= STEADY_LOOKS else 0.0
+                least_s = max(STEADY_REST_S, self._queue.wait_s) if passes >= STEADY_LOOKS else 0.0
                 self._rest(min(max(least_s, REST_SHARE * (time.monotonic() - began_at)), REST_S_MAX))
                 rested_at = time.monotonic()
             elif since := min(pair.unsure_since for pair in due):
@@ -118,14 +119,14 @@ class Collector:
         return False
 
     def _idle_s(self) -> float | None:
-        """How long to wait for a write."""
+        """The epoll timeout; None to wait indefinitely."""
         idle_s = min(self._queue.first() - time.monotonic(), RETRY_S if self._stuck else math.inf)
         return max(0.0, idle_s) if idle_s < math.inf else None
 
     def _due(self, ready: list[tuple[int, int]], now: float) -> set[Pair]:
-        """Which pairs to look at after these events of epoll."""
+        """Handle epoll events, and return the pairs that are due to be read."""
         due: set[Pair] = set()
-        self._hear_marks()
+        self._read_marks()
         for fd, event in ready:
             if fd in self._streams:
                 pair, stream = self._streams[fd]
@@ -139,80 +140,80 @@ class Collector:
             elif fd == BOOT:
                 due.update(self._read_boot())
             elif self._further and fd == self._further.fileno():
-                self._hear_further(self._further)
-        until = now if self._boot_lives else math.inf  # none waits when the next collector may come: see `main`
+                self._read_extra(self._further)
+        until = now if self._boot_lives else math.inf  # flush the queue if a successor may come: see `main`
         due.update(self._pairs[name] for name in self._queue.take(until))
         return due.union(self._urgent())
 
     def _urgent(self) -> list[Pair]:
-        """Those that have written while they wait for their turn, and cannot wait longer."""
+        """The queued pairs that have written more and can no longer wait for their turn."""
         written, self._written = self._written, set()
         streams = filter(None, map(self._streams.get, written))
         return [pair for pair, stream in streams if pair.name in self._queue and pair.is_urgent(stream)]
 
     def _collect(self, pairs: set[Pair]) -> set[Pair]:
-        """Move what these have brought; which of them need another look at once."""
-        self._hear_marks()
+        """Move the output of these pairs, and return those that must be read again at once."""
+        self._read_marks()
         return {pair for pair in pairs if self._try(pair)}
 
     def _rest(self, rest_s: float) -> None:
-        """Let more come together, but answer boot: a start may wait for its FIFOs."""
+        """Let output accumulate, but wake up for boot, because a start may be waiting for its FIFOs."""
         if self._boot_lives:
             select.select([BOOT], [], [], rest_s)  # noqa: TID251 (a low descriptor)
         else:
             time.sleep(rest_s)
 
-    def _tend(self, standby: Standby) -> bool:
-        """Have a standby that knows what we know. True: this process is the standby, and the collector is dead."""
+    def _maintain_standby(self, standby: Standby) -> bool:
+        """Keep a standby running and in sync. Returns True in the standby, after the collector has died."""
         if not standby.lives() and standby.start(BOOT, self._pairs.values()):
             return True
         if not standby.agrees:
-            standby.count_anew(self._hear_marks)
+            standby.count_anew(self._read_marks)
         return False
 
     def _read_boot(self) -> list[Pair]:
-        """Open the new pairs. Returned are those of runs that have ended: boot waits for their last lines."""
-        said = b""
+        """Open newly announced pairs. Returns the pairs of ended runs, whose last lines boot is waiting for."""
+        data = b""
         with suppress(ConnectionError):
-            said = os.read(BOOT, 65536)
-        if not said:
+            data = os.read(BOOT, 65536)
+        if not data:
             self._boot_lives = False
             self._poll.unregister(BOOT)
-            # Linux tells of the last writer's end only where there was one since we opened the FIFO.
+            # Linux reports a hang-up only if the FIFO has had a writer since we opened it.
             for fd, (pair, stream) in self._streams.items():
-                if pair.has_writer(stream):  # else it has told already, and a second mark would count as a write
+                if pair.has_writer(stream):  # otherwise already reported, and a second mark would count as a write
                     os.close(os.open(f"/proc/self/fd/{fd}", os.O_WRONLY | os.O_NONBLOCK))
             if self._further:
                 self._further.leave()
-        *lines, self._said = (self._said + said).split(b"\n")
-        ours, ended = [], []
+        *lines, self._said = (self._said + data).split(b"\n")
+        opened, ended = [], []
         for name in map(bytes.decode, lines):
             if name.startswith(ENDED):
-                if known := self._pairs.get(name.removeprefix(ENDED)):
-                    ended.append(known)
+                if ended_pair := self._pairs.get(name.removeprefix(ENDED)):
+                    ended.append(ended_pair)
                 elif self._further:
                     self._further.announce(name)
                 continue
             if name not in self._begun_with and len(self._streams) + len(SUFFIXES) > self._streams_max:
-                (self._further or self._start_further([])).announce(name)
+                (self._further or self._start_extra([])).announce(name)
                 continue
             if name not in self._begun_with:
                 self._add(name)
-            ours.append(name)
-        self.send(*ours)
+            opened.append(name)
+        self.send(*opened)
         return ended
 
-    def _start_further(self, names: list[str]) -> ExtraCollector:
+    def _start_extra(self, names: list[str]) -> ExtraCollector:
         if self._standby:
-            self._standby.end()  # it could not go on with the processes that we start
+            self._standby.end()  # it could not take over our child processes
         self._further = ExtraCollector(
             lambda: Collector(self._folder, self._lock, Marks()).run(names), self._folder, self._lock
         )
         self._poll.register(self._further, select.EPOLLIN)
         return self._further
 
-    def _hear_further(self, further: ExtraCollector) -> None:
-        lines = further.receive()
+    def _read_extra(self, extra: ExtraCollector) -> None:
+        lines = extra.receive()
         if lines is None and self._boot_lives:
             sys.exit("an additional output collector exited")  # boot starts all of them again
         if lines is None:
@@ -220,7 +221,7 @@ class Collector:
         self.send(*(lines or ()))
 
     def send(self, *lines: str) -> None:
-        """Say something to boot."""
+        """Send lines to boot."""
         with suppress(OSError):  # boot is dead
             os.write(BOOT, b"".join(line.encode() + b"\n" for line in lines))
 
@@ -236,16 +237,16 @@ class Collector:
             self._standby.add(pair)
 
     def _try(self, pair: Pair) -> bool:
-        """A mistake here must not stop the output of the others, nor that of this program."""
+        """Contain errors, so that they stop neither this program's output nor that of the others."""
         try:
             return self._move(pair)
-        except Exception as problem:
-            sys.excepthook(type(problem), problem, problem.__traceback__)
+        except Exception as error:
+            sys.excepthook(type(error), error, error.__traceback__)
             again, pair.simple = not pair.simple, True
             return again
 
     def _move(self, pair: Pair) -> bool:
-        """Move what a program has written; whether to look again at once."""
+        """Move a program's output. Returns whether the pair must be read again at once."""
         self._queue.looked(pair.name, time.monotonic())
         if any(pair.hung_up) and not any(map(pair.waiting, (OUT, ERR))):
             self._stuck.discard(pair)
@@ -268,28 +269,28 @@ class Collector:
             return False
         self._stuck.discard(pair)
         if turns:
-            self._hear_marks()
+            self._read_marks()
             pair.order.moved([0 if pair.silent[stream] else pair.waiting(stream) for stream in (OUT, ERR)])
         if not pair.unsure_since and any(pair.hung_up):
             self._close(pair)
         return waited or pair.unsure_since > 0
 
     def _make_room(self, pair: Pair) -> None:
-        """Make the FIFOs larger, while their program waits."""
+        """Enlarge the FIFOs while their program is blocked."""
         if self._copy_bytes < PIPE_BYTES_MAX:
             self._copy_bytes = self._enlarge_copies()
         if min(pair.pages) * PACKET_BYTES_MAX < self._copy_bytes:
             self._resize(pair, (1 - pair.order.waits_for, pair.order.waits_for))
 
     def _resize(self, pair: Pair, streams: tuple[int, int]) -> None:
-        """Let the FIFOs hold as much as a copy, if Linux agrees."""
+        """Try to resize the FIFOs to the capacity of a peek pipe."""
         before = list(pair.pages)
         for stream in streams:
             pair.resize(stream, self._copy_bytes)
         if pair.pages != before:
             pair.order.resized(pair.pages)
 
-    def _hear_marks(self) -> None:
+    def _read_marks(self) -> None:
         fds, lost = self._marks.read()
         if not fds and not lost:
             return
@@ -309,9 +310,9 @@ class Collector:
                 self._standby.begin_count(self._pairs.values())
 
     def _turns(self, pair: Pair) -> list[tuple[int, int]]:
-        """What to move, in order. Nothing while that is not certain, but then look again soon."""
+        """The segments to move, in order. Empty while the order is uncertain, in which case the caller retries."""
         both = min(pair.fds) >= 0
-        if both and max(pair.pages) * PACKET_BYTES_MAX > self._copy_bytes:  # it would not show everything
+        if both and max(pair.pages) * PACKET_BYTES_MAX > self._copy_bytes:  # a peek would be incomplete
             self._resize(pair, (OUT, ERR))
         if pair.simple or not both or max(pair.pages) * PACKET_BYTES_MAX > self._copy_bytes:
             pair.order.drop_marks()
@@ -336,11 +337,11 @@ class Collector:
         return turns
 
     def _snapshot(self, pair: Pair) -> tuple[list[bytes], list[bytes]] | None:
-        """The packets that wait, which stay in their FIFOs. None: the program wrote since marks were heard last."""
+        """Peek at the pending packets. Returns None if the program has written since the marks were last read."""
         count = len(pair.order.marks)
         sizes = [pair.copy(OUT, self._copies[OUT][1]), pair.copy(ERR, self._copies[ERR][1])]
         ended = [stream for stream in (OUT, ERR) if all(sizes) and not pair.has_writer(stream)]
-        self._hear_marks()
+        self._read_marks()
         if len(pair.order.marks) == count:
             for stream in ended:
                 pair.order.drop_hang_up(stream)
@@ -351,7 +352,7 @@ class Collector:
         return None
 
     def _packets(self, stream: int, missing: int) -> list[bytes]:
-        """What was copied from a FIFO, divided as it was written."""
+        """Read a peek pipe, preserving the packet boundaries."""
         packets = []
         while missing > 0:
             packets.append(os.read(self._copies[stream][0], READ_BYTES))
@@ -362,8 +363,8 @@ class Collector:
         for stream, fd in enumerate(pair.fds):
             if pair.hung_up[stream] and fd >= 0 and not pair.waiting(stream):
                 fcntl.fcntl(fd, fcntl.F_SETFL, os.O_NONBLOCK)
-                self._hear_marks()  # that of the last hang-up must not count for the next FIFO with this descriptor
-                pair.order.drop_marks()  # one stream alone has an order
+                self._read_marks()  # the hang-up's mark must not count for the next FIFO with this descriptor
+                pair.order.drop_marks()  # a single stream needs no ordering
                 if self._standby:
                     self._standby.drop(pair, fd)
                 self._poll.unregister(fd)
@@ -375,7 +376,7 @@ class Collector:
 
 
 def descriptors_max() -> int:
-    """Of one collector."""
+    """The descriptor limit of one collector."""
     return min(resource.getrlimit(resource.RLIMIT_NOFILE)[0], DESCRIPTORS_MAX)
 
 
@@ -384,9 +385,10 @@ def streams_max() -> int:
 
 
 def take_place(path: str, prepare: Callable[[], None]) -> int:
-    """One collector a home. One that an earlier boot has left behind ends now; what it would have moved, we move.
-    `prepare` is called before that. The lock is returned: further collectors hold it too, so it is free when all have
-    ended.
+    """Take the home's collector lock, killing any collector that an earlier boot left behind.
+
+    `prepare` is called before the kill. Extra collectors share the returned lock, so it is free only when all have
+    exited.
     """
     prepared = False
     lock = os.open(path + "/lock", os.O_RDWR | os.O_CREAT, 0o600)
@@ -398,35 +400,35 @@ def take_place(path: str, prepare: Callable[[], None]) -> int:
             if not prepared:
                 prepare()
             prepared = True
-            words = os.pread(lock, 100, 0).split()
-            if len(words) == 2:
-                proc.signal_all([(int(words[0]), int(words[1]))], signal.SIGKILL)
+            fields = os.pread(lock, 100, 0).split()
+            if len(fields) == 2:
+                proc.signal_all([(int(fields[0]), int(fields[1]))], signal.SIGKILL)
             time.sleep(0.002)
     return lock
 
 
 def sign(lock: int) -> None:
-    """Say who the collector is."""
+    """Write our PID and start time to the lock file."""
     os.truncate(lock, 0)
     os.pwrite(lock, b"%d %d" % (os.getpid(), proc.stat(os.getpid())[3]), 0)
 
 
 def main(path: str) -> None:
-    folder, marks = os.open(path, os.O_PATH | os.O_DIRECTORY), Marks()
+    directory, marks = os.open(path, os.O_PATH | os.O_DIRECTORY), Marks()
     standby = Standby(marks, descriptors_max())
 
     def prepare() -> None:
-        """Linux tells the order to us too, before the other collector ends. That one moves what is older."""
-        standby.open(folder, streams_max() // len(SUFFIXES))
+        """Start receiving marks before the old collector is killed, and give it time to move older output."""
+        standby.open(directory, streams_max() // len(SUFFIXES))
         time.sleep(2 * REST_S_MAX)
 
     lock = take_place(path, prepare)
-    collector = Collector(folder, lock, marks, standby)
+    collector = Collector(directory, lock, marks, standby)
     try:
-        while collector.run(names(folder)):
+        while collector.run(names(directory)):
             collector.close()
-            standby.inherit(folder, lock)
-            collector = Collector(folder, lock, marks, standby)
+            standby.inherit(directory, lock)
+            collector = Collector(directory, lock, marks, standby)
     finally:
         standby.end()
 

@@ -1,13 +1,13 @@
-"""Boot's side of the collector, the process that empties the FIFOs of all runs (see `collector`).
+"""Boot's side of the collector, the process that drains the FIFOs of all runs (see `collector`).
 
-Boot starts it, starts it again when it dies, and tells it of new FIFOs. Boot never waits for it without a limit. The
-socket between them carries lines:
+Boot starts it, restarts it when it dies, and announces new FIFOs. Every wait for it has a timeout. The protocol is
+line-based:
 
-    boot → collector    <name>         there is a new pair of FIFOs
-                        ended <name>   its run has ended: move its last lines now
-    collector → boot    up <pid>       it begins; or it was killed, and its standby continues as this process
-                        <name>         this pair is open here
-                        the end        it has ended: no other process has this socket
+    boot → collector    <name>         a new pair of FIFOs exists
+                        ended <name>   its run has ended; move its last lines now
+    collector → boot    up <pid>       it has started, or its standby has taken over with this PID
+                        <name>         it has opened this pair
+                        EOF            it has exited, and no standby holds the socket
 """
 
 from __future__ import annotations
@@ -26,25 +26,25 @@ from hwboot.loop import Loop, log
 from hwboot.run_states import wait_before_restart_s
 from hwboot.spawn import start_own
 
-FAILURES_MAX = 3  # in a row it could not even begin: then new programs write into files
+FAILURES_MAX = 3  # consecutive failed starts, after which new programs write directly to files
 RESTART_S_MAX, END_S_MAX = 1.0, 1.0
-STEADY_S = 10.0  # one that lasted so long is started again at once
+STEADY_S = 10.0  # after this much uptime, it is restarted without backoff
 
 
 class CollectorClient:
     def __init__(self, loop: Loop, folder: Callable[[], str]) -> None:
         self._loop, self._folder = loop, folder
         self._socket: socket.socket | None = None
-        self._group = 0  # of it and its standby: the pid of the first one
-        self.successor = 0  # the pid of a standby that became the collector: boot's child now, as an orphan
+        self._group = 0  # the process group of the collector and its standby
+        self.successor = 0  # the PID of a standby that took over; reparented to boot
         self._unsaid = self._heard = b""
-        self._opened: set[str] = set()  # of those that boot has not asked about yet
+        self._opened: set[str] = set()  # pairs reported as open that boot has not waited for yet
         self._started_at = 0.0
-        self._failures = 0  # so often in a row it did not even begin
-        self._deaths = 0  # so often in a row it did not last
-        self._silent = False  # boot waited for it in vain, and it has said nothing since
+        self._failures = 0  # consecutive failed starts
+        self._deaths = 0  # consecutive early exits
+        self._silent = False  # a wait for it timed out, and it has sent nothing since
         self._closing = False
-        self._waits = False  # something is to be said once the socket has room
+        self._waits = False  # waiting for the socket to become writable
 
     @property
     def works(self) -> bool:
@@ -56,15 +56,15 @@ class CollectorClient:
             return
         ours, theirs = socket.socketpair()
         ours.setblocking(False)
-        self._unsaid = self._heard = b""  # it looks through the folder when it begins
+        self._unsaid = self._heard = b""  # it scans the directory at startup
         self._started_at = time.monotonic()
-        code = os.path.dirname(os.path.abspath(__file__)) + "/collector.py"
+        script = os.path.dirname(os.path.abspath(__file__)) + "/collector.py"
         try:
             with theirs:
-                argv = [sys.executable, "-I", "-S", "-X", "utf8", code, self._folder()]
+                argv = [sys.executable, "-I", "-S", "-X", "utf8", script, self._folder()]
                 pid = start_own(argv, {0: theirs.fileno()})
-        except OSError as problem:
-            log(f"cannot start the output collector: {problem}")
+        except OSError as error:
+            log(f"cannot start the output collector: {error}")
             ours.close()
             self._again()
             return
@@ -73,7 +73,7 @@ class CollectorClient:
         self._loop.listen(ours, self._talk)
 
     def _ended(self, ours: socket.socket) -> None:
-        """It was killed, or could not go on. Boot holds what is in the FIFOs meanwhile."""
+        """Handle the collector's exit. Boot holds the FIFOs open, so their content survives."""
         self._loop.unlisten(ours)
         ours.close()
         self._socket = None
@@ -87,12 +87,12 @@ class CollectorClient:
         self._loop.after(wait_before_restart_s(self._deaths, RESTART_S_MAX), self.start)
 
     def announce(self, names: list[str]) -> None:
-        """There are new pairs."""
+        """Announce new pairs to the collector."""
         self._unsaid += b"".join(name.encode() + b"\n" for name in names)
         self._talk()
 
     def hurry(self, name: str) -> None:
-        """The end of a run waits for what is in this pair."""
+        """Ask the collector to drain this pair now, because the end of its run waits for that."""
         self.announce([ENDED + name])
 
     def _talk(self) -> None:
@@ -110,49 +110,49 @@ class CollectorClient:
         if not self._socket:
             return
         try:
-            said = self._socket.recv(65536)
+            data = self._socket.recv(65536)
         except BlockingIOError:
             return
-        except ConnectionError:  # it ended before it had read everything
-            said = b""
-        if not said:
+        except ConnectionError:  # it exited with unread input
+            data = b""
+        if not data:
             self._ended(self._socket)
             return
         self._silent = False
-        *lines, self._heard = (self._heard + said).split(b"\n")
+        *lines, self._heard = (self._heard + data).split(b"\n")
         for name in (line.decode() for line in lines):
             if name.startswith("up "):
                 self._failures = 0
-                self._succeeded(int(name.removeprefix("up ")))
+                self._note_successor(int(name.removeprefix("up ")))
             else:
                 self._opened.add(name)
 
-    def _succeeded(self, pid: int) -> None:
+    def _note_successor(self, pid: int) -> None:
         if pid != self._group:
             log("the output collector was killed; its standby took over")
             self.successor = pid
 
     def wait_until_open(self, name: str, timeout_s: float) -> None:
-        """Return when the collector has opened a pair, or when it takes too long."""
-        until = time.monotonic() + timeout_s
+        """Wait until the collector has opened a pair, or until the timeout."""
+        deadline = time.monotonic() + timeout_s
         while self._socket and not self._silent and name not in self._opened:
-            self._silent = not _speaks(self._socket, until)
+            self._silent = not _wait_readable(self._socket, deadline)
             self._receive()
         self._opened.discard(name)
 
     def end(self) -> None:
-        """The platform goes down, and every run has ended."""
+        """Kill the collector at shutdown, after all runs have ended."""
         self._closing = True
-        if self._socket:  # so there is such a group: the collector and its standby
+        if self._socket:  # so its process group still exists
             with suppress(ProcessLookupError):
                 os.killpg(self._group, signal.SIGKILL)
-        until = time.monotonic() + END_S_MAX
-        while self._socket and _speaks(self._socket, until):
+        deadline = time.monotonic() + END_S_MAX
+        while self._socket and _wait_readable(self._socket, deadline):
             self._receive()
 
 
-def _speaks(ours: socket.socket, until: float) -> bool:
-    """Whether the collector says something, or ends, before this instant."""
+def _wait_readable(connection: socket.socket, deadline: float) -> bool:
+    """Whether the collector sends data or exits before the deadline."""
     poll = select.poll()
-    poll.register(ours, select.POLLIN)
-    return bool(poll.poll(max(0.0, until - time.monotonic()) * 1000))
+    poll.register(connection, select.POLLIN)
+    return bool(poll.poll(max(0.0, deadline - time.monotonic()) * 1000))

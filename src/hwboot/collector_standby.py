@@ -1,11 +1,11 @@
-"""Standby: a sleeping copy of the collector, which takes its place when it is killed.
+"""The standby: a sleeping fork of the collector that takes over when the collector is killed.
 
-The order of lines that wait in FIFOs is known from signals (see `write_signals`), and signals end with their process.
-So each goes to two processes. The standby shares the collector's open files, also those of later runs, so Linux sends
-signals while nothing reads. It sleeps until the collector is dead, and only empties its queue of signals now and then.
-Shared memory tells it what the collector has done already.
+The order of pending lines is known only from queued signals (see `write_signals`), which die with their process. So
+each signal goes to both processes. The standby shares the collector's descriptor table, including the FIFOs of later
+runs, so Linux keeps signalling while nothing reads. It wakes only to drain its signal queue, or when the collector
+dies. Shared memory records the collector's progress.
 
-A collector that ends by itself, as after a mistake, ends its standby too: then boot starts a new one.
+A collector that exits by itself, for example after an error, kills its standby, and boot starts a new one.
 """
 
 from __future__ import annotations
@@ -23,31 +23,31 @@ from hwboot import linux
 from hwboot.fifos import NOT_BEGUN, SUFFIXES, Pair, names, opened
 from hwboot.write_signals import START, Marks
 
-WAKE = signal.SIGUSR1  # from the collector, and from Linux when that one is dead
-QUEUE_MAX = 500  # signals; so many wait for the standby before it is woken
-RETRY_S = 1.0  # between two standbys, when they are killed
-QUICK_S, QUICK_DEATHS_MAX = 0.05, 10  # after so many in a row boot has to start the collector, which waits longer
-COUNTS = 1  # the place of one of these numbers: the first descriptors are no FIFOs
+WAKE = signal.SIGUSR1  # sent by the collector, or by Linux when the collector dies
+QUEUE_MAX = 500  # signals that may queue up before the standby is woken
+RETRY_S = 1.0  # the minimum interval between standby starts
+QUICK_S, QUICK_DEATHS_MAX = 0.05, 10  # after this many in a row, exit and leave the restart to boot, which backs off
+COUNTS = 1  # the index of the sync state in `_used`; low descriptors are never FIFOs
 DIFFERENT, AGREED, NOTHING_USED = 0, 1, 2
-FD, USED, SETTLED = 0, 1, 2  # places in `_noting`
+FD, USED, SETTLED = 0, 1, 2  # indices into `_noting`
 
 
 class Standby:
-    """`descriptors_max`: every FIFO has a lower one."""
+    """The state shared by a collector and its standby. All FIFO descriptors are below `descriptors_max`."""
 
     def __init__(self, marks: Marks, descriptors_max: int) -> None:
         signal.pthread_sigmask(signal.SIG_BLOCK, {WAKE})
         self._marks = marks
-        self._used = _shared(descriptors_max)  # so many marks of each descriptor
-        self._settled = _shared(descriptors_max)  # so many bytes of each stream
-        self._noting = _shared(3)  # both numbers of a descriptor, while they change
+        self._used = _shared(descriptors_max)  # consumed marks, by descriptor
+        self._settled = _shared(descriptors_max)  # bytes with a settled order, by descriptor
+        self._noting = _shared(3)  # a write-ahead copy of both numbers for one descriptor
         self._pid = self._waiting = self._quick_deaths = 0
         self._started_at = 0.0
         self._left: list[int] = []
         self._passed: Counter[int] = Counter()
         self._complete = False
         self.opened: dict[str, int] = {}  # FIFOs, by file name
-        self._inherited = False  # they were a dead collector's
+        self._inherited = False  # they come from a dead collector
 
     def lives(self) -> bool:
         if self._pid and os.waitpid(self._pid, os.WNOHANG) != (0, 0):
@@ -55,8 +55,9 @@ class Standby:
         return self._pid > 0
 
     def start(self, boot: int, pairs: Iterable[Pair]) -> bool:
-        """Start one, if boot lives, which speaks on this descriptor. True: this process *is* the standby, and the
-        collector is dead.
+        """Fork a standby, unless boot has closed its socket `boot`.
+
+        Returns True in the standby, after the collector has died.
         """
         standby = False
         while time.monotonic() - self._started_at >= RETRY_S and not _hung_up(boot):
@@ -69,19 +70,19 @@ class Standby:
             if not standby:
                 self._left = [pair.fds[stream] for pair in pairs for stream in pair.order.marks]
             self._wait(collector)
-            standby = True  # and the first thing that it needs is another one
+            standby = True  # it now needs a standby of its own
         if self._pid < 0:
             self._pid, self._started_at = 0, float("inf")
         return standby
 
     def end(self) -> None:
-        """The collector ends by itself, or goes on without."""
+        """Kill the standby and start no other."""
         if self.lives():
             os.kill(self._pid, signal.SIGKILL)
             os.waitpid(self._pid, 0)
         self._pid, self._started_at = 0, float("inf")
 
-    # What the collector tells
+    # Called by the collector
 
     @property
     def agrees(self) -> bool:
@@ -89,25 +90,25 @@ class Standby:
         return self._used[COUNTS] == AGREED or not self._pid
 
     def count_anew(self, hear_marks: Callable[[], None]) -> None:
-        """Both begin when they read `START`."""
+        """Resynchronise: both processes restart their counts when they read `START`."""
         self._marks.restart()
         hear_marks()
-        if not self.agrees:  # too many signals wait, and the collector goes on without that one
+        if not self.agrees:  # the signal queue overflowed, so the collector continues without `START`
             self._used[COUNTS] = DIFFERENT
 
     def begin_count(self, pairs: Iterable[Pair]) -> None:
-        """The collector has read `START`."""
+        """Restart the counts, after the collector has read `START`."""
         for pair in pairs:
             pair.order.used = [0, 0]
             for stream, fd in pair.ends():
-                self._used[fd] = -pair.order.marks.count(stream)  # the standby does not know these
+                self._used[fd] = -pair.order.marks.count(stream)  # the standby has not seen these
         self._used[COUNTS] = AGREED
 
     def note(self, pair: Pair) -> None:
-        """The order of what is moved next is on disk: the last step before it is moved.
+        """Share a pair's progress, after its order is on disk and just before its bytes are moved.
 
-        The two numbers of a stream change together, or a kill would leave lines without their marks. So they are
-        written ahead, and the standby finishes the change.
+        The two numbers of a stream must change atomically, or a kill would leave lines without their marks. So they are
+        written ahead, and the standby completes an interrupted update.
         """
         for stream, fd in pair.ends():
             if pair.order.used[stream] or self._settled[fd] != pair.settled[stream]:
@@ -124,12 +125,12 @@ class Standby:
             self._noting[FD] = 0
 
     def drop(self, pair: Pair, fd: int) -> None:
-        """The collector closes one of its descriptors, which may get a new meaning."""
+        """Reset a descriptor that the collector is closing, since its number may be reused."""
         self.note(pair)
         self._settled[fd] = NOT_BEGUN
 
     def received(self, count: int, lost: bool) -> None:
-        """The collector has read so many marks, which wait for the standby as well."""
+        """Count the marks that are also queued for the standby, and wake it when there are too many."""
         if lost:
             self._used[COUNTS] = DIFFERENT
         self._waiting += count
@@ -137,20 +138,20 @@ class Standby:
             self._waiting = 0
             os.kill(self._pid, WAKE)
 
-    # What the standby does
+    # Run by the standby
 
     def _wait(self, collector: int) -> None:
-        """Return when the collector is dead."""
+        """Track marks until the collector dies."""
         linux.wake_at_end_of_parent(WAKE)
         self._complete, dead = True, False
         self._passed.clear()
         kept = 0
         while not dead:
-            dead = os.getppid() != collector  # first, so that nothing follows what is read now
+            dead = os.getppid() != collector  # checked first, so that the read below is final
             if dead:
                 self._finish_note()
             self._read()
-            if dead or len(self._left) >= 2 * kept:  # a resting collector leaves thousands: do not sift them each time
+            if dead or len(self._left) >= 2 * kept:  # amortised: a paused collector leaves thousands of marks
                 self._drop_used()
                 kept = len(self._left)
             if not dead:
@@ -163,7 +164,7 @@ class Standby:
         self._started_at, self._waiting, self._inherited = 0.0, 0, True
 
     def _read(self) -> None:
-        """Add the marks that wait to those that are left."""
+        """Append newly queued marks to the unconsumed ones."""
         new, lost = self._marks.read()
         if lost:
             self._complete, self._used[COUNTS] = False, DIFFERENT
@@ -177,7 +178,7 @@ class Standby:
         self._left = marks
 
     def _drop_used(self) -> None:
-        """Keep the marks that the collector has not used."""
+        """Drop the marks that the collector has consumed."""
         marks = self._left
         counts = Counter(marks) if self._used[COUNTS] == AGREED else None
         if counts and all(self._passed[fd] + count <= self._used[fd] for fd, count in counts.items()):
@@ -190,27 +191,27 @@ class Standby:
             else:
                 self._left.append(fd)
 
-    # What it knows when it has become the collector
+    # Used while taking over
 
     def inherit(self, folder: int, *kept: int) -> None:
-        """Close what the dead collector had open, except for these and the FIFOs in this folder."""
+        """Close the dead collector's descriptors, except `kept` and the FIFOs in this directory."""
         self.opened = opened(folder)
         linux.close_others({0, 1, 2, self._marks.fd, folder, *kept, *self.opened.values()})
 
     def open(self, folder: int, pairs_max: int) -> None:
-        """Another collector still reads from these FIFOs. We shall go on, and need to know the order by then."""
+        """Open FIFOs that another collector still reads, so that the order is known when we replace it."""
         for file in [name + suffix for name in names(folder)[:pairs_max] for suffix in SUFFIXES]:
             with suppress(FileNotFoundError):
                 self.opened[file] = os.open(file, os.O_RDONLY | os.O_NONBLOCK, dir_fd=folder)
                 self._marks.ask(self.opened[file])
 
     def close_rest(self) -> None:
-        """Their runs have ended meanwhile."""
+        """Close the FIFOs whose runs have ended in the meantime."""
         while self.opened:
             os.close(self.opened.popitem()[1])
 
     def add(self, pair: Pair) -> None:
-        """The collector reads from this pair from now on. Or is it one that it has inherited?"""
+        """Register a pair that the collector starts reading, and restore its progress if it was inherited."""
         before = [self.opened.pop(pair.name + suffix, None) for suffix in SUFFIXES]
         if not self._inherited or before == [None, None]:
             self.note(pair)
@@ -222,13 +223,13 @@ class Standby:
             pair.fresh = False
 
     def left(self) -> list[int]:
-        """The marks that the dead collector has not used, as descriptors."""
+        """Take the marks that the dead collector had not consumed, as descriptors."""
         left, self._left = self._left, []
         return left if self._complete else []
 
 
 def _shared(count: int) -> memoryview:
-    """So many numbers, which a forked process sees too."""
+    """An array of integers that is shared with forked processes."""
     return memoryview(mmap.mmap(-1, 8 * count)).cast("q")
 
 

@@ -1,8 +1,8 @@
-"""Extra collectors: when a collector has no descriptors left for more FIFOs, it forks another one.
+"""Extra collectors: a collector that runs out of descriptors forks another one.
 
-Each collector sends the names of new FIFOs to its fork, and forwards its messages to boot. So boot talks to the first
-collector only. They end together: the kernel kills a fork with its parent, and a parent ends when its fork has ended.
-Then boot starts all of them again. Used by `collector`.
+Each collector passes the names of new FIFOs to its child and relays the child's messages, so boot talks only to the
+first. They exit together: the kernel kills a child with its parent, and a parent exits when its child does. Boot then
+restarts them all. Used by `collector`.
 """
 
 from __future__ import annotations
@@ -16,45 +16,43 @@ from hwboot import linux
 
 
 class ExtraCollector:
-    """`run` is what the extra collector does, and `kept` the descriptors that it takes along. Its stdin is the socket
-    to this process.
-    """
+    """A forked collector that executes `run` and keeps the descriptors `kept`. Its stdin is a socket to us."""
 
     def __init__(self, run: Callable[[], object], *kept: int) -> None:
         self._socket, theirs = socket.socketpair()
         self._heard = b""
-        us = os.getpid()
+        parent = os.getpid()
         self._pid = os.fork()
         if not self._pid:
-            _be_further(run, us, theirs.fileno(), kept)
+            _run_child(run, parent, theirs.fileno(), kept)
         theirs.close()
 
     def fileno(self) -> int:
         return self._socket.fileno()
 
     def announce(self, name: str) -> None:
-        """Pass on what boot says about a pair that is not ours."""
+        """Forward boot's message about a pair that this process does not handle."""
         self._socket.sendall(name.encode() + b"\n")
 
     def receive(self) -> list[str] | None:
-        """What it says to boot. None: it has ended."""
+        """Read its messages for boot. Returns None once it has exited."""
         try:
-            said = self._socket.recv(65536)
+            data = self._socket.recv(65536)
         except ConnectionError:
-            said = b""
-        if not said:
+            data = b""
+        if not data:
             os.waitpid(self._pid, 0)
             self._socket.close()
             return None
-        *lines, self._heard = (self._heard + said).split(b"\n")
+        *lines, self._heard = (self._heard + data).split(b"\n")
         return [line.decode() for line in lines]
 
     def leave(self) -> None:
-        """Boot is dead: it ends after its last program."""
+        """Report that boot is gone, so that it exits after its last program."""
         self._socket.shutdown(socket.SHUT_WR)
 
 
-def _be_further(run: Callable[[], object], parent: int, stdin: int, kept: tuple[int, ...]) -> None:
+def _run_child(run: Callable[[], object], parent: int, stdin: int, kept: tuple[int, ...]) -> None:
     code = 1
     try:
         linux.end_with_parent(parent)
@@ -62,7 +60,7 @@ def _be_further(run: Callable[[], object], parent: int, stdin: int, kept: tuple[
         linux.close_others({0, 1, 2, *kept})
         run()
         code = 0
-    except BaseException as problem:
-        sys.excepthook(type(problem), problem, problem.__traceback__)
+    except BaseException as error:
+        sys.excepthook(type(error), error, error.__traceback__)
     finally:
         os._exit(code)

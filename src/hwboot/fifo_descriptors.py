@@ -1,11 +1,11 @@
-"""The descriptors with which boot keeps the FIFOs of all runs alive, as many as there are.
+"""Holds the FIFOs of any number of runs open, despite the descriptor limit.
 
-A process may have so many open files, but Linux counts them for each table of descriptors, and a thread may have a
-table of its own. So boot has only the latest FIFOs in its main table. Whenever these are `BATCH` runs, a new thread
-takes them over: it gets a copy of the table and closes everything else in it, and boot closes them in its own. The
-thread sleeps until some of its runs have ended, and ends with the last of them.
+Linux applies that limit per descriptor table, and a thread can have its own table. So the main table holds only the
+newest FIFOs. Each `BATCH` of runs is handed to a new thread, which unshares the table and closes everything else in its
+copy, while boot closes the batch in the main table. The thread wakes only to close the FIFOs of ended runs, and exits
+with the last of them.
 
-Where that is forbidden (Linux before 5.9 in a container), the main table holds what it can.
+Where unsharing is forbidden (Linux before 5.9 in a container), the main table holds as many as it can.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
     T = TypeVar("T")
 
 BATCH = 500  # runs
-BATCH_SHARE = 8  # a batch takes at most this part of the main table
-ALONE_SHARE = 4  # of it for each run, when all stay there: two FIFOs, and as much for sockets and what `adopt` opens
+BATCH_SHARE = 8  # a batch takes at most 1/8 of the main table
+ALONE_SHARE = 4  # descriptors per run without threads: two FIFOs, and two for sockets and what `adopt` opens
 
 
 class FifoDescriptors:
-    """By name of a pair of FIFOs. `descriptors_max` is the limit of a table."""
+    """Descriptors by the name of their FIFO pair. `descriptors_max` is the limit per table."""
 
     def __init__(self, descriptors_max: int) -> None:
         self._batch = max(1, min(BATCH, descriptors_max // BATCH_SHARE // 2))
@@ -36,7 +36,7 @@ class FifoDescriptors:
         self._here: dict[str, list[int]] = {}
         self._there: dict[str, tuple[Thread, list[int]]] = {}
         self._sizes: dict[Thread, int] = {}  # how many pairs each thread holds
-        self._left: dict[Thread, list[list[int]]] = {}  # to be closed there
+        self._left: dict[Thread, list[list[int]]] = {}  # waiting to be closed in that thread
         self._alone = False  # threads cannot have tables of their own
 
     def __contains__(self, name: str) -> bool:
@@ -50,19 +50,19 @@ class FifoDescriptors:
         self._here.setdefault(name, []).append(descriptor)
 
     def here(self, name: str) -> list[int]:
-        """Those of a pair that `hand_over` has not taken yet."""
+        """The descriptors of a pair that are still in the main table."""
         return self._here.get(name, [])
 
     def call(self, name: str, do: Callable[[list[int]], T]) -> T:
-        """Call `do` with the descriptors of a pair, where they mean something."""
+        """Call `do` with the descriptors of a pair, in the thread whose table holds them."""
         if name not in self._there:
             return do(self.here(name))
         thread, descriptors = self._there[name]
-        found: T = thread.call(do, descriptors)
-        return found
+        result: T = thread.call(do, descriptors)
+        return result
 
     def close(self, name: str) -> None:
-        """At once, or with the next `close_left` when a thread holds it: calling one takes time on a busy machine."""
+        """Close a pair. If a thread holds it, defer to `close_left`, since waking one is slow on a busy machine."""
         _close(self._here.pop(name, []))
         if name in self._there:
             thread, descriptors = self._there.pop(name)
@@ -72,14 +72,14 @@ class FifoDescriptors:
         for thread, left in self._left.items():
             self._sizes[thread] -= len(left)
             if self._sizes[thread]:
-                thread.call(_close, [each for descriptors in left for each in descriptors])
+                thread.call(_close, [fd for descriptors in left for fd in descriptors])
             else:
                 del self._sizes[thread]
                 thread.end()
         self._left.clear()
 
     def hand_over(self, needed: Container[str]) -> None:
-        """Make room in the main table, except for those that are needed there."""
+        """Move a full batch from the main table to a new thread, leaving the pairs in `needed`."""
         if self._alone or len(self._here) < self._batch:
             return
         moved = {name: descriptors for name, descriptors in self._here.items() if name not in needed}
@@ -87,12 +87,12 @@ class FifoDescriptors:
             return
         try:
             thread = Thread()
-        except RuntimeError:  # too many processes and threads: the next call tries it again
+        except RuntimeError:  # thread limit reached; the next call retries
             return
         try:
-            thread.keep_only({0, 1, 2, *(each for descriptors in moved.values() for each in descriptors)})
-        except OSError as problem:
-            log(f"cannot hold the output of more than {self._alone_max} runs: {problem.strerror}")
+            thread.keep_only({0, 1, 2, *(fd for descriptors in moved.values() for fd in descriptors)})
+        except OSError as error:
+            log(f"cannot hold the output of more than {self._alone_max} runs: {error.strerror}")
             self._alone = True
             thread.end()
             return

@@ -9,18 +9,18 @@ import os
 from contextlib import suppress
 
 LOCK = "/runtime/boot/lock"
-GONE = "/-"  # a path where nothing is
+GONE = "/-"  # a path that does not exist
 
 
 def place_of(home: str, lock: int) -> str:
-    """The home as long as its path leads to our lock; else where that is now, or `GONE`."""
+    """Return `home` if it still contains our lock file, otherwise its new path or `GONE`."""
     ours = os.fstat(lock)
     try:
         if os.path.samestat(os.stat(home + LOCK), ours):
             return home
     except (FileNotFoundError, NotADirectoryError):
         pass
-    except OSError:  # a disk that does not answer has not moved
+    except OSError:  # an I/O error does not mean that it has moved
         return home
     with suppress(OSError):
         moved = os.readlink(f"/proc/self/fd/{lock}").removesuffix(LOCK)

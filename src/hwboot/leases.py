@@ -1,14 +1,14 @@
-"""Leases: kills a run at the end of its lease, unless the system process has named a later end meanwhile.
+"""Kills a run when its lease expires without a renewal from the system process.
 
-A second later another machine may run the same unit, so this must not depend on any one process:
+One second later another machine may start the same unit, so the kill must not depend on any single process:
 
-    system has died, or cannot reach the others    boot kills the run
-    boot was stopped, or waits for a dead disk     Linux kills boot a moment later; so:
-    boot has died                                  Linux kills the main process of the run (see `spawn.trampoline`);
-                                                   the next boot kills what that has left behind
+    system has died or is partitioned        boot kills the run
+    boot is stopped or blocked on a disk     a kernel timer kills boot shortly afterwards; then:
+    boot has died                            the kernel kills the run's main process (see `spawn.trampoline`),
+                                             and the next boot kills any leftovers
 
-The instants are on CLOCK_BOOTTIME, which goes on while the machine sleeps. The timer that ends boot stands still then:
-boot kills the run as soon as the machine is awake, and need not die for that.
+Expiry times are on CLOCK_BOOTTIME, which advances during suspend. The timer that kills boot does not, so after a resume
+boot kills the run and survives.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ LATE_S = 0.8  # others may start the unit a second after the end of its lease
 
 
 class Leases:
-    """The runs that have a lease, by name, with its end."""
+    """The expiry times of leased runs, by name."""
 
     def __init__(self, runs: Runs) -> None:
         self._runs = runs
@@ -40,35 +40,35 @@ class Leases:
             self.can_be_kept = False
             return
         runs.loop.on_signal(signal.SIGALRM, self._expire)
-        for run in runs.runs.values():  # their boot has died: Linux has killed most of them
+        for run in runs.runs.values():  # adopted runs; the kernel has killed most of them with their boot
             if run.spec["lease_until"] and run.state != ENDED:
                 self._until[run.name] = 0.0
         runs.loop.after(0, self._expire)
 
     def check(self, run: str, until: float) -> None:
-        """Refuse to start what would have to be killed at once."""
+        """Refuse to start a run whose lease has expired or cannot be enforced."""
         if not self.can_be_kept:
             raise RequestError("Refused", "no_leases", f"cannot start {run}: lease timers are unavailable on this host")
         if until <= _now():
             raise RequestError("Refused", "lease_is_over", f"cannot start {run}: its lease expired")
 
     def set(self, until: Mapping[str, float]) -> None:
-        """These runs are about to start."""
+        """Register the leases of runs that are about to start."""
         if until:
             self._until.update(until)
             self._arm()
 
     def renew(self, until: Mapping[str, float]) -> None:
-        """The ends of these leases are others now."""
-        self._until.update({name: at for name, at in until.items() if name in self._until})
+        """Update the expiry times of known leases."""
+        self._until.update({name: expiry for name, expiry in until.items() if name in self._until})
         self._expire()
 
     def _expire(self) -> None:
-        """Kill the runs whose lease is over, and wait for the next end."""
+        """Kill the runs whose lease has expired, and rearm the timers."""
         now = _now()
         for name in [name for name, until in self._until.items() if until <= now]:
             del self._until[name]
-            run = self._runs.runs.get(name)  # none: it could not be started
+            run = self._runs.runs.get(name)  # None if it failed to start
             if run is not None and run.state != ENDED:
                 self._runs.end_lease(run)
                 log(f"killing {name}: its lease expired")

@@ -1,4 +1,4 @@
-"""Listeners: listening sockets that boot holds, so that a port stays open while its service is replaced."""
+"""Listening sockets that boot holds, so that a port stays open while its service is replaced."""
 
 from __future__ import annotations
 
@@ -21,35 +21,35 @@ def address_of(held: socket.socket) -> str:
 
 
 def open_listener(address: str) -> socket.socket:
-    scheme, _, place = address.partition("://")
-    host, _, port = place.rpartition(":")
+    scheme, _, location = address.partition("://")
+    host, _, port = location.rpartition(":")
     try:
-        if scheme == "unix" and place.startswith("/"):
-            held = socket.socket(socket.AF_UNIX)
-            remove_stale(place)
-            held.bind(place)
+        if scheme == "unix" and location.startswith("/"):
+            listener = socket.socket(socket.AF_UNIX)
+            remove_stale(location)
+            listener.bind(location)
         elif scheme == "tcp" and port.isdecimal():
-            held = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
-            held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            held.bind((host.strip("[]"), int(port)))
+            listener = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            listener.bind((host.strip("[]"), int(port)))
         else:
             raise refused(f"cannot listen on {address!r}", "use tcp://127.0.0.1:8080 or unix:///run/web.sock")
-        held.listen(BACKLOG)
-    except (OSError, OverflowError) as problem:
-        reason = str(getattr(problem, "strerror", None) or problem).lower()
+        listener.listen(BACKLOG)
+    except (OSError, OverflowError) as error:
+        reason = str(getattr(error, "strerror", None) or error).lower()
         raise RequestError("Conflict", "cannot_listen", f"cannot listen on {address}: {reason}") from None
-    return held
+    return listener
 
 
 def remove_stale(path: str) -> None:
-    """Remove a socket file whose owner is dead; one that still answers stays."""
+    """Remove a socket file unless it still accepts connections."""
     with socket.socket(socket.AF_UNIX) as probe:
         if os.path.exists(path) and probe.connect_ex(path):
             remove(path)
 
 
 def close_listener(held: socket.socket) -> None:
-    """Close for good: a socket file goes too."""
+    """Close a listener, and remove its socket file if it has one."""
     scheme, _, path = address_of(held).partition("://")
     held.close()
     if scheme == "unix":

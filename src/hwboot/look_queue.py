@@ -1,8 +1,8 @@
-"""Look queue: programs that write all the time take turns, when there are hundreds of them. Pure.
+"""Rate-limits the reads (*looks*) of program output when hundreds of programs write constantly. Pure.
 
-A look at a program's output costs about the same for one line as for ten. So a steady writer waits behind the other
-steady writers, which limits the number of such looks a second. With few writers the queue is nearly empty, and a
-program that writes seldom never waits. The collector and the system process each have one.
+Reading ten lines costs about as much as reading one. So steady writers queue behind each other, which bounds their
+reads per second. With few writers the queue is nearly empty, and an occasional writer never waits. The collector and
+the system process each have one.
 """
 
 from __future__ import annotations
@@ -10,12 +10,14 @@ from __future__ import annotations
 from itertools import takewhile
 from math import inf
 
-STEADY_LOOKS = 4  # a program is a steady writer after so many looks without a long pause
+STEADY_LOOKS = 4  # reads without a long pause that make a program a steady writer
 
 
 class LookQueue:
-    """A writer waits `wait_s_max` at most, even if that takes more than `looks_per_s`. It is not steady any more after
-    a pause of this length. All times are those of `time.monotonic`.
+    """A queue of steady writers. All times come from `time.monotonic`.
+
+    A writer waits at most `wait_s_max`, even if that exceeds `looks_per_s`. After a pause of that length, it no longer
+    counts as steady.
     """
 
     def __init__(self, looks_per_s: float, wait_s_max: float) -> None:
@@ -30,11 +32,11 @@ class LookQueue:
         return min(len(self._due_at) / self._looks_per_s, self._wait_s_max)
 
     def __contains__(self, name: str) -> bool:
-        """Whether this program waits for its turn."""
+        """Whether this program is queued."""
         return name in self._due_at
 
     def postpone(self, name: str, now: float) -> bool:
-        """This program has written. True: `take` will name it. False: it need not wait."""
+        """Note a write. Returns True if the read is deferred until `take`, and False if it need not wait."""
         if name in self._due_at:
             return True
         if now - self.looked_at(name) > self._wait_s_max:
@@ -45,27 +47,27 @@ class LookQueue:
         return True
 
     def take(self, now: float) -> list[str]:
-        """Those whose turn has come."""
+        """Remove and return the programs that are due."""
         due = list(takewhile(lambda name: self._due_at[name] <= now, self._due_at))
         for name in due:
             del self._due_at[name]
         return due
 
     def first(self) -> float:
-        """When the next turn comes; infinity: none waits."""
+        """When the next program is due; infinity if the queue is empty."""
         return next(iter(self._due_at.values()), inf)
 
     def looked(self, name: str, now: float) -> None:
-        """Its output was read, in its turn or before."""
+        """Note a read of a program's output, which also removes it from the queue."""
         self._due_at.pop(name, None)
         self._looked_at[name] = now
         self._looks[name] = self._looks.get(name, 0) + 1
 
     def looked_at(self, name: str) -> float:
-        """When its output was read last."""
+        """When a program's output was last read."""
         return self._looked_at.get(name, -inf)
 
     def forget(self, name: str) -> None:
-        """It writes no more."""
-        for known in (self._due_at, self._looked_at, self._looks):
-            known.pop(name, None)
+        """Drop all state of a program that has ended."""
+        for table in (self._due_at, self._looked_at, self._looks):
+            table.pop(name, None)

@@ -1,7 +1,7 @@
-"""Loop: waits for descriptors, signals and deadlines, and calls their handlers. It never wakes up without a reason.
+"""The event loop: dispatches descriptors, signals and timers, and never wakes up when idle.
 
-Within one pass signals come first, so that an ended child is reaped before anything else is decided about it; deadlines
-come last, so that a sign of life that has already arrived counts, however long the machine was asleep.
+Within a pass, signals come first, so that an exited child is reaped before any decision about it. Timers come last, so
+that a heartbeat that has already arrived counts, however long the machine was suspended.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from contextlib import suppress
 
 from hwboot.type_hints import Any
 
-WAIT_S_MAX = 86_400.0 * 7  # the kernel's own limit is not far above; a longer timer fires early and is set again
+WAIT_S_MAX = 86_400.0 * 7  # close to the kernel's limit; a longer timer fires early and is rearmed
 
 
 def log(text: str) -> None:
-    """A line on stderr, which is boot's log; a full disk does not matter."""
+    """Write a line to stderr, which is boot's log. Errors such as a full disk are ignored."""
     with suppress(OSError):
         print(time.strftime("%Y-%m-%d %H:%M:%S"), text, file=sys.stderr, flush=True)
 
@@ -41,9 +41,9 @@ class Loop:
         self.listen(self._wake, self._arrived)
 
     def listen(self, source: Any, do: Callable[..., None], *args: Any, read: bool = True, write: bool = False) -> None:
-        """Call `do(*args)` whenever the source is readable or writable, as asked for. Asking again changes it."""
+        """Call `do(*args)` whenever the source is ready. A second call replaces the registration."""
         events = (selectors.EVENT_READ if read else 0) | (selectors.EVENT_WRITE if write else 0)
-        known = source.fileno() in self._selector.get_map()  # with the source itself, a `no` would take longer
+        known = source.fileno() in self._selector.get_map()  # a failed lookup is slower with the object itself
         change = self._selector.modify if known else self._selector.register
         change(source, events, (do, args))
 
@@ -56,7 +56,7 @@ class Loop:
         signal.signal(number, lambda *_: None)
 
     def after(self, wait_s: float, do: Callable[..., None], *args: Any) -> list[Any]:
-        """Call once, in `wait_s` seconds of the monotonic clock. The result is what `cancel` takes."""
+        """Call `do(*args)` once, after `wait_s` on the monotonic clock. Returns a handle for `cancel`."""
         self._number += 1
         timer = [time.monotonic() + min(max(0.0, wait_s), WAIT_S_MAX), self._number, do, args]
         heapq.heappush(self._timers, timer)
@@ -72,15 +72,15 @@ class Loop:
             while self._timers and self._timers[0][2] is None:
                 heapq.heappop(self._timers)
             ready = self._selector.select(max(0.0, self._timers[0][0] - time.monotonic()) if self._timers else None)
-            for key, _ in sorted(ready, key=lambda each: each[0].fileobj is not self._wake):
+            for key, _ in sorted(ready, key=lambda entry: entry[0].fileobj is not self._wake):
                 if self._selector.get_map().get(key.fd) is key:  # an earlier call may have closed it
                     self._call(key.data[0], *key.data[1])
             now = time.monotonic()
             while self._timers and self._timers[0][0] <= now:
-                _, _, do, args = heapq.heappop(self._timers)
-                self._call(do, *args)
-            for do in self.after_pass:
-                self._call(do)
+                _, _, callback, args = heapq.heappop(self._timers)
+                self._call(callback, *args)
+            for callback in self.after_pass:
+                self._call(callback)
 
     def _arrived(self) -> None:
         for number in set(self._wake.recv(4096)) & self._signals.keys():
@@ -92,6 +92,6 @@ class Loop:
         try:
             if do:
                 do(*args)
-        except Exception as problem:
+        except Exception as error:
             log("internal error in boot:")
-            sys.excepthook(type(problem), problem, problem.__traceback__)
+            sys.excepthook(type(error), error, error.__traceback__)

@@ -1,7 +1,7 @@
-"""Notify socket: what a program tells its supervisor as with systemd's `sd_notify`: READY, STATUS, WATCHDOG and so on.
+"""The `sd_notify` protocol: READY, STATUS, WATCHDOG and other messages from a program to its supervisor.
 
-Each run has a socket of its own, so boot knows which one speaks. The system process decides what follows from a
-message; boot itself only keeps the watchdog, also while that is away. Who calls this: `runs`.
+Each run has its own socket, which identifies the sender. The system process decides how to react. Boot only runs the
+watchdog timer, which therefore keeps working while the system process is down. Used by `runs`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from hwboot.loop import Loop
 
     class _Runs(Protocol):
-        """What messages change in `Runs`."""
+        """The part of `Runs` that this module uses."""
 
         home: str
         seq: int
@@ -46,18 +46,18 @@ MESSAGE_BYTES_MAX = 8192
 
 
 def address_for(runs: _Runs) -> str:
-    """The address of the next socket. One that is too long for the file system has no file."""
+    """The address for the next socket. If the path would be too long, it is in the abstract namespace."""
     path = f"{runs.home}/runtime/boot/notify/{runs.seq:x}"
     return path if len(os.fsencode(path)) <= SOCKET_PATH_BYTES_MAX else f"@headworks/{os.getuid()}/{runs.seq:x}"
 
 
 def listen(runs: _Runs, run: Run) -> None:
-    """Open the socket of a run. A new boot opens the same name again."""
+    """Open the socket of a run. After an adoption, this reuses the same address."""
     address = run.spec["notify"]
     sock = run.ears["notify"] = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
     try:
         sock.bind(name := "\0" + address[1:] if address.startswith("@") else address)
-    except OSError:  # a killed boot has left it
+    except OSError:  # left behind by a killed boot
         remove(address)
         sock.bind(name)
     if run.spec["user"] and not address.startswith("@"):
@@ -66,35 +66,35 @@ def listen(runs: _Runs, run: Run) -> None:
 
 
 def receive(runs: _Runs, run: Run, sock: socket.socket) -> None:
-    """Do what a message of a run asks for."""
-    notes = parse(sock.recv(MESSAGE_BYTES_MAX))
-    settled = "WATCHDOG" in notes or "READY" in notes  # else more time that it was given while loading still counts
+    """Read and handle one message from a run."""
+    fields = parse(sock.recv(MESSAGE_BYTES_MAX))
+    settled = "WATCHDOG" in fields or "READY" in fields  # otherwise an extension from its startup stays valid
     run.heard_at, run.misses = max(0.0 if settled else run.heard_at, time.monotonic()), 0
     if run.state == RUNNING and run.timer and 0 < run.timer[0] - time.monotonic() < 0.75 * run.spec["watchdog_s"]:
-        check_watchdog(runs, run)  # boot is awake now, so the timer need not wake it
-    if notes.get("READY") == "1":
+        check_watchdog(runs, run)  # rearm while boot is awake anyway, which saves a wakeup
+    if fields.get("READY") == "1":
         runs.ready(run)
-    if "STATUS" in notes and notes["STATUS"] != run.status_text:
-        runs.emit(run, "status", text=notes["STATUS"])
-    for word in ("RELOADING", "STOPPING"):
-        if notes.get(word) == "1":
-            runs.emit(run, word.lower())
-    if notes.get("WATCHDOG") == "trigger":
+    if "STATUS" in fields and fields["STATUS"] != run.status_text:
+        runs.emit(run, "status", text=fields["STATUS"])
+    for key in ("RELOADING", "STOPPING"):
+        if fields.get(key) == "1":
+            runs.emit(run, key.lower())
+    if fields.get("WATCHDOG") == "trigger":
         runs.emit(run, "watchdog", misses=1, asked=True)
-    if notes.get("EXTEND_TIMEOUT_USEC", "").isdecimal():
-        extend(runs, run, int(notes["EXTEND_TIMEOUT_USEC"]) / 1e6)
-    if notes.get("MAINPID", "").isdecimal():
-        _new_main(runs, run, int(notes["MAINPID"]))
+    if fields.get("EXTEND_TIMEOUT_USEC", "").isdecimal():
+        extend(runs, run, int(fields["EXTEND_TIMEOUT_USEC"]) / 1e6)
+    if fields.get("MAINPID", "").isdecimal():
+        _new_main(runs, run, int(fields["MAINPID"]))
 
 
 def parse(datagram: bytes) -> dict[str, str]:
-    """What a child says on its notify socket (`sd_notify`): one NAME=value a line; the last one wins."""
+    """Parse `NAME=value` lines. The last value of a name wins."""
     lines = datagram.decode("utf-8", "replace").split("\n")
     return {name: value for name, equals, value in (line.partition("=") for line in lines) if equals}
 
 
 def extend(runs: _Runs, run: Run, seconds: float) -> None:
-    """More time: until the next sign of life, or until the end of a grace."""
+    """Extend the deadline for the next heartbeat and, during a stop, the grace period."""
     seconds = min(seconds, EXTEND_S_MAX)
     run.heard_at = max(run.heard_at, time.monotonic() + seconds - run.spec["watchdog_s"])
     if run.state in (STOPPING, LEFTOVERS):
@@ -105,11 +105,11 @@ def extend(runs: _Runs, run: Run, seconds: float) -> None:
 
 
 def _new_main(runs: _Runs, run: Run, pid: int) -> None:
-    """A daemon says which of its processes is the main one. It must be one of the run's own."""
-    found = dict(proc.Processes(runs.home).of(run))
-    if pid in found and pid != run.pid and run.state == RUNNING:
+    """Handle MAINPID, which must name one of the run's own processes."""
+    start_times = dict(proc.Processes(runs.home).of(run))
+    if pid in start_times and pid != run.pid and run.state == RUNNING:
         runs.mains.pop(run.pid, None)
-        run.pid, run.start_ticks = pid, found[pid]
+        run.pid, run.start_ticks = pid, start_times[pid]
         runs.mains[pid] = run
         runs.note_pid(run)
         runs.watch_exit(run)
@@ -117,7 +117,7 @@ def _new_main(runs: _Runs, run: Run, pid: int) -> None:
 
 
 def check_watchdog(runs: _Runs, run: Run) -> None:
-    """The watchdog. At most one miss a look: after a sleep of the machine no program is taken for hanging."""
+    """Check the watchdog and rearm it. Each check counts at most one miss, so a suspend does not look like a hang."""
     wait_s = run.heard_at + run.spec["watchdog_s"] - time.monotonic()
     if wait_s <= 0:
         run.misses += 1

@@ -1,18 +1,19 @@
-"""Pipes: programs write their output into FIFOs, and one process, the collector, moves it into files.
+"""Creates the FIFOs into which programs write their output. The collector moves it into files.
 
-A program may open /dev/stdout again (`> /dev/stdout`, `tee /dev/stderr`). That would cut a file to nothing, but takes
-nothing from a FIFO. A killed process does no harm: a program holds both ends of its FIFOs, so it gets no SIGPIPE, and
-boot holds them too, so what a program has written outlives the program and the collector.
+A program may reopen /dev/stdout (`> /dev/stdout`, `tee /dev/stderr`), which would truncate a file but does not affect a
+FIFO. Crashes lose nothing: a program holds both ends of its FIFOs, so it never gets SIGPIPE, and boot holds them too,
+so output outlives both the program and the collector.
 
-    <home>/runtime/boot/output/<name>.out      what a run writes to stdout; `.err` is stderr
-    <home>/runtime/boot/output/<name>.out.to   a link to the file where that belongs, relative, as a home may be moved
+    <home>/runtime/boot/output/<name>.out      the stdout of a run; `.err` is stderr
+    <home>/runtime/boot/output/<name>.out.to   a symlink to its target file; relative, because a home may move
 
-A few pairs are always ready, so that no start waits for the collector to open them. Where FIFOs cannot be made, a
-program writes into the files themselves.
+A few spare pairs are kept ready, so that no start waits for the collector to open them. If FIFOs cannot be created, a
+program writes directly to the files.
 
-Linux keeps apart what each `write` brings (O_DIRECT), so the collector can tell the order of both streams. That takes a
-page of the FIFO for each, so a small FIFO does without: its user has many already. Read next: `fifo_descriptors`,
-`collector_client`, then `collector`.
+Packet mode (O_DIRECT) preserves write boundaries, from which the collector derives the order of the two streams. It
+costs a page of the FIFO per write, so a run with merged streams does without.
+
+Read next: `fifo_descriptors`, `collector_client`, then `collector`.
 """
 
 from __future__ import annotations
@@ -34,9 +35,9 @@ from hwboot.type_hints import Any
 
 STREAMS = ("stdout", "stderr")
 UP_TO_HOME = "../../../"
-SPARES, SPARES_MAX = 8, 32  # so many are ready; when they run out, many more will be needed
-OPEN_S_MAX = 0.25  # so long a start waits for a busy collector, which may miss the order of the first lines otherwise
-TAKE_S_MAX = 10.0  # so long the end of a run waits for its last output, when the collector is stuck or has to start
+SPARES, SPARES_MAX = 8, 32  # the larger batch is created when the spares run out
+OPEN_S_MAX = 0.25  # how long a start waits for a busy collector; after that, the first lines may be misordered
+TAKE_S_MAX = 10.0  # how long the end of a run waits for its last output if the collector is stuck or restarting
 LOOK_S, LOOK_S_MAX = 0.0005, 0.05
 
 
@@ -48,19 +49,19 @@ class Pipes:
         self._home, self._loop, self._last_name = home, loop, first_name
         self._held = FifoDescriptors(descriptors_max)
         self._spares: deque[str] = deque()
-        self._late: dict[str, float] = {}  # ended runs with output that is not yet taken: since when
+        self._late: dict[str, float] = {}  # ended runs with uncollected output, and since when
         self._collecting = CollectorClient(loop, lambda: self.folder)
         self._is_collecting = False
         os.makedirs(self.folder, 0o700, exist_ok=True)
 
     def move(self, home: str) -> None:
-        """The home has moved. The collector continues: it has the folder open and does not use its path."""
+        """Follow a moved home. The collector is unaffected, because it uses a directory descriptor."""
         self._home, self.folder = home, home + "/runtime/boot/output"
-        if home == GONE:  # no process will read what is written now
+        if home == GONE:  # nothing will read further output
             self._collecting.end()
 
     def start(self) -> None:
-        """Begin, after `adopt`: remove the FIFOs that no process holds."""
+        """Initialise after `adopt`, and remove the FIFOs that belong to no run."""
         for file in os.listdir(self.folder):
             name, dot, _ = file.partition(".")
             if dot and name not in self._held:
@@ -70,8 +71,10 @@ class Pipes:
             self.collect()
 
     def collect(self) -> None:
-        """Start the collector, once. Without adopted runs this waits for the first request: until then the system
-        process and `hw up` are loading, and need the processors.
+        """Start the collector, once.
+
+        Without adopted runs, this is deferred until the first request, because the system process and `hw up` need the
+        CPUs while they load.
         """
         if not self._is_collecting:
             self._is_collecting = True
@@ -79,15 +82,15 @@ class Pipes:
 
     @property
     def own(self) -> tuple[int, ...]:
-        """Orphans that are ours: they belong to no run."""
+        """The PIDs of orphans that are boot's own helpers and belong to no run."""
         return (self._collecting.successor,)
 
     def end(self) -> None:
-        """The platform goes down, and every run has ended."""
+        """Stop the collector at shutdown, after all runs have ended."""
         self._collecting.end()
 
     def make_room(self) -> None:
-        """For more runs. Not between `take` and the start of a run, which needs its descriptors here."""
+        """Free up the main descriptor table. Must not be called between `take` and the spawn of its run."""
         self._held.hand_over(self._spares)
 
     def _make_spares(self, count: int = SPARES) -> None:
@@ -110,13 +113,13 @@ class Pipes:
     def _make(self, name: str) -> None:
         for suffix in SUFFIXES:
             path = f"{self.folder}/{name}{suffix}"
-            os.mkfifo(path, 0o666)  # only boot's user enters the folder; a program may reopen its own
-            held = os.open(path, os.O_RDWR)
-            self._held.add(name, held)
-            fcntl.fcntl(held, fcntl.F_SETFL, os.O_DIRECT)
+            os.mkfifo(path, 0o666)  # the directory is private, but a program must be able to reopen its own FIFO
+            fd = os.open(path, os.O_RDWR)
+            self._held.add(name, fd)
+            fcntl.fcntl(fd, fcntl.F_SETFL, os.O_DIRECT)
 
     def take(self, spec: dict[str, Any]) -> dict[str, str]:
-        """The FIFOs for a new run: {stream: path}. Nothing when it must write into the files themselves."""
+        """Allocate the FIFOs for a new run: {stream: path}. Empty if it must write directly to the files."""
         if spec["kind"] == SYSTEM:
             return {}
         if not self._spares:
@@ -143,16 +146,16 @@ class Pipes:
         return paths
 
     def ends(self, run: Run) -> dict[int, int]:
-        """What the program gets: {its number: our descriptor}."""
+        """The descriptors to pass to the run's program: {its number: our descriptor}."""
         held = self._held.here(_name(run))
         return {1: held[0], 2: held[-1]} if held else {}
 
     def reopened(self, run: Run) -> dict[int, int]:
-        """The same for another program of the run, with descriptors of its own, which the caller closes."""
+        """Like `ends`, but with new descriptors for another program of the run. The caller closes them."""
         paths = run.spec["pipes"]
         try:
             ends = {number: os.open(paths[stream], os.O_RDWR) for number, stream in enumerate(STREAMS, 1) if paths}
-        except OSError:  # it writes into the files themselves
+        except OSError:  # it writes directly to the files
             return {}
         if len(set(paths.values())) > 1:
             for descriptor in ends.values():
@@ -160,14 +163,14 @@ class Pipes:
         return ends
 
     def adopt(self, run: Run) -> None:
-        """Hold again what an earlier boot has made."""
+        """Reopen the FIFOs of an adopted run."""
         with suppress(OSError):
             for path in sorted(set(run.spec["pipes"].values())):
                 self._held.add(_name(run), os.open(path, os.O_RDWR))
         self._held.hand_over(())
 
     def taken(self, run: Run) -> bool:
-        """Whether everything that an ended run has written is in its files, or was waited for long enough."""
+        """Whether all output of an ended run has reached its files, or the wait has timed out."""
         if not self._collecting.works or not any(map(_waiting, set(run.spec["pipes"].values()))):
             return True
         if run.name not in self._late:
@@ -176,24 +179,24 @@ class Pipes:
         return time.monotonic() - self._late[run.name] > TAKE_S_MAX
 
     def wait_s(self, run: Run) -> float:
-        """When to ask `taken` again: soon at first."""
+        """The delay before polling `taken` again, with exponential backoff."""
         return min(max(LOOK_S, time.monotonic() - self._late.get(run.name, 0.0)), LOOK_S_MAX)
 
     def close(self, run: Run) -> None:
-        """The run has ended and its output is taken."""
+        """Remove the FIFOs of an ended run whose output has been collected."""
         self._late.pop(run.name, None)
         self._drop(_name(run))
 
     def _drop(self, name: str) -> None:
         if name:
-            for suffix in SUFFIXES:  # first the names, so that the collector opens none that no process holds
+            for suffix in SUFFIXES:  # unlink first, so that the collector never opens a FIFO that nobody holds
                 remove(f"{self.folder}/{name}{suffix}")
                 remove(f"{self.folder}/{name}{suffix}{TARGET}")
             self._held.close(name)
 
 
 def _join(held: list[int]) -> None:
-    for descriptor in held:  # the program has the very same ones, so this concerns it
+    for descriptor in held:  # the program shares these open file descriptions
         fcntl.fcntl(descriptor, fcntl.F_SETFL, 0)
 
 
@@ -209,6 +212,6 @@ def _waiting(path: str) -> bool:
 
 
 def _name(run: Run) -> str:
-    """That of its pair of FIFOs; empty when it has none."""
+    """The name of a run's FIFO pair; empty if it has none."""
     path: str = run.spec["pipes"].get("stdout", "")
     return os.path.basename(path).partition(".")[0]

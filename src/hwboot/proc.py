@@ -1,8 +1,7 @@
-"""Proc: the identity of a process and the run that it belongs to, read from /proc.
+"""Reads from /proc the identity of a process and the run that it belongs to.
 
-A process is identified by pid, start time and boot_id: the pid alone may be another process's by now. The owner of a
-process is found by its cgroup, HEADWORKS_RUN in its environment, its session, or its chain of parents; a daemon that
-escapes one of them is caught by another.
+A process is identified by PID, start time and boot ID, because PIDs are reused. Its run is found by its cgroup,
+HEADWORKS_RUN in its environment, its session or its ancestors. A daemon that escapes one of these is caught by another.
 """
 
 from __future__ import annotations
@@ -22,13 +21,13 @@ READ_BYTES = 8192
 
 
 def read(path: str) -> bytes:
-    """A small file, or nothing when it cannot be read."""
+    """Read a small file. Returns empty bytes if it is unreadable."""
     data = b""
     with suppress(OSError):
         file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)  # `open` would take three times as long
         try:
-            while more := os.read(file, READ_BYTES):
-                data += more
+            while chunk := os.read(file, READ_BYTES):
+                data += chunk
         finally:
             os.close(file)
     return data
@@ -41,9 +40,9 @@ def stat(pid: int) -> tuple[str, int, int, int]:
 
 
 def alive(pid: int, start: int) -> bool:
-    """Whether this very process still runs (a zombie does not)."""
-    state, _, _, found = stat(pid)
-    return found == start and state not in "ZX"
+    """Whether the process with this PID and start time is running. Zombies are not."""
+    state, _, _, actual_start = stat(pid)
+    return actual_start == start and state not in "ZX"
 
 
 def in_group(pid: int, group: int) -> bool:
@@ -54,7 +53,7 @@ def in_group(pid: int, group: int) -> bool:
 
 
 def names_living(path: str) -> bool:
-    """Whether the process that a pid file names lives."""
+    """Whether the process in a PID file is running."""
     pid, start, boot = ([*read(path).decode("ascii", "replace").split(), "", "", ""])[:3]
     return pid.isdecimal() and start.isdecimal() and boot == boot_id() and alive(int(pid), int(start))
 
@@ -65,7 +64,7 @@ def boot_id() -> str:
 
 
 def own_children() -> set[int]:
-    """Our children, including the orphans that came to us."""
+    """Our children, including orphans that were reparented to us."""
     me = os.getpid()
     if os.path.exists(f"/proc/{me}/task/{me}/children"):
         return {int(pid) for task in os.listdir(f"/proc/{me}/task") for pid in _children(task)}
@@ -73,12 +72,14 @@ def own_children() -> set[int]:
 
 
 def orphans(*known: Container[int]) -> set[int]:
-    """The children that `spawn` did not start, except for the known ones. `spawn` uses a separate thread, and orphans
-    become children of the main thread. So this is quick, however many children there are.
+    """The children that `spawn` did not start, except those in `known`.
+
+    `spawn` uses a separate thread, while orphans are reparented to the main thread. So this is fast regardless of the
+    number of children.
     """
     me = os.getpid()
-    found = set(map(int, _children(me))) if os.path.exists(f"/proc/{me}/task/{me}/children") else own_children()
-    return {pid for pid in found if not any(pid in each for each in known)}
+    children = set(map(int, _children(me))) if os.path.exists(f"/proc/{me}/task/{me}/children") else own_children()
+    return {pid for pid in children if not any(pid in pids for pids in known)}
 
 
 def _children(task: int | str) -> list[bytes]:
@@ -86,7 +87,7 @@ def _children(task: int | str) -> list[bytes]:
 
 
 def signal_all(processes: Iterable[tuple[int, int]], *numbers: int) -> None:
-    """Signal exactly these (pid, start), never one that got the pid meanwhile."""
+    """Signal these (PID, start time) pairs, but never a process that has reused the PID."""
     for pid, start in processes:
         with suppress(OSError):
             pidfd = linux.open_process(pid)
@@ -99,32 +100,34 @@ def signal_all(processes: Iterable[tuple[int, int]], *numbers: int) -> None:
 
 
 def _signal(pid: int, pidfd: int | None, number: int) -> None:
-    """Through the descriptor. Where the machine has no such thing, by the pid, whose start time was just compared."""
+    """Signal through the pidfd, or else by the PID, whose start time the caller has just verified."""
     if pidfd is not None:
         try:
             linux.signal_process(pidfd, number)
             return
         except ProcessLookupError:
             raise
-        except OSError:  # the second half of the pair may be missing, too
+        except OSError:  # pidfd_send_signal may be unavailable even if pidfd_open works
             pass
     os.kill(pid, number)
 
 
 def ticks_now() -> int:
-    """This instant as the start times of processes are counted."""
+    """The current time in clock ticks since boot, the unit of process start times."""
     return int(time.clock_gettime(time.CLOCK_BOOTTIME) * os.sysconf("SC_CLK_TCK"))
 
 
 class Processes:
-    """All processes at one moment. A list of them is old when its last ones are read: a process that forked and
-    ended meanwhile has left a child that is missing. So the list is read again until there is no new process.
+    """A snapshot of all processes.
+
+    A process that forks and exits during the scan leaves a child that the listing missed, so /proc is rescanned until
+    no new process appears.
     """
 
     def __init__(self, home: str) -> None:
         self._home = b"HEADWORKS_HOME=" + os.fsencode(home)
         self.all: dict[int, tuple[str, int, int, int]] = {}
-        self.by_run: dict[str, set[int]] = {}  # the pids that carry a run of this home in their environment
+        self.by_run: dict[str, set[int]] = {}  # PIDs by the run of this home that their environment names
         changing: set[int] = set()
         for _ in range(LISTS_MAX):
             new = set(map(int, filter(str.isdigit, os.listdir("/proc")))) - self.all.keys()
@@ -133,14 +136,14 @@ class Processes:
                 break
 
     def _read(self, pid: int) -> bool:
-        """Whether it could be read: one that is just becoming another program has neither environment nor arguments."""
+        """Read one process. Returns False if it is in the middle of exec, without environment or arguments."""
         state, _, session, _ = self.all[pid] = stat(pid)
         environment = read(f"/proc/{pid}/environ")
         variables = environment.split(b"\0")
         if self._home in variables:
             for name in [variable[14:] for variable in variables if variable.startswith(b"HEADWORKS_RUN=")]:
                 self.by_run.setdefault(os.fsdecode(name), set()).add(pid)
-        is_program = state not in "ZX" and session  # threads of the kernel have no session
+        is_program = state not in "ZX" and session  # kernel threads have no session
         return bool(environment or not is_program or read(f"/proc/{pid}/cmdline"))
 
     @cached_property
@@ -152,32 +155,32 @@ class Processes:
         return self._by(2)
 
     def _by(self, field: int) -> dict[int, set[int]]:
-        found: dict[int, set[int]] = {}
-        for pid, was in self.all.items():
-            found.setdefault(int(was[field]), set()).add(pid)
-        return found
+        groups: dict[int, set[int]] = {}
+        for pid, info in self.all.items():
+            groups.setdefault(int(info[field]), set()).add(pid)
+        return groups
 
     def below(self, pids: set[int]) -> set[int]:
-        """Children of these, and children of children, wherever they went."""
-        found: set[int] = set()
-        more = pids
-        while more:
-            more = {child for pid in more for child in self.by_parent.get(pid, ())} - found - pids
-            found |= more
-        return found
+        """All descendants of these processes, in any session."""
+        descendants: set[int] = set()
+        frontier = pids
+        while frontier:
+            frontier = {child for pid in frontier for child in self.by_parent.get(pid, ())} - descendants - pids
+            descendants |= frontier
+        return descendants
 
     def of(self, run: Run) -> list[tuple[int, int]]:
-        """The living processes of a run as (pid, start), its main process included."""
+        """The live processes of a run as (PID, start time), including its main process."""
         leader = self.all.get(run.session, NO_PROCESS)
-        session = run.session if leader[3] in (0, run.session_start) else 0  # else another process has the number now
-        found = {pid for pid, start in run.left if self.all.get(pid, NO_PROCESS)[3] == start}
-        found |= self.by_session.get(session, set()) if session else set()
-        found |= self.by_run.get(run.name, set())
+        session = run.session if leader[3] in (0, run.session_start) else 0  # otherwise the PID was reused
+        pids = {pid for pid, start in run.left if self.all.get(pid, NO_PROCESS)[3] == start}
+        pids |= self.by_session.get(session, set()) if session else set()
+        pids |= self.by_run.get(run.name, set())
         if run.spec["cgroup"]:
-            found |= {int(pid) for pid in read(run.spec["cgroup"] + "/cgroup.procs").split()}
+            pids |= {int(pid) for pid in read(run.spec["cgroup"] + "/cgroup.procs").split()}
         if self.all.get(run.pid, NO_PROCESS)[3] == run.start_ticks:
-            found.add(run.pid)
-        found -= {0, os.getpid()}
-        found |= self.below(found)
-        states = {pid: self.all.get(pid, NO_PROCESS) for pid in found}
-        return [(pid, was[3]) for pid, was in states.items() if was[0] not in "ZX"]
+            pids.add(run.pid)
+        pids -= {0, os.getpid()}
+        pids |= self.below(pids)
+        states = {pid: self.all.get(pid, NO_PROCESS) for pid in pids}
+        return [(pid, info[3]) for pid, info in states.items() if info[0] not in "ZX"]

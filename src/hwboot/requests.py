@@ -1,4 +1,4 @@
-"""Requests: what boot answers. The socket is in `server`, the form of the messages in `wire`, the end in `shutdown`."""
+"""Boot's operations. The socket is in `server`, the message format in `wire`, the shutdown in `shutdown`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ Fields = dict[str, Any]
 
 
 class RequestHandler:
-    """Answers requests, and connects the parts of boot."""
+    """Handles requests, and wires the parts of boot together."""
 
     def __init__(self, home: str, loop: Loop, runs: Runs, lock: int) -> None:
         self._folder, self._lock = home + "/runtime/boot", lock
@@ -37,7 +37,7 @@ class RequestHandler:
         self._system = System(runs)
         self._leases = Leases(runs)
         self._server = Server(self._folder + "/sock", loop, self._answer)
-        loop.after_pass[:0] = [self._server.flush, runs.clean]  # first tell, then tidy up
+        loop.after_pass[:0] = [self._server.flush, runs.clean]  # send events before cleaning up
         runs.on_event, runs.on_end, runs.on_hang = self._server.publish, self._on_end, self._on_hang
         loop.on_signal(signal.SIGCHLD, runs.reap)
         loop.on_signal(signal.SIGTERM, self.shutdown)
@@ -54,10 +54,10 @@ class RequestHandler:
     def _answer(self, client: Client, message: Fields) -> Fields:
         self.see_home()
         self._runs.pipes.collect()
-        answer = getattr(self, "_op_" + message["op"], None)
-        if answer is None:
+        operation = getattr(self, "_op_" + message["op"], None)
+        if operation is None:
             raise RequestError("Refused", "unknown_op", f"cannot perform {message['op']!r}: unknown operation")
-        fields: Fields = answer(client, message)
+        fields: Fields = operation(client, message)
         return fields
 
     def _run(self, message: Fields) -> Run:
@@ -74,9 +74,9 @@ class RequestHandler:
             "wire": wire.WIRE, "version": hwboot.VERSION, "pid": os.getpid(), "boot_id": proc.boot_id(),
             "started_at": self._started_at, "platform_start": self._platform_start, "closing": self._shutdown.has_begun,
             "system": self._system.status(), "guarded": self._shutdown.guarded,
-            "stop_command": True,  # the first boots know only signals
+            "stop_command": True,  # older boots support only signals
             "leases": self._leases.can_be_kept,
-            "cloexec": True,  # sockets that came along with a request are not inherited by units, as they were once
+            "cloexec": True,  # units do not inherit sockets that were passed with a request; older boots leaked them
         }  # fmt: skip
 
     def _op_spawn(self, client: Client, message: Fields) -> Fields:
@@ -87,32 +87,34 @@ class RequestHandler:
 
     def _op_spawn_many(self, client: Client, message: Fields) -> Fields:
         results = self._spawn(message["specs"])
-        told = [{"ok": False, "error": one.body} if isinstance(one, RequestError) else one for one in results]
-        return {"results": [{"ok": True, **one} for one in told]}
+        replies = [
+            {"ok": False, "error": result.body} if isinstance(result, RequestError) else result for result in results
+        ]
+        return {"results": [{"ok": True, **result} for result in replies]}
 
-    def _spawn(self, given: list[Any]) -> list[Fields | RequestError]:
-        """Start each run that boot does not know yet."""
+    def _spawn(self, specs: list[Any]) -> list[Fields | RequestError]:
+        """Start each run that boot does not already know."""
         new: dict[str, Fields] = {}
-        asked: list[str | RequestError] = []
-        for one in given:
+        requested: list[str | RequestError] = []
+        for raw_spec in specs:
             try:
-                spec = wire.spawn_spec(one)
+                spec = wire.spawn_spec(raw_spec)
                 if spec["run"] not in self._runs.runs and spec["run"] not in new:
                     new[spec["run"]] = self._checked(spec)
-                asked.append(spec["run"])
-            except RequestError as trouble:
-                asked.append(trouble)
+                requested.append(spec["run"])
+            except RequestError as error:
+                requested.append(error)
         self._leases.set({name: spec["lease_until"] for name, spec in new.items() if spec["lease_until"]})
         started = dict(zip(new, self._runs.start_many(list(new.values())), strict=True))
         results: list[Fields | RequestError] = []
-        for name in asked:
+        for name in requested:
             run = name if isinstance(name, RequestError) else started.get(name) or self._runs.runs[name]
             results.append(run if isinstance(run, RequestError) else self._started(run, already=name not in new))
-            new.pop(str(name), None)  # one that is named twice starts once
+            new.pop(str(name), None)  # a run that is listed twice starts once
         return results
 
     def _checked(self, spec: Fields) -> Fields:
-        """The spec of a run that can be started now."""
+        """Check that a run can start now, and add the addresses of its listeners to the spec."""
         signal_number(spec["stop"]["signal"])
         if self._shutdown.has_begun:
             raise RequestError("Unavailable", "closing", f"cannot start {spec['run']}: the platform is shutting down")
@@ -138,9 +140,7 @@ class RequestHandler:
         return {}
 
     def _op_set_stop(self, client: Client, message: Fields) -> Fields:
-        """The stop settings of these runs have changed in the configuration. Runs that have ended are ignored. `env`:
-        for their stop commands.
-        """
+        """Update the stop settings of runs, and the `env` of their stop commands. Ended runs are ignored."""
         for name, stop in message["runs"].items():
             if run := self._runs.runs.get(name):
                 run.env = (message.get("env") or {}).get(name, run.env)
@@ -148,7 +148,7 @@ class RequestHandler:
         return {}
 
     def _op_lease(self, client: Client, message: Fields) -> Fields:
-        """These runs may live until then (CLOCK_BOOTTIME); 0: they are killed now. Runs that have ended are ignored."""
+        """Set the lease expiry of runs (CLOCK_BOOTTIME); 0 kills them now. Ended runs are ignored."""
         self._leases.renew({name: float(until) for name, until in message["runs"].items()})
         return {}
 
@@ -163,7 +163,7 @@ class RequestHandler:
         return {}
 
     def _op_list(self, client: Client, message: Fields) -> Fields:
-        listening = {name: address_of(held) for name, held in self._runs.listeners.items()}
+        listening = {name: address_of(listener) for name, listener in self._runs.listeners.items()}
         orphans = sorted(proc.orphans(self._runs.mains, self._runs.pipes.own))
         runs = [run.status() for run in self._units()]
         return {"runs": runs, "seq": self._runs.seq, "listeners": listening, "orphans": orphans}
@@ -175,25 +175,25 @@ class RequestHandler:
         return {}
 
     def _op_subscribe(self, client: Client, message: Fields) -> Fields:
-        """After the reply: the events since `after` that are still known, then each as it happens."""
-        known = [event for run in self._units() for event in run.events.values()]
+        """Replay the retained events since `after` behind the reply, then stream new ones."""
+        retained = [event for run in self._units() for event in run.events.values()]
         if self._shutdown.has_begun:
-            known.append(self._shutdown_event)
-        missed = [event for event in known if event["seq"] > (message.get("after") or 0)]
+            retained.append(self._shutdown_event)
+        missed = [event for event in retained if event["seq"] > (message.get("after") or 0)]
         client.subscribed = True
         return {"seq": self._runs.seq, "then": sorted(missed, key=lambda event: int(event["seq"]))}
 
     def _op_listen(self, client: Client, message: Fields) -> Fields:
         """Hold a listening socket: a new one, or a duplicate that the client sends with the request."""
-        name, came = str(message["name"]), client.sockets.pop(0) if client.sockets else None
+        name, received = str(message["name"]), client.sockets.pop(0) if client.sockets else None
         if name not in self._runs.listeners:
-            self._runs.listeners[name] = came or open_listener(str(message.get("address")))
-        held = self._runs.listeners[name]
-        return {"address": address_of(held), "socket": held if message.get("duplicate") else None}
+            self._runs.listeners[name] = received or open_listener(str(message.get("address")))
+        listener = self._runs.listeners[name]
+        return {"address": address_of(listener), "socket": listener if message.get("duplicate") else None}
 
     def _op_unlisten(self, client: Client, message: Fields) -> Fields:
-        if held := self._runs.listeners.pop(message["name"], None):
-            close_listener(held)
+        if listener := self._runs.listeners.pop(message["name"], None):
+            close_listener(listener)
         return {}
 
     def _op_system(self, client: Client, message: Fields) -> Fields:
@@ -204,7 +204,7 @@ class RequestHandler:
         self.shutdown()
         return {}
 
-    # The end
+    # Run exits and shutdown
 
     def _on_end(self, run: Run) -> None:
         if run.spec["kind"] == SYSTEM:
@@ -216,21 +216,21 @@ class RequestHandler:
             self._system.hangs(run)
 
     def see_home(self) -> None:
-        """End when the home was moved or removed: `hw` does not reach what runs here, and would start it once more."""
+        """Shut down if the home was moved or removed: `hw` could not reach our runs, and would duplicate them."""
         if self._follow_home():
             self.shutdown()
         elif not self._shutdown.has_begun:
             self._server.restore_file()
 
     def _follow_home(self) -> bool:
-        """Its old path may be another boot's by now: touch nothing there."""
-        where = place_of(self._runs.home, self._lock)
-        if where == self._runs.home:
+        """Switch to the home's new path if it has moved. The old one may belong to another boot by now."""
+        path = place_of(self._runs.home, self._lock)
+        if path == self._runs.home:
             return False
-        log("home directory removed; shutting down" if where == GONE else f"home moved to {where}; shutting down")
-        self._runs.move(where)
-        self._folder = where + "/runtime/boot"
-        for run in self._system.living:  # it would write to the old path until its end
+        log("home directory removed; shutting down" if path == GONE else f"home moved to {path}; shutting down")
+        self._runs.move(path)
+        self._folder = path + "/runtime/boot"
+        for run in self._system.living:  # it would keep writing to the old path
             proc.signal_all([(run.pid, run.start_ticks)], signal.SIGKILL)
         return True
 
@@ -245,10 +245,10 @@ class RequestHandler:
             self._shutdown.begin()
 
     def _finish(self) -> None:
-        self._loop.running = False  # first, so that nothing below can keep us
+        self._loop.running = False  # first, so that an error below cannot prevent the exit
         platform_down(self._folder + "/platform_start")
-        for held in self._runs.listeners.values():
-            close_listener(held)
+        for listener in self._runs.listeners.values():
+            close_listener(listener)
         self._server.flush()
         remove(self._folder + "/sock")
         remove(self._folder + "/pid")

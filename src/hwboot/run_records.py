@@ -1,10 +1,9 @@
-"""Run records: the files from which a new boot learns what the old one did.
+"""The files from which a new boot process recovers the runs of its predecessor.
 
-`runs/<name>` holds one JSON object a line; the later lines complete the earlier ones. The first is the *intent*,
-written before the program is started; then come its pid, its readiness, its end. A line that was cut short is skipped.
-The files only have to outlive a process, so nothing is synced: a power cut ends the processes as well, and the boot_id
-voids the file. When the disk is full a line may be missing; the environment and the lock of the processes still tell
-whose they are.
+`runs/<name>` holds one JSON object per line, and later lines extend earlier ones. The first is the *intent*, written
+before the spawn, followed by the PID, readiness and exit. Truncated lines are skipped. Nothing is synced, because the
+files need only survive a process crash: a power failure kills the runs too, and the new boot ID invalidates the file.
+On a full disk a line may be missing, but the processes can still be identified by their environment and lock.
 """
 
 from __future__ import annotations
@@ -19,11 +18,11 @@ from hwboot import proc, wire
 from hwboot.loop import log
 from hwboot.type_hints import Any
 
-SEQS_MAX = 10**9  # no boot tells as many events
+SEQS_MAX = 10**9  # more events than any boot emits
 
 
 def replace(path: str, text: str, *, durable: bool = False) -> None:
-    """Write a small file as a whole or not at all; a full disk is told, not raised."""
+    """Replace a small file atomically. A full disk is logged, not raised."""
     try:
         _write(path + ".new", os.O_TRUNC, text.encode())
         if durable:
@@ -31,12 +30,12 @@ def replace(path: str, text: str, *, durable: bool = False) -> None:
         os.replace(path + ".new", path)
         if durable:
             _sync(os.path.dirname(path))
-    except OSError as problem:
+    except OSError as error:
         remove(path + ".new")
         try:
             _overwrite(path, text)
         except (OSError, ValueError):
-            log(f"cannot write {path}: {problem.strerror}")
+            log(f"cannot write {path}: {error.strerror}")
 
 
 def _overwrite(path: str, text: str) -> None:
@@ -57,8 +56,8 @@ def _sync(path: str) -> None:
         os.close(descriptor)
 
 
-def _write(path: str, how: int, data: bytes) -> None:
-    file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | how, 0o666)
+def _write(path: str, flags: int, data: bytes) -> None:
+    file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | flags, 0o666)
     try:
         if os.write(file, data) < len(data):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
@@ -72,7 +71,7 @@ def remove(path: str) -> None:
 
 
 def first_seq(path: str) -> int:
-    """A number above all those of earlier boots, also when the clock was set back."""
+    """A sequence number above those of all earlier boots, even if the clock was set back."""
     before = proc.read(path)
     seq = max(int(time.time() * 1e6), (int(before) if before.isdigit() else 0) + SEQS_MAX)
     replace(path, str(seq))
@@ -90,44 +89,45 @@ class Records:
     def add(self, run: str, **facts: Any) -> None:
         try:
             _write(self._path(run), os.O_APPEND, b"\n" + wire.encode(facts))
-        except OSError as problem:
-            log(f"cannot record the state of {run}: {problem.strerror}")
+        except OSError as error:
+            log(f"cannot record the state of {run}: {error.strerror}")
 
     def forget(self, run: str) -> None:
         remove(self._path(run))
 
     def all(self) -> list[dict[str, Any]]:
-        """What is known of each run, oldest first."""
-        found = []
+        """The merged record of each run, oldest first."""
+        records = []
         for entry in os.scandir(self.folder):
-            facts: dict[str, Any] = {}
+            record: dict[str, Any] = {}
             for line in proc.read(entry.path).split(b"\n"):
-                with suppress(ValueError):  # the empty line before each, or one that was cut short
-                    facts.update(json.loads(line))
-            if "spec" in facts:
-                found.append(facts)
+                with suppress(ValueError):  # the empty line before each entry, or a truncated one
+                    record.update(json.loads(line))
+            if "spec" in record:
+                records.append(record)
             else:
                 remove(entry.path)
-        return sorted(found, key=lambda facts: int(facts["seq"]))
+        return sorted(records, key=lambda record: int(record["seq"]))
 
 
 def platform_start(path: str) -> int:
-    """The number of this platform start: the old one goes on unless it was ended by `down`, by a reboot, or with the
-    container that all of it was in: containers have the boot_id of their machine, but a first process of their own.
+    """The number of this platform start. It increases after `down`, a reboot or a container restart.
+
+    A container shares the boot ID of its host, so its restart is detected by the start time of PID 1.
     """
     number, _, boot = proc.read(path).decode().partition(" ")
     last = int(number) if number.isdecimal() else 0
-    beside, first = os.path.dirname(path) + "/process_1", str(proc.stat(1)[3])
-    before = proc.read(beside).decode() or first  # older boots did not write it
-    if before != first or not os.path.exists(beside):
-        replace(beside, first)
-    if not last or boot != proc.boot_id() or before != first:
+    init_path, init_start = os.path.dirname(path) + "/process_1", str(proc.stat(1)[3])
+    recorded_start = proc.read(init_path).decode() or init_start  # older boots did not write it
+    if recorded_start != init_start or not os.path.exists(init_path):
+        replace(init_path, init_start)
+    if not last or boot != proc.boot_id() or recorded_start != init_start:
         last += 1
         replace(path, f"{last} {proc.boot_id()}", durable=True)  # a repeated number would not count as a new start
     return last
 
 
 def platform_down(path: str) -> None:
-    """The platform was taken down in order: only the number stays. Cutting a file short works on a full disk too."""
+    """Record a clean shutdown by truncating the file to its number, which works even on a full disk."""
     with suppress(OSError, ValueError):  # on a full disk it was never written
         os.truncate(path, proc.read(path).index(b" "))

@@ -1,16 +1,16 @@
-"""The states of a run, and how a run ends. Pure: no clock, no processes.
+"""The state machine of a run. Pure: no clock, no processes.
 
-A run has ended when *none* of its processes is left, not when its main process died. The way there is the table `WAY`;
-nothing else changes a run's state. The words in it are done by `runs`:
+A run has ended when *all* its processes have exited, not just the main one. Only the transition table `WAY` changes a
+run's state. `runs` implements its actions:
 
-    ask       send the stop signal and SIGCONT to the main process and its group; "late" comes after the grace
-    shorten   a second stop may only bring the end of the grace nearer
-    ask_rest  the main process is gone: ask the others that were not asked yet (`stop_targets`); "gone" when no process
-              is left (the usual case)
-    kill      SIGKILL to every process of the run, again and again until none is left
-    tell      the run has ended: remember it and send the event to all subscribers
+    ask       send the stop signal and SIGCONT to the main process and its group; "late" follows the grace period
+    shorten   a second stop can only shorten the grace period
+    ask_rest  the main process has exited: signal those not yet signalled (`stop_targets`); "gone" follows when none
+              is left, which is the usual case
+    kill      send SIGKILL to all processes of the run, repeatedly until none is left
+    done      record the exit and publish it to all subscribers
 
-`hopeless` means that even SIGKILL did not help for a long time (a process stuck in the kernel): tell, and go on.
+`hopeless` means that a process has long survived SIGKILL, because it is stuck in the kernel. The run counts as ended.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from hwboot.type_hints import Any
 
 STATES = ("running", "stopping", "killing", "leftovers", "clearing", "ended")
 RUNNING, STOPPING, KILLING, LEFTOVERS, CLEARING, ENDED = STATES
-SYSTEM = "system"  # the kind of the one run that boot starts by itself
+SYSTEM = "system"  # the kind of the only run that boot starts by itself
 
 _ = ""
 INPUTS = ("stop", "late", "exited", "gone", "hopeless")
@@ -36,39 +36,39 @@ assert set(WAY) == set(STATES) and all(len(row) == len(INPUTS) for row in WAY.va
 
 
 class Run:
-    """One execution: what was asked for, what is found, what was last said about it."""
+    """One execution: its spec, its actual state and its latest events."""
 
     def __init__(self, spec: dict[str, Any]) -> None:
         self.name: str = spec["run"]
-        self.spec = spec  # without env and argv: those are only needed to start it
+        self.spec = spec  # without env and argv, which only the spawn needs
         self.state = RUNNING
         self.pid = self.start_ticks = 0  # the main process
-        self.session = self.session_start = 0  # the first process: it leads the session
+        self.session = self.session_start = 0  # the first process, which leads the session
         self.started_at = self.started_mono = 0.0
-        self.adopted = False  # not our child: its exit code cannot be known
+        self.adopted = False  # not our child, so its exit status is unavailable
         self.code: int | None = None
         self.signal: int | None = None
         self.known = True
-        self.error = ""  # why the program never came to run, if so
+        self.error = ""  # why the program never started, if so
         self.events: dict[str, dict[str, Any]] = {}  # the last event of each kind, for later subscribers
         self.left: set[tuple[int, int]] = set()  # (pid, start) of processes that outlived the main process
-        self.heard_at = 0.0  # last sign of life, for the watchdog
+        self.heard_at = 0.0  # the last heartbeat, for the watchdog
         self.misses = 0
-        self.asked_at = self.until = 0.0  # the grace: from, to (monotonic)
+        self.asked_at = self.until = 0.0  # start and end of the grace period (monotonic)
         self.asked: set[tuple[int, int]] = set()  # (pid, start) of processes that got the stop signal
-        self.asked_ticks, self.asked_group = 0, False  # since when, and whether the whole process group got it
+        self.asked_ticks, self.asked_group = 0, False  # when it was sent, and whether to the whole process group
         self.env: dict[str, str] = {}  # for its stop command, if it has one
-        self.by_command = False  # the stop command was to end it, and no signal was sent yet
+        self.by_command = False  # the stop command is responsible for ending it; no signal was sent yet
         self.command = 0, 0  # (pid, start) of that command
-        self.lease_is_over = False  # it was killed for that
-        self.cut = False  # its main process alone was asked, did not end in time and was killed
+        self.lease_is_over = False  # it was killed because its lease expired
+        self.cut = False  # only its main process was signalled, and was killed after the grace period
         self.timer: list[Any] | None = None
-        self.ears: dict[str, Any] = {}  # what is open on behalf of this run: sockets, pipes, its pidfd
+        self.ears: dict[str, Any] = {}  # files held open for this run: sockets, pipes, its pidfd
 
     def step(self, what: str) -> str:
-        """Take one input; return the word of what to do now."""
-        self.state, word = WAY[self.state][INPUTS.index(what)]
-        return word
+        """Apply one input, and return the name of the action to perform."""
+        self.state, action = WAY[self.state][INPUTS.index(what)]
+        return action
 
     @property
     def rank(self) -> float:
@@ -102,5 +102,5 @@ class Run:
 
 
 def wait_before_restart_s(failures: int, wait_s_max: float) -> float:
-    """How long the system process stays away after its n-th failure in a row: 0.1 s, doubled each time, to a limit."""
+    """The backoff after consecutive failures: 0.1 s, doubled each time up to `wait_s_max`."""
     return min(wait_s_max, 0.05 * 2.0 ** min(failures, 16)) if failures else 0.0

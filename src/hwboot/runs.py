@@ -1,8 +1,8 @@
-"""Runs: starts, signals and reaps processes, and reports each change as a numbered event. States: `run_states`.
+"""Starts, signals and reaps processes, and reports each change as a numbered event. The states are in `run_states`.
 
-Finding leftover processes is usually cheap: boot is the subreaper, so a process that outlives the main process of its
-run becomes a child of boot at once. If boot has only children that it started itself, nothing of the run is left. Only
-otherwise, and for adopted runs, /proc is searched.
+Finding leftover processes is usually cheap. Boot is a subreaper, so a process that outlives the main process of its run
+is reparented to boot at once. If boot has only children that it started itself, the run has left nothing behind. /proc
+is scanned only otherwise, and for adopted runs.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ from hwboot.stop_command import OVER, StopCommands, end
 from hwboot.stop_targets import signal_number
 from hwboot.type_hints import Any
 
-POLL_S, POLL_S_MAX = 0.02, 0.5  # how often we look whether the leftovers of a run are gone: twice as long each time
-HOPELESS_S = 30.0  # so long SIGKILL is repeated before a run counts as ended with a process stuck in the kernel
+POLL_S, POLL_S_MAX = 0.02, 0.5  # the polling interval for a run's leftover processes, doubled each time
+HOPELESS_S = 30.0  # how long SIGKILL is repeated before a run with a process stuck in the kernel counts as ended
 KILL_ROUNDS = 50
-CUT_S = 2.0  # so long a main process that was killed alone may take to be gone; then everything is killed
-UNSEEN_S = 0.25  # so often we look whether a process lives that the kernel will not tell us about
-UNSEEN_EACH_S = 0.001  # … but with so much time for each of them, which is 5 % of a processor
-TOGETHER_MAX = 50  # starts; the next ones begin once these are reported
-PIDFD_SHARE = 2  # pidfds leave every second descriptor to the sockets of runs
+CUT_S = 2.0  # how long a killed main process may take to exit before all others are killed too
+UNSEEN_S = 0.25  # the polling interval for processes without a pidfd
+UNSEEN_EACH_S = 0.001  # … but at least this long per process, which limits polling to 5% of a CPU
+TOGETHER_MAX = 50  # starts per batch; the next batch begins once these are reported
+PIDFD_SHARE = 2  # pidfds leave half of the descriptors for the sockets of runs
 
 
 class Runs:
@@ -53,15 +53,15 @@ class Runs:
         self.on_event: Callable[[dict[str, Any]], None] = lambda event: None
         self.on_end: Callable[[Run], None] = lambda run: None
         self.on_hang: Callable[[Run], None] = lambda run: None
-        self._soft_limit = soft_limit  # of descriptors, as boot found it: children get it back
+        self._soft_limit = soft_limit  # the original descriptor limit, which children inherit
         self._picture: proc.Processes | None = None
-        self._doomed: set[Run] = set()  # will be killed in a moment
-        self._unseen: dict[Run, int] = {}  # the kernel will not tell us of the end of these main processes
-        self._ended: list[Run] = []  # with files that are not removed yet
-        loop.after_pass.append(self._forget_picture)
+        self._doomed: set[Run] = set()  # about to be killed
+        self._unseen: dict[Run, int] = {}  # main processes without a pidfd, which must be polled
+        self._ended: list[Run] = []  # whose files have yet to be removed
+        loop.after_pass.append(self._forget_snapshot)
 
     def move(self, home: str) -> None:
-        """The home was moved or removed: correct the paths of all known files in it."""
+        """Update all known paths after the home was moved or removed."""
         old, self.home = self.home + "/", home
         self.records.folder = home + "/runtime/boot/runs"
         self.pipes.move(home)
@@ -69,8 +69,10 @@ class Runs:
             for name, value in run.spec.items():
                 if isinstance(value, str) and value.startswith(old):
                     run.spec[name] = f"{home}/{value.removeprefix(old)}"
-        for name in [name for name, held in self.listeners.items() if address_of(held).startswith(f"unix://{old}")]:
-            del self.listeners[name]  # closing it would remove a file at the old place
+        for name in [
+            name for name, listener in self.listeners.items() if address_of(listener).startswith(f"unix://{old}")
+        ]:
+            del self.listeners[name]  # closing it would remove a file at the old path
 
     # Starting
 
@@ -82,30 +84,31 @@ class Runs:
         return run
 
     def start_many(self, specs: list[dict[str, Any]]) -> list[Run | wire.RequestError]:
-        """For each run: intent, spawn, record. A crash after any of the three is understood by the next boot (see
-        `adopt`). What is slow for one costs little for many, so the intents come first.
-        """
-        found: list[Run | wire.RequestError] = []
-        for begin in range(0, len(specs), TOGETHER_MAX):
-            begun = list(map(self._intend, specs[begin : begin + TOGETHER_MAX]))
-            ready = [(run, program) for run, program in begun if isinstance(program, spawn.Program)]
+        """Record the intent, spawn, and record the PID of each run. `adopt` recovers from a crash after any step.
 
-            def record(place: int, pid: int, ready: list[tuple[Run, spawn.Program]] = ready) -> None:
-                self._record(*ready[place], pid)
+        The intents of a batch are written first, so that the slow handover to the spawn thread happens once.
+        """
+        outcomes: list[Run | wire.RequestError] = []
+        for offset in range(0, len(specs), TOGETHER_MAX):
+            intents = list(map(self._intend, specs[offset : offset + TOGETHER_MAX]))
+            ready = [(run, program) for run, program in intents if isinstance(program, spawn.Program)]
+
+            def record(index: int, pid: int, ready: list[tuple[Run, spawn.Program]] = ready) -> None:
+                self._record(*ready[index], pid)
 
             results = iter(spawn.start_many([program for _, program in ready], self._soft_limit, record))
-            for run, program in begun:
+            for run, program in intents:
                 result = next(results) if isinstance(program, spawn.Program) else program
                 if isinstance(result, Exception):
-                    found.append(self._failed(run, result))
+                    outcomes.append(self._failed(run, result))
                 else:
                     self._register(run)
-                    found.append(run)
+                    outcomes.append(run)
             self.pipes.make_room()
-        return found
+        return outcomes
 
     def _intend(self, spec: dict[str, Any]) -> tuple[Run, spawn.Program | Exception]:
-        """Write down that a run will be started, and open what it may speak to."""
+        """Record the intent to start a run, and open its output and notification channels."""
         self.seq += 1
         env = {**spec["env"], "HEADWORKS_RUN": spec["run"], "HEADWORKS_HOME": self.home}
         if spec["notify"]:
@@ -122,21 +125,21 @@ class Runs:
             if not os.path.isdir(spec["dir"] + "/stdio"):
                 os.makedirs(spec["dir"] + "/stdio", 0o700, exist_ok=True)
             if spec["ready_fd"]:
-                remove(spec["dir"] + "/stdio/ready")  # a message of an earlier run
+                remove(spec["dir"] + "/stdio/ready")  # may hold a message from an earlier run
             self.open_ears(run)
             held = {3 + number: self.listeners[name].fileno() for number, name in enumerate(spec["listeners"])}
             return run, spawn.Program(spec, env, held | self.pipes.ends(run))
-        except Exception as problem:
-            return run, problem
+        except Exception as error:
+            return run, error
 
-    def _failed(self, run: Run, problem: Exception) -> wire.RequestError:
+    def _failed(self, run: Run, error: Exception) -> wire.RequestError:
         self._close_ears(run)
         self.pipes.close(run)
         self.records.forget(run.name)
-        return spawn.cannot_start(run.spec, problem)
+        return spawn.cannot_start(run.spec, error)
 
     def _record(self, run: Run, program: spawn.Program, pid: int) -> None:
-        """In the spawn thread: the program runs."""
+        """Record the PID of a spawned program. Runs in the spawn thread."""
         self.die(f"after_spawn {run.name}")
         run.pid = pid
         if program.report:
@@ -158,7 +161,7 @@ class Runs:
             self.later(run, run.spec["watchdog_s"], partial(notify_socket.check_watchdog, self))
 
     def note_pid(self, run: Run) -> None:
-        """Write down which process is the main one. The first one leads the session."""
+        """Record the run's main process. The first one is the session leader."""
         if not run.session:
             run.session, run.session_start = run.pid, run.start_ticks
         began = {"started_at": run.started_at, "started_mono": run.started_mono}
@@ -168,7 +171,7 @@ class Runs:
         self.die(f"after_record {run.name}")
 
     def open_ears(self, run: Run) -> None:
-        """What the run may speak to: a notify socket and a FIFO of its own. A new boot opens the same names again."""
+        """Open the run's notify socket and its stdin and readiness FIFOs. An adopting boot reopens the same paths."""
         if run.spec["notify"]:
             notify_socket.listen(self, run)
         if run.spec["stdin"] == "fifo":
@@ -179,17 +182,17 @@ class Runs:
             self.loop.listen(fifo, self._ready_line, run, fifo)
 
     def _hold_input(self, path: str) -> None:
-        """While the unit is away a writer waits: without a reader SIGPIPE would end it."""
-        held = os.open(path, os.O_RDWR | os.O_NONBLOCK)
-        if path in self.inputs:  # the same one, or its file was removed meanwhile
+        """Hold a stdin FIFO open, so that a writer blocks instead of getting SIGPIPE while the unit is down."""
+        fd = os.open(path, os.O_RDWR | os.O_NONBLOCK)
+        if path in self.inputs:  # the same FIFO, or one that has since been removed
             os.close(self.inputs[path])
-        self.inputs[path] = held
+        self.inputs[path] = fd
 
     def _close_ears(self, run: Run, *names: str) -> None:
         for name in names or tuple(run.ears):
-            ear = run.ears.pop(name)
-            self.loop.unlisten(ear)
-            ear.close()
+            file = run.ears.pop(name)
+            self.loop.unlisten(file)
+            file.close()
             if name == "notify":
                 remove(run.spec["notify"])
 
@@ -202,7 +205,7 @@ class Runs:
             self.on_event(run.events[event])
 
     def ready(self, run: Run) -> None:
-        """The first time, and each time that it has read its settings again."""
+        """Report readiness the first time, and again after each reload."""
         reloaded = run.events.pop("reloading", None)
         if "ready" not in run.events:
             self.records.add(run.name, ready=True)
@@ -211,18 +214,18 @@ class Runs:
         self.emit(run, "ready")
 
     def _ready_line(self, run: Run, fifo: Any) -> None:
-        if b"\n" in (said := fifo.read(4096) or b""):
+        if b"\n" in (data := fifo.read(4096) or b""):
             self.ready(run)
-        if b"\n" in said or not said:
+        if b"\n" in data or not data:
             self._close_ears(run, "ready")
 
     # Ending
 
     def stop(self, run: Run, number: int | None = None, grace_s: float | None = None) -> None:
-        """Begin the whole way down; a second call may only shorten it."""
+        """Begin the stop sequence. A second call can only shorten it."""
         if run.state == RUNNING and number:
             if number == signal.SIGKILL != signal_number(run.spec["stop"]["signal"]):
-                run.spec["stop"]["command"] = []  # there is no time to ask
+                run.spec["stop"]["command"] = []  # no time for the stop command
             run.spec["stop"]["signal"] = number
         elif number == signal.SIGKILL:  # a SIGKILL during the stop ends the grace at once
             grace_s = 0.0
@@ -231,13 +234,13 @@ class Runs:
         self.feed(run, "stop")
 
     def end_lease(self, run: Run) -> None:
-        """Kill the whole run at once, whatever its settings say: its unit may soon run on another machine."""
+        """Kill the whole run now, regardless of its stop settings, because another machine may soon start the unit."""
         run.lease_is_over = True
         run.by_command, run.spec["stop"]["to"] = False, wire.ALL
         self.stop(run, signal.SIGKILL, 0.0)
 
     def reap(self) -> None:
-        """Take the ends of all children, also of orphans, which have no other parent."""
+        """Reap all exited children, including orphans."""
         ended, others = [], []
         with suppress(ChildProcessError):
             while info := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG):
@@ -253,11 +256,11 @@ class Runs:
             self._commands.ended(info)
 
     def feed(self, run: Run, what: str) -> None:
-        if what == "gone" and not self.pipes.taken(run):  # a moment, and all that it has written is in its files
+        if what == "gone" and not self.pipes.taken(run):  # wait until its output has reached the files
             self.later(run, self.pipes.wait_s(run), self.feed, what)
             return
-        if word := run.step(what):
-            getattr(self, "_" + word)(run)
+        if action := run.step(what):
+            getattr(self, "_" + action)(run)
 
     def later(self, run: Run, wait_s: float, do: Callable[..., None], *args: Any) -> None:
         self.loop.cancel(run.timer)
@@ -272,7 +275,7 @@ class Runs:
         self._give_grace(run)
         if run.spec["stop"]["command"]:
             run.by_command, run.asked_ticks = True, proc.ticks_now()
-            self.note_stop(run)  # first, so that no boot starts it twice
+            self.note_stop(run)  # first, so that a later boot does not run it again
             if problem := self._commands.start(run):
                 self._command_failed(run, problem)
             else:
@@ -282,7 +285,7 @@ class Runs:
             self._signal(run)
 
     def _command_failed(self, run: Run, problem: str) -> None:
-        """The stop command did not end the program: the signal has to."""
+        """Fall back to the stop signal, because the stop command did not end the program."""
         if run.by_command and run.state == STOPPING:
             run.by_command = False
             self.emit(run, "stop_command_failed", problem=problem)
@@ -294,26 +297,26 @@ class Runs:
         group = run.spec["stop"]["to"] == wire.ALL and proc.alive(run.session, run.session_start)
         stop_targets.begin(run, group=group)
         if group:
-            with suppress(ProcessLookupError):  # it ends just now; if it was adopted, init reaps it
+            with suppress(ProcessLookupError):  # it is just exiting; if it was adopted, init reaps it
                 os.killpg(run.session, number)
-                os.killpg(run.session, signal.SIGCONT)  # a stopped process would not hear
+                os.killpg(run.session, signal.SIGCONT)  # a stopped process would not handle the signal
         if not (group and proc.in_group(run.pid, run.session)):
             proc.signal_all([(run.pid, run.start_ticks)], number, signal.SIGCONT)
         self.note_stop(run)
         self._late(run)
 
     def note_stop(self, run: Run) -> None:
-        """The next boot must neither ask once more nor give less time."""
+        """Record the stop, so that the next boot neither repeats it nor shortens the grace period."""
         stopping = [run.asked_at, run.until, run.asked_ticks, run.asked_group]
         self.records.add(run.name, stopping=stopping, by_command=run.by_command and run.command)
 
     def go_on_stopping(self, run: Run) -> None:
-        """An earlier boot has asked this run to end."""
+        """Resume a stop that an earlier boot began."""
         run.step("stop")
         self._late(run)
 
     def set_stop(self, run: Run, given: Any) -> None:
-        """From now on every stop ends the run like this; a stop that has begun goes on as it was."""
+        """Change a run's stop settings. A stop that is already in progress is unaffected."""
         stop = wire.stop_settings(given)
         signal_number(stop["signal"])
         if run.state == RUNNING and stop != run.spec["stop"]:
@@ -332,7 +335,7 @@ class Runs:
             self.feed(run, "late")
 
     def _cut(self, run: Run) -> None:
-        """The main process alone was asked, and did not end. Its workers have not been asked yet: their turn comes."""
+        """Kill a main process that ignored its stop signal. Its workers get their own signal afterwards."""
         run.cut = True
         self.emit(run, "stop_escalated")
         proc.signal_all([(run.pid, run.start_ticks)], signal.SIGKILL)
@@ -348,11 +351,11 @@ class Runs:
         if not (run.adopted or run.command[0]) and not proc.orphans(self.mains, self.pipes.own):
             return []
         self._picture = self._picture or proc.Processes(self.home)
-        rest = self._picture.of(run)
-        run.left.update(rest)
-        return rest
+        leftovers = self._picture.of(run)
+        run.left.update(leftovers)
+        return leftovers
 
-    def _forget_picture(self) -> None:
+    def _forget_snapshot(self) -> None:
         self._picture = None
 
     def _ask_rest(self, run: Run) -> None:
@@ -365,13 +368,13 @@ class Runs:
 
     def _look_again(self, run: Run, waited_s: float = POLL_S / 2) -> None:
         left_s = run.until - time.monotonic()
-        if not (rest := self._rest(run)):
+        if not (leftovers := self._rest(run)):
             self.feed(run, "gone")
         elif run.state == CLEARING or left_s <= 0:
             self.feed(run, "hopeless" if left_s < -HOPELESS_S else "late")
         else:
-            assert self._picture is not None  # `_rest` has just looked at it
-            new = stop_targets.next_to_ask(run, rest, self._picture)
+            assert self._picture is not None  # `_rest` has just taken the snapshot
+            new = stop_targets.next_to_ask(run, leftovers, self._picture)
             proc.signal_all(new, signal_number(run.spec["stop"]["signal"]), signal.SIGCONT)
             wait_s = min(2 * waited_s, POLL_S_MAX)
             self.later(run, min(wait_s, left_s), self._look_again, wait_s)
@@ -385,19 +388,19 @@ class Runs:
         self._doomed.add(run)
 
     def _kill_doomed(self) -> None:
-        """All at once, since each look goes through every process of the machine."""
+        """Kill all doomed runs together, since each scan of /proc covers the whole machine."""
         killed: dict[Run, set[tuple[int, int]]] = {run: set() for run in self._doomed if run.state != ENDED}
         self._doomed.clear()
-        for _ in range(KILL_ROUNDS):  # they may fork while we look
-            picture = proc.Processes(self.home)
-            new = {run: set(picture.of(run)) - killed[run] for run in killed}
-            for run, found in new.items():
-                proc.signal_all(found, signal.SIGKILL)
-                killed[run] |= found
+        for _ in range(KILL_ROUNDS):  # they may fork during the scan
+            snapshot = proc.Processes(self.home)
+            new = {run: set(snapshot.of(run)) - killed[run] for run in killed}
+            for run, processes in new.items():
+                proc.signal_all(processes, signal.SIGKILL)
+                killed[run] |= processes
             if not any(new.values()):
                 break
-        for run, found in killed.items():
-            run.left |= found - {(run.pid, run.start_ticks)}
+        for run, processes in killed.items():
+            run.left |= processes - {(run.pid, run.start_ticks)}
             self.later(run, min(max(POLL_S, time.monotonic() - run.until), POLL_S_MAX), self._killed)
 
     def _killed(self, run: Run) -> None:
@@ -408,7 +411,7 @@ class Runs:
 
     def _done(self, run: Run) -> None:
         self.loop.cancel(run.timer)
-        run.error = self._never_began(run)
+        run.error = self._start_error(run)
         self._close_ears(run)
         kills = proc.read((run.spec["cgroup"] or "/-") + "/memory.events").partition(b"oom_kill ")[2]
         oom = run.signal == signal.SIGKILL and kills[:1] not in (b"", b"0")
@@ -419,17 +422,18 @@ class Runs:
         self.emit(run, "ended", **end)
         self.on_end(run)
 
-    def _never_began(self, run: Run) -> str:
-        """Tell a program that never began from one that ended by itself: the trampoline said how far it came."""
+    def _start_error(self, run: Run) -> str:
+        """Why the program never started, according to the trampoline's report; empty if it did."""
         if run.code is None or "report" not in run.ears:
             return ""
-        said = run.ears["report"].recv(16)
-        why = "exec failed; see the run's output" if said else "switching to the configured user failed"
-        return "" if said == b"r" else why
+        report = run.ears["report"].recv(16)
+        reason = "exec failed; see the run's output" if report else "switching to the configured user failed"
+        return "" if report == b"r" else reason
 
     def clean(self) -> None:
-        """Once the ends are told: on a busy disk each file takes a while to remove. By now the next run of the same
-        instance may have written its own pid there.
+        """Remove the files of ended runs. This is slow on a busy disk, so it follows the delivery of their events.
+
+        The PID file may belong to the instance's next run by now.
         """
         while self._ended:
             run = self._ended.pop()
@@ -438,10 +442,10 @@ class Runs:
                 remove(path)
 
     def forget(self, run: Run) -> None:
-        """Drop what is remembered of an ended run."""
+        """Drop the record and the cgroup of an ended run."""
         self.records.forget(run.name)
         self.runs.pop(run.name, None)
-        with suppress(OSError):  # none was given, or another process is in it
+        with suppress(OSError):  # it has none, or another process is in it
             os.rmdir(run.spec["cgroup"])
 
     def watch_exit(self, run: Run) -> None:
@@ -458,28 +462,26 @@ class Runs:
             descriptor = None
         if descriptor is None:
             if not self._unseen:
-                self.loop.after(UNSEEN_S, self._look_for_unseen)
+                self.loop.after(UNSEEN_S, self._poll_unseen)
             self._unseen[run] = run.pid
         else:
             pidfd = run.ears["pidfd"] = open(descriptor, "rb", buffering=0)  # noqa: SIM115
             self.loop.listen(pidfd, self._gone_unseen, run)
 
-    def _look_for_unseen(self) -> None:
-        """This kernel does not tell of the end of processes that are not our children: look, again and again. Those
-        that have ended are told in one pass, which needs only one picture of all processes.
-        """
+    def _poll_unseen(self) -> None:
+        """Poll the processes without a pidfd. Exits are handled in one pass, so that they share a scan of /proc."""
         for run, pid in list(self._unseen.items()):
-            is_main = run.pid == pid and self.mains.get(pid) is run  # else another one is now, or it was reaped
+            is_main = run.pid == pid and self.mains.get(pid) is run  # otherwise it was replaced or reaped
             if is_main and proc.alive(pid, run.start_ticks):
                 continue
             del self._unseen[run]
             if is_main:
                 self.loop.after(0, self._gone_unseen, run)
         if self._unseen:
-            self.loop.after(max(UNSEEN_S, UNSEEN_EACH_S * len(self._unseen)), self._look_for_unseen)
+            self.loop.after(max(UNSEEN_S, UNSEEN_EACH_S * len(self._unseen)), self._poll_unseen)
 
     def _gone_unseen(self, run: Run) -> None:
-        self.reap()  # if it was our child after all, this knows its exit code
+        self.reap()  # if it is our child after all, this collects its exit status
         if "pidfd" in run.ears:
             self._close_ears(run, "pidfd")
         if self.mains.get(run.pid) is run:

@@ -1,8 +1,8 @@
-"""Server: boot's socket for requests. A slow or malformed client affects only its own connection.
+"""Boot's request socket. A slow or misbehaving client affects only its own connection.
 
-Each client has a bounded buffer in each direction. Boot reads no further requests from a client
-that does not read its answers. A client with `OUT_BYTES_MAX` of unread events is disconnected; after it has connected
-again, `subscribe` repeats the events.
+Each client has a bounded buffer in each direction. Boot stops reading requests from a client that does not read its
+replies. A client with `OUT_BYTES_MAX` of unread events is disconnected, and `subscribe` replays them after it
+reconnects.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Client:
     def __init__(self, connection: socket.socket) -> None:
         self.connection = connection
         self.incoming, self.outgoing = bytearray(), bytearray()
-        self.sockets: list[socket.socket] = []  # came along with a request and are not yet taken
+        self.sockets: list[socket.socket] = []  # received with a request and not yet claimed
         self.subscribed = self.closing = False
 
     def send(self, message: dict[str, Any]) -> None:
@@ -42,20 +42,20 @@ class Client:
 
 def _listen(path: str) -> socket.socket:
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-    folder = os.open(os.path.dirname(path), os.O_PATH)
+    directory_fd = os.open(os.path.dirname(path), os.O_PATH)
     try:
-        listener.bind(f"/proc/self/fd/{folder}/{os.path.basename(path)}")  # the path may be too long for a socket
+        listener.bind(f"/proc/self/fd/{directory_fd}/{os.path.basename(path)}")  # the path may be too long for a socket
     finally:
-        os.close(folder)
+        os.close(directory_fd)
     os.chmod(path, 0o600)
     listener.listen(128)
     return listener
 
 
 class Server:
-    """`answer(client, message)` returns the fields of the reply, or raises Trouble.
+    """`answer(client, message)` returns the fields of the reply, or raises RequestError.
 
-    Two fields are not part of the reply: `then`, messages that follow it; `socket`, of which a duplicate goes along.
+    Two fields are special: `then` lists messages to send after the reply, and `socket` is passed as a descriptor.
     """
 
     def __init__(self, path: str, loop: Loop, answer: Callable[[Client, dict[str, Any]], dict[str, Any]]) -> None:
@@ -66,7 +66,7 @@ class Server:
         loop.listen(self._socket, self._accept)
 
     def restore_file(self) -> None:
-        """Listen again if the file of the socket was removed, as cleaners of temporary files do. Clients stay."""
+        """Recreate the socket file if it was removed, for example by a tmp cleaner. Clients stay connected."""
         if os.path.lexists(self._path):
             return
         with suppress(OSError):  # the next call tries again
@@ -82,8 +82,8 @@ class Server:
     def _accept(self) -> None:
         try:
             connection, _ = self._socket.accept()
-        except OSError as problem:  # no descriptor is free: look again later, not at once and for ever
-            log(f"cannot accept a client: {problem.strerror}")
+        except OSError as error:  # out of descriptors; retry later instead of spinning
+            log(f"cannot accept a client: {error.strerror}")
             self._loop.unlisten(self._socket)
             self._loop.after(1.0, self._resume)
             return
@@ -99,7 +99,7 @@ class Server:
             self._loop.listen(connection, self._talk, client)
 
     def _talk(self, client: Client) -> None:
-        """The client can be read from, or written to: then the end of this pass does it."""
+        """Read and handle a client's requests. Writing is left to `flush` at the end of the pass."""
         if client.closing or len(client.outgoing) > OUT_BYTES_PAUSE:
             return
         try:
@@ -109,15 +109,15 @@ class Server:
         except OSError:
             received, descriptors = b"", []
         for descriptor in descriptors:
-            os.set_inheritable(descriptor, False)  # recv_fds ignores its flags, and each unit would get it
+            os.set_inheritable(descriptor, False)  # recv_fds ignores its flags, and every unit would inherit it
             client.sockets.append(socket.socket(fileno=descriptor))
         client.incoming += received
         client.closing = not received
         try:
             for frame in wire.take_frames(client.incoming):
                 self._reply(client, frame)
-        except RequestError as trouble:
-            client.refuse(trouble)
+        except RequestError as error:
+            client.refuse(error)
 
     def _reply(self, client: Client, frame: bytes) -> None:
         reply: dict[str, Any] = {"id": None, "ok": True}
@@ -125,17 +125,17 @@ class Server:
             message = wire.decode(frame)
             reply["id"] = message.get("id")
             reply |= self._answer(client, message)
-        except RequestError as trouble:
-            reply |= {"ok": False, "error": trouble.body}
-        except Exception as problem:  # told to the caller, and boot goes on
-            log(f"cannot handle {frame[:200]!r}: {problem!r}")
-            reply |= {"ok": False, "error": wire.refused(f"cannot handle request: {problem!r}").body}
-        then, held = reply.pop("then", ()), reply.pop("socket", None)
+        except RequestError as refusal:
+            reply |= {"ok": False, "error": refusal.body}
+        except Exception as error:  # report it to the client and keep running
+            log(f"cannot handle {frame[:200]!r}: {error!r}")
+            reply |= {"ok": False, "error": wire.refused(f"cannot handle request: {error!r}").body}
+        followups, listener = reply.pop("then", ()), reply.pop("socket", None)
         client.send(reply)
-        if held:
-            with suppress(OSError):  # a client that does not read gets none, and sees that
-                del client.outgoing[: socket.send_fds(client.connection, [client.outgoing], [held.fileno()])]
-        for event in then:
+        if listener:
+            with suppress(OSError):  # a client that does not read gets no descriptor, and can detect that
+                del client.outgoing[: socket.send_fds(client.connection, [client.outgoing], [listener.fileno()])]
+        for event in followups:
             client.send(event)
 
     def publish(self, event: dict[str, Any]) -> None:
@@ -158,8 +158,8 @@ class Server:
         if len(client.outgoing) > OUT_BYTES_MAX or (client.closing and not client.outgoing):
             self._clients.discard(client)
             self._loop.unlisten(client.connection)
-            for held in (client.connection, *client.sockets):
-                held.close()
+            for sock in (client.connection, *client.sockets):
+                sock.close()
         else:
             read = not client.closing and len(client.outgoing) <= OUT_BYTES_PAUSE
             self._loop.listen(client.connection, self._talk, client, read=read, write=bool(client.outgoing))

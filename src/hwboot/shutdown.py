@@ -1,8 +1,8 @@
-"""Shutdown: ends all runs in order, then the system process, then processes of no run.
+"""The ordered shutdown: all runs, then the system process, then any processes that belong to no run.
 
-It needs no other process: every run got its stop signal, grace and rank when it was started. The highest rank goes
-first, and each rank waits for the one before. `hw down`, SIGTERM, SIGINT and a home that is gone all come here, through
-`requests`. How a single run ends: `run_states`.
+It needs no other process, because each run received its stop signal, grace period and rank at spawn. Ranks stop one
+after another, highest first. `hw down`, SIGTERM, SIGINT and a missing home all lead here, through `requests`.
+`run_states` describes how a single run stops.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from hwboot.run_states import ENDED, RUNNING, SYSTEM, Run
 from hwboot.runs import Runs
 
 ORPHAN_GRACE_S = 2.0
-ASK_FOR_TIME_S = 5.0  # so often systemd is asked for more time
+ASK_FOR_TIME_S = 5.0  # the interval at which systemd is asked to extend its timeout
 
 
 def next_to_stop(runs: Iterable[Run]) -> list[Run]:
-    """The ordered shutdown: those of the highest rank that still live; the system process when no other does."""
+    """The live runs of the highest rank, or the system process once no others are left."""
     living = [run for run in runs if run.state != ENDED]
     units = [run for run in living if run.spec["kind"] != SYSTEM]
     top = max((run.rank for run in units), default=0.0)
@@ -31,27 +31,25 @@ def next_to_stop(runs: Iterable[Run]) -> list[Run]:
 
 
 class ShutdownOrder:
-    """Which runs are stopped now, rank after rank. It looks at all runs only when a rank is over: ten thousand runs
-    that end together are ten thousand steps, not the square of that.
-    """
+    """Tracks the rank that is stopping. It scans all runs only when a rank ends, which avoids quadratic cost."""
 
     def __init__(self) -> None:
         self._turn: set[Run] = set()
 
     def next(self, runs: Iterable[Run]) -> list[Run]:
-        """The runs of the next rank, as `next_to_stop`."""
+        """Advance to the next rank, and return its runs."""
         turn = next_to_stop(runs)
         self._turn = set(turn)
         return turn
 
     def is_over(self, run: Run) -> bool:
-        """Take the end of a run; whether the next rank can begin."""
+        """Note the exit of a run, and return whether its rank is complete."""
         self._turn.discard(run)
         return not self._turn
 
 
 class Shutdown:
-    """`on_over` is called when no process is left. systemd is told about the start and the end, if it started boot."""
+    """Calls `on_over` when no process is left. Notifies systemd of startup and shutdown, if it started boot."""
 
     def __init__(self, loop: Loop, runs: Runs, on_over: Callable[[], None]) -> None:
         self._loop, self._runs, self._on_over = loop, runs, on_over
@@ -61,7 +59,7 @@ class Shutdown:
 
     @property
     def guarded(self) -> bool:
-        """Whether systemd started boot, and would start it again."""
+        """Whether systemd started boot and would restart it."""
         return bool(self._systemd)
 
     def begin(self) -> None:
@@ -70,12 +68,12 @@ class Shutdown:
         self._stop_next()
 
     def ended(self, run: Run) -> None:
-        """A run has ended, perhaps the last one of its rank."""
+        """Note the exit of a run, and advance if it was the last of its rank."""
         if self.has_begun and self._order.is_over(run):
             self._stop_next()
 
     def _stop_next(self) -> None:
-        """Begin with the next rank; those already on their way keep their grace."""
+        """Stop the next rank. Runs that are already stopping keep their grace period."""
         turn = self._order.next(self._runs.runs.values())
         for run in turn:
             if run.state == RUNNING:
@@ -84,13 +82,13 @@ class Shutdown:
             self._runs.pipes.end()
             self._end_orphans(time.monotonic() + ORPHAN_GRACE_S, signal.SIGTERM, signal.SIGCONT)
 
-    def _end_orphans(self, until: float, *numbers: int) -> None:
-        """A process that is left has no owner: a daemon that hid from its run. It may not outlive the platform."""
-        left = [(pid, proc.stat(pid)[3]) for pid in proc.own_children()]
-        late = time.monotonic() > until
-        proc.signal_all(left, *((signal.SIGKILL,) if late else numbers))
-        if left and time.monotonic() < until + ORPHAN_GRACE_S:
-            self._loop.after(0.05, self._end_orphans, until)
+    def _end_orphans(self, deadline: float, *numbers: int) -> None:
+        """Terminate the remaining children: daemons that escaped their run must not outlive the platform."""
+        orphans = [(pid, proc.stat(pid)[3]) for pid in proc.own_children()]
+        late = time.monotonic() > deadline
+        proc.signal_all(orphans, *((signal.SIGKILL,) if late else numbers))
+        if orphans and time.monotonic() < deadline + ORPHAN_GRACE_S:
+            self._loop.after(0.05, self._end_orphans, deadline)
         else:
             self._on_over()
 
@@ -100,9 +98,9 @@ class Shutdown:
             self._loop.after(ASK_FOR_TIME_S, self._ask_for_time)
 
     def tell_systemd(self, text: str) -> None:
-        """As sd_notify."""
+        """Send an `sd_notify` message, if systemd started boot."""
         if self._systemd:
-            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as ear:
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sock:
                 address = "\0" + self._systemd[1:] if self._systemd[0] == "@" else self._systemd
-                if ear.connect_ex(address) == 0:
-                    ear.send(text.encode())
+                if sock.connect_ex(address) == 0:
+                    sock.send(text.encode())

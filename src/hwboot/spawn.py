@@ -1,16 +1,16 @@
-"""Spawn: how a run's program comes to life. The only module that starts processes.
+"""Spawns the program of a run. No other module of the boot process starts processes.
 
-A plain run is one `posix_spawn` (0.3 ms, however large boot is). Boot lends the child what a process inherits and boot
-can take back at once: working directory, umask, soft limit of descriptors. What it could not take back (user, limits,
-nice, cpus, cgroup) and LISTEN_PID, which only the child knows, go through a trampoline: a shell that waits until boot
-has set all that from outside, then becomes the program. The shell holds one end of a socket on descriptor 9:
+A plain run is one `posix_spawn` (0.3 ms, regardless of boot's size). Boot temporarily applies to itself the inheritable
+settings that it can undo: working directory, umask, soft descriptor limit. The others (user, limits, nice, cpus,
+cgroup) and LISTEN_PID, which only the child knows, need a trampoline: a shell that waits until boot has applied them
+from outside, then execs the program. The shell holds one end of a socket on descriptor 9:
 
-    shell → boot   "r"        here I am, as the right user
-    boot → shell   newline    all is set: become the program (from now on it starts even if boot dies)
-    shell → boot   "x"        I could not
-                   the end    I did: a redirection of a group closes the descriptor at the moment of `exec`
+    shell → boot   "r"        running, as the right user
+    boot → shell   newline    settings applied; exec the program (from here on, even if boot dies)
+    shell → boot   "x"        exec failed
+                   EOF        exec succeeded; the group's redirection closes the descriptor at that moment
 
-So a program that ends with 127 is told from a program that could not be started.
+This distinguishes a program that exits with status 127 from one that could not be started.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from hwboot.wire import RequestError
 
 REPORT_FD = 9
 OUR_REPORT = -1  # our end of that socket, which the program does not get
-LOCK_FD = 63  # the child's end of the flock on <dir>/lock: held while anyone of the run lives
+LOCK_FD = 63  # the child's descriptor for the flock on <dir>/lock, held while any process of the run lives
 PATH_DEFAULT = "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin"
 SHELL_SETS = ("PWD", "OLDPWD", "SHLVL", "IFS", "OPTIND", "PS1", "PS2", "PS4", "LINENO", "PPID", "_")
 TRAMPOLINE = """shopt -s execfail 2>/dev/null
@@ -59,20 +59,20 @@ HINTS = {
 
 
 def reserve_descriptors() -> None:
-    """Occupy the numbers that children get, so that those of boot are never in their way. All are closed on exec."""
+    """Occupy the descriptor numbers that children get, so that boot's own never collide. All are close-on-exec."""
     while os.open(os.devnull, os.O_RDONLY) < LOCK_FD:
         pass
 
 
 def cannot_start(spec: dict[str, Any], problem: Exception) -> RequestError:
-    """Say what went wrong, and whether trying later may help."""
-    number, why = getattr(problem, "errno", 0), str(problem)
+    """Convert a spawn failure into an error that also shows whether a retry may help."""
+    number, message = getattr(problem, "errno", 0), str(problem)
     if isinstance(problem, OSError) and problem.strerror:
-        why = f"{problem.filename}: {problem.strerror}" if problem.filename else problem.strerror
-    why = f"cannot start {spec['run']}: {why}"
+        message = f"{problem.filename}: {problem.strerror}" if problem.filename else problem.strerror
+    message = f"cannot start {spec['run']}: {message}"
     if number in RESOURCES_GONE:
-        return RequestError("Unavailable", "out_of_resources", why, "free up system resources")
-    return RequestError("Refused", "cannot_start", why, HINTS.get(number, ""))
+        return RequestError("Unavailable", "out_of_resources", message, "free up system resources")
+    return RequestError("Refused", "cannot_start", message, HINTS.get(number, ""))
 
 
 def make_fifo(path: str) -> str:
@@ -83,22 +83,23 @@ def make_fifo(path: str) -> str:
 
 @contextmanager
 def open_files(spec: dict[str, Any], held: dict[int, int]) -> Iterator[dict[int, int]]:
-    """{the child's number: ours}, with those that are held open for it. Of each FIFO the child holds both ends: when
-    the process at the other end dies, neither its input nor its output ends.
+    """Open the child's files, and merge them with `held`: {the child's number: ours}.
+
+    The child holds both ends of each FIFO, so it sees neither EOF nor SIGPIPE when its peer dies.
     """
-    append, both = os.O_WRONLY | os.O_APPEND | os.O_CREAT, os.O_RDWR
-    wanted = {0: (os.devnull, os.O_RDONLY), 1: (spec["stdout"], append), 2: (spec["stderr"], append)}
-    if spec["stdin"] == "fifo":  # the child holds both ends: a writer that goes away does not end its input
-        wanted[0] = make_fifo(spec["dir"] + "/stdio/stdin"), both
+    append, read_write = os.O_WRONLY | os.O_APPEND | os.O_CREAT, os.O_RDWR
+    targets = {0: (os.devnull, os.O_RDONLY), 1: (spec["stdout"], append), 2: (spec["stderr"], append)}
+    if spec["stdin"] == "fifo":
+        targets[0] = make_fifo(spec["dir"] + "/stdio/stdin"), read_write
     if spec["ready_fd"]:
-        wanted[spec["ready_fd"]] = spec["dir"] + "/stdio/ready", both
-    wanted[LOCK_FD] = spec["dir"] + "/lock", both | os.O_CREAT
+        targets[spec["ready_fd"]] = spec["dir"] + "/stdio/ready", read_write
+    targets[LOCK_FD] = spec["dir"] + "/lock", read_write | os.O_CREAT
     files: dict[int, int] = {}
     try:
-        for number, (path, flags) in wanted.items():
-            if number not in held or not os.path.exists(path):  # the files for its output exist, even while empty
+        for number, (path, flags) in targets.items():
+            if number not in held or not os.path.exists(path):  # create the output files even if a FIFO is used
                 files[number] = os.open(path, flags | os.O_NOCTTY, 0o600)
-        fcntl.flock(files[LOCK_FD], fcntl.LOCK_SH | fcntl.LOCK_NB)  # shared: in an upgrade two runs live side by side
+        fcntl.flock(files[LOCK_FD], fcntl.LOCK_SH | fcntl.LOCK_NB)  # shared, since two runs overlap in an upgrade
         yield files | held
     finally:
         for descriptor in files.values():
@@ -106,25 +107,25 @@ def open_files(spec: dict[str, Any], held: dict[int, int]) -> Iterator[dict[int,
 
 
 def trampoline(spec: dict[str, Any], env: dict[str, str]) -> list[str]:
-    """The command that waits, then becomes the program."""
+    """The command line of the trampoline, which waits and then execs the program."""
     user = pwd.getpwnam(spec["user"]) if spec["user"] else pwd.getpwuid(os.getuid())
     group = grp.getgrnam(spec["group"]).gr_gid if spec["group"] else user.pw_gid
     argv = ["/bin/sh", "-c", TRAMPOLINE, "headworks"]
-    ways = []
+    options = []
     if (user.pw_uid, group) != (os.getuid(), os.getgid()):
-        ways += [f"--reuid={user.pw_uid}", f"--regid={group}", "--init-groups"]
-    if spec["lease_until"]:  # Linux kills it when boot ends, since nothing else would end it in time
-        ways += ["--pdeathsig=KILL"]
-    if ways:
-        argv = ["/usr/bin/setpriv", *ways, "--", *argv]
-    awkward = [f"{name}={value}" for name, value in env.items() if name in SHELL_SETS or not name.isidentifier()]
-    if awkward:  # variables that the shell would change or drop
-        argv += ["/usr/bin/env", *awkward]
+        options += [f"--reuid={user.pw_uid}", f"--regid={group}", "--init-groups"]
+    if spec["lease_until"]:  # the kernel kills it with boot, since nothing else would do so in time
+        options += ["--pdeathsig=KILL"]
+    if options:
+        argv = ["/usr/bin/setpriv", *options, "--", *argv]
+    shell_unsafe = [f"{name}={value}" for name, value in env.items() if name in SHELL_SETS or not name.isidentifier()]
+    if shell_unsafe:  # variables that the shell would change or drop
+        argv += ["/usr/bin/env", *shell_unsafe]
     return argv + list(spec["argv"])
 
 
 def set_from_outside(pid: int, spec: dict[str, Any]) -> None:
-    """What boot may do to a waiting trampoline, but could not undo on itself."""
+    """Apply to a waiting trampoline the settings that boot could not undo on itself."""
     if spec["cgroup"]:
         os.makedirs(spec["cgroup"], exist_ok=True)
         with open(spec["cgroup"] + "/cgroup.procs", "w") as members:
@@ -143,19 +144,17 @@ def set_from_outside(pid: int, spec: dict[str, Any]) -> None:
 
 @contextmanager
 def naming(setting: str) -> Iterator[None]:
-    """An error in this block names the setting that the machine refuses."""
+    """Reword errors in this block to name the setting that the kernel rejected."""
     try:
         yield
     except ProcessLookupError:  # it was killed meanwhile
         raise
-    except (OSError, ValueError, OverflowError) as problem:
-        raise OSError(getattr(problem, "errno", errno.EINVAL), f"the kernel rejected {setting}") from None
+    except (OSError, ValueError, OverflowError) as error:
+        raise OSError(getattr(error, "errno", errno.EINVAL), f"the kernel rejected {setting}") from None
 
 
 class Program:
-    """A program that is to be started. `held` are descriptors that boot holds open for it: listening sockets from 3 on,
-    and the FIFOs for its output.
-    """
+    """A program to spawn. `held` has descriptors that boot keeps open: listeners from 3 on, and output FIFOs."""
 
     def __init__(self, spec: dict[str, Any], env: dict[str, str], held: dict[int, int]) -> None:
         self.spec, self.argv, self.env, self.held = spec, spec["argv"], env, dict(held)
@@ -170,7 +169,7 @@ class Program:
             self.held |= {REPORT_FD: self._theirs.fileno(), OUR_REPORT: self.report.fileno()}
 
     def begin(self, held: dict[int, int], soft_limit: int) -> int:
-        """Start it, in the spawn thread; its pid. When all is set, its trampoline becomes the program."""
+        """Spawn the program, release its trampoline if it has one, and return the PID. Runs in the spawn thread."""
         report = held.pop(OUR_REPORT, -1)
         with open_files(self.spec, held) as files:
             pid = spawn(self.spec, self.argv, self.env, files, soft_limit)
@@ -184,32 +183,33 @@ class Program:
         return pid
 
     def release(self, *, failed: bool) -> None:
-        """Close what only the program needs."""
+        """Close the child's end of the report socket, and ours too if the spawn failed."""
         if self.report and self._theirs:
             self._theirs.close()
             self.report.close() if failed else self.report.setblocking(False)
 
 
 def start_many(
-    programs: list[Program], soft_limit: int, on_start: Callable[[int, int], None] = lambda place, pid: None
+    programs: list[Program], soft_limit: int, on_start: Callable[[int, int], None] = lambda index, pid: None
 ) -> list[int | Exception]:
-    """Start these one after the other: the pid of each, or why it could not be started. `on_start(place, pid)` is
-    called for each at once, in the spawn thread, where descriptors of boot have no meaning.
+    """Spawn programs in order, and return a PID or an exception for each.
+
+    `on_start(index, pid)` is called right after each spawn, in the spawn thread, where boot's descriptors are invalid.
     """
 
-    def begin(place: int, held: dict[int, int]) -> int:
-        pid = programs[place].begin(held, soft_limit)
-        on_start(place, pid)
+    def begin(index: int, held: dict[int, int]) -> int:
+        pid = programs[index].begin(held, soft_limit)
+        on_start(index, pid)
         return pid
 
-    found: list[int | Exception] = spawn_thread().each(begin, [program.held for program in programs])
-    for program, pid in zip(programs, found, strict=True):
+    results: list[int | Exception] = spawn_thread().each(begin, [program.held for program in programs])
+    for program, pid in zip(programs, results, strict=True):
         program.release(failed=isinstance(pid, Exception))
-    return found
+    return results
 
 
 def spawn(spec: dict[str, Any], argv: list[str], env: dict[str, str], files: dict[int, int], soft_limit: int) -> int:
-    """Lend the child directory, umask and soft limit; take them back whatever happens."""
+    """Spawn with the child's directory, umask and soft limit, and always restore boot's own."""
     raised_limit, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     umask = os.umask(0o022)
     try:
@@ -225,7 +225,7 @@ def spawn(spec: dict[str, Any], argv: list[str], env: dict[str, str], files: dic
 
 
 def start_own(argv: list[str], files: dict[int, int]) -> int:
-    """Start a process of boot's own, with boot's limits and log."""
+    """Start a helper process, which inherits boot's limits and log."""
     (pid,) = spawn_thread().each(lambda _, held: start_session(argv[0], argv, {}, held, DEFAULT_SIGNALS), [files])
     if isinstance(pid, Exception):
         raise pid
@@ -234,16 +234,16 @@ def start_own(argv: list[str], files: dict[int, int]) -> int:
 
 @cache
 def spawn_thread() -> SpawnThread:
-    """It begins with the first start. It keeps the numbers that children get occupied, too."""
+    """The spawn thread, created on first use. It also keeps the descriptor numbers of children reserved."""
     return SpawnThread({*range(LOCK_FD + 1)})
 
 
 def program(name: str, env: dict[str, str]) -> str:
-    """Where a program is, looked up in the run's own PATH, from the run's own directory."""
+    """Resolve a program in the run's PATH, relative to the run's working directory."""
     if "/" in name:
         return name
     path = env.get("PATH", PATH_DEFAULT)
-    for place in [f"{folder}/{name}" for folder in path.split(":")]:
-        if os.access(place, os.X_OK) and os.path.isfile(place):
-            return place
+    for candidate in [f"{directory}/{name}" for directory in path.split(":")]:
+        if os.access(candidate, os.X_OK) and os.path.isfile(candidate):
+            return candidate
     raise FileNotFoundError(errno.ENOENT, f"program not found in PATH ({path})", name)

@@ -1,10 +1,10 @@
-"""Spawn thread: the thread in which all programs are started, and nothing else happens. Used by `spawn`.
+"""A thread that does nothing but spawn programs. Used by `spawn`.
 
-Linux keeps the children of each thread apart and brings orphans to the main thread, so boot need not go through all its
-children at the end of each to find those (see `proc.orphans`).
+Linux tracks children per thread and reparents orphans to the main thread. So boot can find orphans after each exit
+without going through all its children (see `proc.orphans`).
 
-The thread has few descriptors: Linux copies the table for each new process and closes what it does not get. With the
-sockets of 10,000 runs in it that took 4 ms. What a program gets is sent to the thread through a socket.
+The thread has its own small descriptor table, because each spawn copies the table and closes the unused entries. With
+the sockets of 10,000 runs, that took 4 ms. A program's descriptors are sent to the thread through a socket.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ Files = dict[int, int]  # {the program's number: a descriptor}
 
 
 class SpawnThread:
-    """`kept` are the descriptors that it has besides."""
+    """The spawn thread. `kept` lists the descriptors that stay open in its table."""
 
     def __init__(self, kept: set[int]) -> None:
         self._thread = Thread()
@@ -32,46 +32,46 @@ class SpawnThread:
         self._apart = True
         try:
             self._thread.keep_only({*kept, self._theirs.fileno()})
-        except OSError:  # it uses the table of boot
+        except OSError:  # it shares boot's table
             self._apart = False
 
     def each(self, start: Callable[[int, Files], Any], files: list[Files]) -> list[Any]:
-        """Call `start(place, files)` in the thread for each of these: the results, or what was raised.
+        """Call `start(index, files)` in the thread for each entry, and return the results or exceptions.
 
-        Waking the thread takes as long as a start when the machine is busy, so it is done once for many.
+        On a busy machine, waking the thread takes as long as a spawn, so calls are batched.
         """
-        found: list[Any] = []
-        for begin in range(0, len(files), SENT_MAX):
-            some = files[begin : begin + SENT_MAX]
-            found += self._thread.call(self._each, start, begin, some, list(map(self._send, some)))
-        return found
+        results: list[Any] = []
+        for offset in range(0, len(files), SENT_MAX):
+            batch = files[offset : offset + SENT_MAX]
+            results += self._thread.call(self._each, start, offset, batch, list(map(self._send, batch)))
+        return results
 
     def _send(self, files: Files) -> OSError | None:
         try:
             if self._apart:
                 socket.send_fds(self._ours, [b"."], list(files.values()))
-        except OSError as problem:
-            return problem
+        except OSError as error:
+            return error
         return None
 
     def _each(
-        self, start: Callable[[int, Files], Any], begin: int, files: list[Files], unsent: list[OSError | None]
+        self, start: Callable[[int, Files], Any], offset: int, files: list[Files], unsent: list[OSError | None]
     ) -> list[Any]:
-        found: list[Any] = []
-        for place, one in enumerate(files, begin):
-            if problem := unsent[place - begin]:
-                found.append(problem)
+        results: list[Any] = []
+        for index, entry in enumerate(files, offset):
+            if send_error := unsent[index - offset]:
+                results.append(send_error)
                 continue
             try:
-                with self._here(one) as here:
-                    found.append(start(place, here))
+                with self._here(entry) as local_files:
+                    results.append(start(index, local_files))
             except Exception as error:
-                found.append(error)
-        return found
+                results.append(error)
+        return results
 
     @contextmanager
     def _here(self, files: Files) -> Iterator[Files]:
-        """The same files with the descriptors of this thread."""
+        """Receive the same files as descriptors in this thread's table."""
         if not self._apart:
             yield dict(files)
             return

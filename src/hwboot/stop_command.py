@@ -1,10 +1,9 @@
-"""Stop command: a program that asks a run to end, in place of the stop signal.
+"""Stop commands: programs that ask a run to exit, instead of the stop signal.
 
-It runs as a part of the run: as its user, in its folder, with its environment and `MAINPID`, and it writes to the
-same output. `stop` begins the grace with it. If it cannot be started or fails, or if the program still runs after the
-grace, the signal follows; `runs` does that.
+The command runs as part of the run, with its user, directory, environment and output, plus `MAINPID`. The grace period
+begins when it starts. If it fails, or if the program outlasts the grace period, `runs` sends the stop signal.
 
-A new boot neither repeats the command nor learns its exit code: it waits for the rest of the grace.
+An adopting boot neither repeats the command nor learns its exit status. It waits out the grace period.
 """
 
 from __future__ import annotations
@@ -24,14 +23,14 @@ OVER = "the program was still running after the grace period"
 
 
 class StopCommands:
-    """The stop commands that run now. `on_failure` is called with the reason."""
+    """The stop commands in progress. `on_failure` is called with the reason."""
 
     def __init__(self, pipes: Pipes, soft_limit: int, on_failure: Callable[[Run, str], None]) -> None:
         self._pipes, self._soft_limit, self._on_failure = pipes, soft_limit, on_failure
         self._living: dict[int, Run] = {}
 
     def start(self, run: Run) -> str:
-        """Start the command of a run. Returns why that was not possible, or nothing."""
+        """Start a run's stop command. Returns an error message, or an empty string."""
         argv = run.spec["stop"]["command"]
         env = run.env or _environment(run)
         env = {name: value for name, value in env.items() if name not in NOT_ITS_OWN} | {"MAINPID": str(run.pid)}
@@ -42,38 +41,39 @@ class StopCommands:
             (pid,) = spawn.start_many([program], self._soft_limit)
             if isinstance(pid, Exception):
                 raise pid
-        except Exception as problem:
-            return str(spawn.cannot_start({**spec, "run": f"`{argv[0]}`"}, problem))
+        except Exception as error:
+            return str(spawn.cannot_start({**spec, "run": f"`{argv[0]}`"}, error))
         finally:
             for descriptor in set(ends.values()):
                 os.close(descriptor)
         if program.report:
             run.ears["stop_report"] = program.report  # closed with the others
         run.command = pid, proc.stat(pid)[3]
-        run.asked.add(run.command)  # its own end is no matter of the stop signal
+        run.asked.add(run.command)  # exempt from the stop signal
         self._living[pid] = run
         return ""
 
     def ended(self, info: Any) -> None:
-        """A child of boot has ended: perhaps one of these."""
+        """Handle the exit of a child, if it is a stop command."""
         run = self._living.pop(info.si_pid, None)
         if run is not None and info.si_status:
             exited = info.si_code == os.CLD_EXITED
-            how = f"exit status {info.si_status}" if exited else f"killed by {signal.Signals(info.si_status).name}"
-            self._on_failure(run, how)
+            reason = f"exit status {info.si_status}" if exited else f"killed by {signal.Signals(info.si_status).name}"
+            self._on_failure(run, reason)
 
 
 def _environment(run: Run) -> dict[str, str]:
-    """That with which the program was started, as the kernel knows it. Some programs overwrite it with their title; the
-    system process sends it again to a new boot.
+    """The program's initial environment, from /proc.
+
+    Some programs overwrite it with their process title, so the system process also resends it to a new boot.
     """
     variables = [text.partition("=") for text in os.fsdecode(proc.read(f"/proc/{run.pid}/environ")).split("\0")]
-    found = {name: value for name, equals, value in variables if name and equals}
-    own = {"HEADWORKS_RUN": run.name, "PATH": spawn.PATH_DEFAULT}
-    return own | found if found.get("HEADWORKS_RUN") == run.name else own
+    environment = {name: value for name, equals, value in variables if name and equals}
+    defaults = {"HEADWORKS_RUN": run.name, "PATH": spawn.PATH_DEFAULT}
+    return defaults | environment if environment.get("HEADWORKS_RUN") == run.name else defaults
 
 
 def end(run: Run) -> None:
-    """The signal follows: a command that still runs is of no use any more."""
+    """Terminate a stop command that is still running, because the stop signal takes over."""
     with suppress(OSError):
         proc.signal_all([run.command] if run.command[0] else [], signal.SIGTERM)

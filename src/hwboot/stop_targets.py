@@ -1,11 +1,11 @@
-"""Stopping: which processes of a run still need the stop signal. Each process gets it once, however long it takes.
+"""Determines which processes of a run still need the stop signal. Each receives it exactly once.
 
-A second signal is harmful: many programs take it for "now, at once" and give up what they are saving. So those that a
-signal to the process group has reached are told from the others by their start time, without a look at them when the
-stop begins. A process that one of them starts after that is a part of its ordered end (`pg_dump` in a trap); it is
-asked once all processes above it that were asked have ended.
+A second signal is harmful, because many programs then abort their graceful shutdown. Processes that a signal to the
+process group has reached are recognised by their start time, so no scan is needed when the stop begins. A process that
+they start later is part of their shutdown (`pg_dump` in a trap), and is signalled only after all its signalled
+ancestors have exited.
 
-Caller: `runs`. The states of a stop are in the table in `run_states`.
+Used by `runs`. The states of a stop are in `run_states`.
 """
 
 from __future__ import annotations
@@ -18,25 +18,31 @@ from hwboot.run_states import Run
 
 
 def begin(run: Run, *, group: bool) -> None:
-    """The run is asked to end now: its main process, or with `group` the whole process group of its first process."""
+    """Note that the stop signal is being sent to the main process or, with `group`, to the whole process group."""
     run.asked_ticks, run.asked_group = ticks_now(), group
     run.asked.add((run.pid, run.start_ticks))
 
 
 def next_to_ask(run: Run, left: list[tuple[int, int]], picture: Processes) -> list[tuple[int, int]]:
-    """The running processes that need the signal now; from now on they count as asked."""
+    """Return the live processes that need the signal now, and mark them as signalled."""
     run.asked_ticks = run.asked_ticks or ticks_now()
     run.asked.update(
-        one for one in left if one[1] < run.asked_ticks and run.asked_group and in_group(one[0], run.session)
+        process
+        for process in left
+        if process[1] < run.asked_ticks and run.asked_group and in_group(process[0], run.session)
     )
     helpers = picture.below({pid for pid, start in left if (pid, start) in run.asked})
-    new = [one for one in left if one not in run.asked and not (one[0] in helpers and one[1] >= run.asked_ticks)]
+    new = [
+        process
+        for process in left
+        if process not in run.asked and not (process[0] in helpers and process[1] >= run.asked_ticks)
+    ]
     run.asked.update(new)
     return new
 
 
 def signal_number(name: str | int) -> int:
-    """TERM, SIGTERM or 15."""
+    """Parse a signal given as TERM, SIGTERM or 15."""
     number = name if isinstance(name, int) else getattr(signal, "SIG" + str(name).upper().removeprefix("SIG"), 0)
     if not isinstance(number, int) or not 0 < number < 65:
         raise wire.refused(f"cannot use the signal {name!r}", "use a name such as TERM, INT, HUP or USR1")

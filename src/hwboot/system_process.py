@@ -1,11 +1,11 @@
-"""System process: boot's one decision. It is started, restarted with back-off, and replaced when it hangs.
+"""Supervises the system process: starts it, restarts it with backoff, and replaces it when it hangs.
 
-In a `restart` the next one is started while the old one still serves. Once it has loaded its modules it asks boot to
-end the old one (`replace`), so that calls wait for a moment only. If it dies before that, the old one is ended first.
+On `restart`, the successor starts while the old process still serves. Once it has loaded its modules, it asks boot to
+stop the old one (`replace`), so requests wait only briefly. If it dies before that, the old one is stopped first.
 
-How to start it stands in `<home>/runtime/boot/settings.json`, read each time: once a broken installation is
-mended, the next try succeeds, and `WAIT_S_MAX` is how long that may take. Its last words on stderr answer "why is it
-not running?". While it is away the output of the units is not read, so boot keeps that from filling the disk.
+The command line is read from `<home>/runtime/boot/settings.json` before each start, so a repaired installation takes
+effect within `WAIT_S_MAX`. The tail of stderr is kept to explain a failed start. While the system process is down,
+nothing consumes unit output, so boot caps the backlog.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ from hwboot.runs import Runs
 from hwboot.type_hints import Any
 
 WAIT_S_MAX = 2.0
-STEADY_S = 10.0  # a run that was ready and lasted so long forgives the failures before it
-ABORT_S = 2.0  # a hung one gets so long to write where it hangs
+STEADY_S = 10.0  # a run that became ready and lasted this long resets the failure count
+ABORT_S = 2.0  # time for a hung process to dump its stack
 LOG_BYTES_MAX = 1 << 20
 WHY_BYTES = 2000
-SAID_MAX = 10  # failures in a row that are worth a line in boot's log
+SAID_MAX = 10  # consecutive failures that are logged
 BACKLOG_S = 1.0
 SYSTEM_SETTINGS: dict[str, Any] = {
     "argv": [], "env": {}, "cwd": "", "grace_s": 10.0,
-    "watchdog_s": 10.0,  # two misses in a row: it hangs
-    "load_s": 60.0,  # until its first sign of life; it may extend that
-    "backlog_bytes": 256 << 20,  # of unread output that each file of a unit may hold
+    "watchdog_s": 10.0,  # two consecutive misses count as a hang
+    "load_s": 60.0,  # until its first heartbeat; it may extend that
+    "backlog_bytes": 256 << 20,  # the limit on unread output per file of a unit
 }  # fmt: skip
 
 
@@ -42,8 +42,8 @@ class System:
     def __init__(self, runs: Runs) -> None:
         self._runs = runs
         self.run: Run | None = None
-        self._next: Run | None = None  # loads its modules, then takes the place of `run`
-        for run in list(runs.runs.values()):  # one that an earlier boot started: it lives on, or is of no use any more
+        self._next: Run | None = None  # the successor, while it loads its modules
+        for run in list(runs.runs.values()):  # adopted from an earlier boot
             if run.spec["kind"] == SYSTEM and run.state == ENDED:
                 runs.forget(run)
             elif run.spec["kind"] == SYSTEM and self.run:
@@ -70,36 +70,36 @@ class System:
         return self.run is not None and self.run.state != ENDED
 
     def start(self) -> None:
-        """Start it unless it lives or is held; when that fails, try again later."""
+        """Start it unless it is running or held. A failed start is retried later."""
         self._runs.loop.cancel(self._timer)
         self._next_try_at = 0.0
         if self.held or self.lives:
             return
         try:
             self.run = self._begin()
-        except Exception as problem:
+        except Exception as error:
             self._restarts += 1
-            self._why = f"cannot start the system process: {problem}"
+            self._why = f"cannot start the system process: {error}"
             self._later()
 
     def _begin(self, **env: str) -> Run:
-        given = json.loads(proc.read(self._runs.home + "/runtime/boot/settings.json") or b"{}")
-        settings = wire.checked(SYSTEM_SETTINGS, given.get("system"), "settings.json")
+        stored = json.loads(proc.read(self._runs.home + "/runtime/boot/settings.json") or b"{}")
+        settings = wire.checked(SYSTEM_SETTINGS, stored.get("system"), "settings.json")
         self._backlog_bytes = settings["backlog_bytes"]
         run = self._runs.start(self._spec({**settings, "env": {**settings["env"], **env}}))
         run.heard_at += max(0.0, settings["load_s"] - settings["watchdog_s"])
         return run
 
     def _spec(self, settings: dict[str, Any]) -> dict[str, Any]:
-        folder = os.path.dirname(self._log)
-        os.makedirs(folder, 0o700, exist_ok=True)
+        directory = os.path.dirname(self._log)
+        os.makedirs(directory, 0o700, exist_ok=True)
         with suppress(OSError):
             if os.path.getsize(self._log) > LOG_BYTES_MAX:
                 os.replace(self._log, self._log + ".1")
         self._log_from = os.path.getsize(self._log) if os.path.exists(self._log) else 0
-        fixed = {"run": f"system#{self._runs.seq}", "dir": folder, "kind": SYSTEM, "notify": True}
-        said = {"stdout": self._log, "stderr": self._log, "stop": {"grace_s": settings["grace_s"]}}
-        return wire.spawn_spec({**settings, **fixed, **said})
+        fixed = {"run": f"system#{self._runs.seq}", "dir": directory, "kind": SYSTEM, "notify": True}
+        io_and_stop = {"stdout": self._log, "stderr": self._log, "stop": {"grace_s": settings["grace_s"]}}
+        return wire.spawn_spec({**settings, **fixed, **io_and_stop})
 
     def _later(self) -> None:
         self._failures += 1
@@ -114,7 +114,7 @@ class System:
         if run is self._next and self.run:
             log(f"the replacement system process exited early: code {run.code}, signal {run.signal}")
             self._next = None
-            if not self.held:  # in a shutdown it writes down how the units end
+            if not self.held:  # during a shutdown, it must record how the units exit
                 self._runs.stop(self.run)
         elif run is self.run and self._next:
             self.run, self._next = self._next, None
@@ -131,7 +131,7 @@ class System:
                 self._later()
 
     def hangs(self, run: Run) -> None:
-        """Two misses: replace it. SIGABRT lets it write where it hung."""
+        """Replace it after two missed heartbeats. SIGABRT makes it dump its stack."""
         if run.misses >= 2:
             log("system process is unresponsive; replacing it")
             self._runs.stop(run, signal.SIGABRT, ABORT_S)
@@ -144,24 +144,24 @@ class System:
                 self._runs.stop(self.run)
             return
         self.held = action in ("hold", "stop")
-        given_up = None if action == "release" else self._next  # a second restart may be for a newer installation
-        if given_up:
+        abandoned = None if action == "release" else self._next  # a second restart may be for a newer installation
+        if abandoned:
             self._next = None
-            self._runs.stop(given_up)
-        if self.run and (action == "stop" or (action == "restart" and (given_up or not self._begin_next(self.run)))):
+            self._runs.stop(abandoned)
+        if self.run and (action == "stop" or (action == "restart" and (abandoned or not self._begin_next(self.run)))):
             self._runs.stop(self.run)
         self._failures = 0
         self.start()
 
     def _begin_next(self, run: Run) -> bool:
-        """Start the process that will take the place of this one, if that serves."""
+        """Start a successor if this process is serving, and return whether one exists."""
         if run.state == RUNNING and "ready" in run.events:
-            with suppress(Exception):  # the start after the end of this one fails as well, and its reason is told
+            with suppress(Exception):  # the regular restart will fail too, and report the reason
                 self._next = self._begin(HEADWORKS_PREDECESSOR=f"{run.pid} {run.start_ticks}")
         return self._next is not None
 
     def _limit_backlog(self) -> None:
-        """While system is away, drop the oldest output of files that grow too large. It sees the hole later."""
+        """While the system process is down, drop the oldest output of oversized files. It detects the hole later."""
         self._runs.loop.cancel(self._reader)
         if self.run and "ready" in self.run.events and self.lives:
             return
@@ -181,7 +181,7 @@ class System:
         return ""
 
     def status(self) -> dict[str, Any]:
-        """What `hello` says about it. `why` holds its last words until it is up again."""
+        """Its status for `hello`. `why` holds the tail of its log until it is up again."""
         up = self.lives and self.run is not None and "ready" in self.run.events
         state = "up" if up else "starting" if self.lives else "held" if self.held else "waiting"
         return {

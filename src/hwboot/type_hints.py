@@ -1,4 +1,4 @@
-"""What boot's annotations need of `typing`. Each start of a platform would wait 5 ms for that module."""
+"""Stand-ins for `typing`, whose import would add 5 ms to each platform start."""
 
 __all__ = ["TYPE_CHECKING", "Any"]
 

@@ -1,8 +1,8 @@
-"""The wire: bytes in, requests out; replies in, bytes out. Pure: no socket here.
+"""Encoding and validation of boot's protocol. Pure.
 
-One JSON object a line, at most `FRAME_BYTES_MAX` bytes. Version 1 only grows: unknown fields are ignored and unknown
-operations refused, so that a boot two releases old still serves a new system process. The whole protocol is described
-in docs/contributors/formats/boot-wire.md; the socket is in `server`, the answers in `requests`.
+Each message is one line of JSON, at most `FRAME_BYTES_MAX` bytes. Changes to version 1 are additive: unknown fields are
+ignored and unknown operations rejected, so a boot process two releases old still serves a new system process.
+docs/contributors/formats/boot-wire.md specifies the protocol. The socket is in `server`, the operations in `requests`.
 """
 
 from __future__ import annotations
@@ -14,17 +14,17 @@ from hwboot.type_hints import Any
 WIRE = 1
 FRAME_BYTES_MAX = 1 << 20
 RUN_CHARS_MAX = 180
-LISTENERS_MAX = 6  # they stand on descriptors 3 to 8; the trampoline of `spawn` needs 9
+LISTENERS_MAX = 6  # descriptors 3 to 8; the trampoline in `spawn` needs 9
 
-ALL, MAIN = "all", "main"  # the processes that a stop signals first: all, or the main one, which ends the others
+ALL, MAIN = "all", "main"  # who receives the stop signal first: all processes, or the main one, which stops the others
 
 REQUIRED = ("run", "dir", "argv")
 SPAWN: dict[str, Any] = {  # each field with its default, whose type is the field's type
     "run": "", "dir": "", "argv": [], "env": {}, "cwd": "", "stdin": "null", "stdout": "", "stderr": "",
     "user": "", "group": "", "umask": -1, "limits": {}, "nice": 0, "cpus": [], "cgroup": "", "listeners": [],
     "notify": False, "ready_fd": 0, "watchdog_s": 0.0, "stop": {}, "kind": "service", "rerun_safe": False,
-    "lease_until": 0.0,  # CLOCK_BOOTTIME: it is killed then, unless `lease` names a later instant; 0: it has no lease
-    "listens": {}, "pipes": {},  # not asked for: boot notes here the addresses of the listeners, and its FIFOs
+    "lease_until": 0.0,  # CLOCK_BOOTTIME; it is killed then unless `lease` renews it. 0: no lease
+    "listens": {}, "pipes": {},  # set by boot: the addresses of the listeners, and the FIFOs
 }  # fmt: skip
 STOP: dict[str, Any] = {"signal": "TERM", "grace_s": 10.0, "rank": 0.0, "to": ALL, "command": []}
 
@@ -33,7 +33,7 @@ _to_json = json.JSONEncoder(separators=(",", ":")).encode  # `json.dumps` would 
 
 
 class RequestError(Exception):
-    """A request that cannot be done. `kind` is a class name of headworks/errors.py."""
+    """A failed request. `kind` is a class name from headworks/errors.py."""
 
     def __init__(self, kind: str, code: str, message: str, hint: str = "") -> None:
         super().__init__(message)
@@ -45,7 +45,7 @@ def refused(message: str, hint: str = "") -> RequestError:
 
 
 def take_frames(buffer: bytearray) -> list[bytes]:
-    """Take the complete lines out of the buffer. One that is too long is refused; the connection must end then."""
+    """Remove and return the complete lines. An oversized frame raises, and the connection must then close."""
     end = buffer.rfind(b"\n") + 1
     frames = bytes(buffer[:end]).split(b"\n")[:-1]
     del buffer[:end]
@@ -69,7 +69,7 @@ def encode(message: dict[str, Any]) -> bytes:
 
 
 def checked(fields: dict[str, Any], given: Any, what: str) -> dict[str, Any]:
-    """The known fields, with defaults for what is absent or null; a wrong type is refused, an unknown field ignored."""
+    """Return the known fields, with defaults for absent or null ones. Wrong types are rejected."""
     if not isinstance(given, dict):
         raise refused(f"cannot use {what}: expected an object")
     values = {name: default if given.get(name) is None else given[name] for name, default in fields.items()}
@@ -80,7 +80,7 @@ def checked(fields: dict[str, Any], given: Any, what: str) -> dict[str, Any]:
 
 
 def spawn_spec(given: Any) -> dict[str, Any]:
-    """One spawn spec, complete and checked."""
+    """Validate a spawn spec and fill in its defaults."""
     spec = checked(SPAWN, given, "the spawn spec")
     spec["stop"] = stop_settings(spec["stop"])
     for name in ("stdout", "stderr"):
@@ -94,13 +94,13 @@ def spawn_spec(given: Any) -> dict[str, Any]:
         f"more than {LISTENERS_MAX} listeners": len(spec["listeners"]) <= LISTENERS_MAX,
         f"ready_fd must be {free_fd} to 8 or 10 to 59": spec["ready_fd"] in (0, *range(free_fd, 9), *range(10, 60)),
     }
-    if broken := [rule for rule, kept in rules.items() if not kept]:
+    if broken := [rule for rule, holds in rules.items() if not holds]:
         raise refused(f"cannot use the spawn spec: {broken[0]}")
     return spec
 
 
 def stop_settings(given: Any) -> dict[str, Any]:
-    """How a run is to be ended, complete and checked."""
+    """Validate stop settings and fill in their defaults."""
     stop = checked(STOP, given, "'stop'")
     if stop["to"] not in (ALL, MAIN):
         raise refused(f"cannot use 'stop': 'to' must be {ALL} or {MAIN}")

@@ -1,7 +1,7 @@
-"""Worker thread: a thread that does one thing at a time while its caller waits for it (0.02 ms). Its users:
+"""A thread that executes one call at a time while the caller waits (0.02 ms).
 
-`spawn_thread` starts all programs in one. `fifo_descriptors` keeps open files in others: a table of descriptors has a
-limit, and a thread may have a table of its own.
+`spawn_thread` spawns all programs in one. `fifo_descriptors` uses others to hold files open, since the descriptor limit
+applies per table and a thread can have its own.
 """
 
 from __future__ import annotations
@@ -25,27 +25,30 @@ class Thread:
         _thread.start_new_thread(self._serve, ())
 
     def call(self, do: Callable[..., Any], *args: Any) -> Any:
-        """The result of `do(*args)`, called in this thread. Without garbage collection: it could close a forgotten
-        socket there, whose number means something else there after `keep_only`.
+        """Call `do(*args)` in this thread, and return the result.
+
+        Garbage collection is disabled meanwhile. It could close an unreferenced socket in this thread, where that
+        descriptor number refers to something else after `keep_only`.
         """
         self._do, self._args = do, args
         gc.disable()
         self._asked.release()
         self._done.acquire()
         gc.enable()
-        found, self._found = self._found, None
-        if isinstance(found, Exception):
-            raise found
-        return found
+        result, self._found = self._found, None
+        if isinstance(result, Exception):
+            raise result
+        return result
 
     def keep_only(self, descriptors: Container[int]) -> None:
-        """Give the thread a table of its own, with only these descriptors. Raises OSError where that is forbidden
-        (Linux before 5.9 in a container).
+        """Give the thread its own descriptor table, with only these entries.
+
+        Raises OSError where that is forbidden (Linux before 5.9 in a container).
         """
         self.call(_keep_only, descriptors)
 
     def end(self) -> None:
-        """Linux closes the descriptors that only this thread had."""
+        """End the thread, which closes the descriptors that only it held."""
         self._goes_on = False
         self._asked.release()
 
@@ -53,13 +56,13 @@ class Thread:
         while self._asked.acquire() and self._goes_on:
             try:
                 self._found = self._do(*self._args)
-            except Exception as problem:
-                self._found = problem
+            except Exception as error:
+                self._found = error
             self._done.release()
 
 
 def _keep_only(descriptors: Container[int]) -> None:
-    """Signals are for the main thread: the descriptor that wakes the loop is closed here."""
+    """Also blocks all signals, because the loop's wakeup descriptor is closed in this thread."""
     signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     linux.own_descriptors()
     linux.close_others(descriptors)
