@@ -1,13 +1,11 @@
-"""Calendars and windows as values: sets of dates, rules for days, hours in which a service is meant to run.
+"""Calendars, day rules, blackouts and windows as values, and the parsers for their configuration syntax.
 
-A calendar is a weekly pattern with exceptions: weekdays, dates added, dates removed. Every such set can be joined
-(`|`), cut (`&`) and subtracted (`-`) into another one of the same shape, so "Monday to Friday without the bank
-holidays, but with the Saturday before Christmas" is a value like any other and asking it for a date costs one
-look-up.
+A calendar is a weekly pattern with added and removed dates. Calendars are closed under union (`|`), intersection (`&`)
+and difference (`-`). So "Monday to Friday without bank holidays, plus the Saturday before Christmas" is an ordinary
+value, and a membership test takes constant time.
 
-The texts of the configuration are read here: days (`Mo-Fr, Su`), times (`06:30`), plain lists of dates. Mistakes are
-`ValueError`s that say what is allowed. What is done with them: schedules/day_rules.py (roll rules) and
-schedules/windows.py.
+The parsers read weekdays (`Mo-Fr, Su`), times (`06:30`) and lists of dates. They raise ValueError with a message that
+shows the valid syntax. Read next: schedules/day_rules.py (roll rules) and schedules/windows.py.
 """
 
 from __future__ import annotations
@@ -24,11 +22,11 @@ from headworks.schedules.cron_expression import weekday_mask
 
 Roll = Literal["none", "next", "previous", "nearest"]
 
-DATES_MAX = 40_000  # of one list: a century of days
+DATES_MAX = 40_000  # per list: about a century
 _TIME = r"\d{1,2}:\d\d(?::\d\d)?"
 _MOMENT = rf"(\d{{4}}-\d\d-\d\d(?:[T ]{_TIME})?)"
 _INTERVAL = regex(rf"{_MOMENT}(?:\.\.{_MOMENT})?(?:\s+(.*))?", re.ASCII)
-_TO = r"\s*(?:\.\.\.?|[-–—…/]|(?:to|until|till)\b)\s*"  # what people write between both ends of a range
+_TO = r"\s*(?:\.\.\.?|[-–—…/]|(?:to|until|till)\b)\s*"  # the accepted separators in a range
 _RANGE = regex(rf"{_MOMENT}{_TO}(?=\d{{4}}-\d\d-\d\d)")
 _ONE_DAY = regex(rf"(\d{{4}}-\d\d-\d\d)([T ]{_TIME}){_TO}({_TIME})")  # 2026-12-27 20:00..22:00
 _COLUMN = regex(r"^(\S{10}(?:\.\.\S{10})?)\s*[,;](?!\s*\d{4}-)")
@@ -36,9 +34,9 @@ _OTHER_DATE = regex(
     r"(?<!\d)(?:(?P<year>\d{4})(?P<mark>[-/.])(?P<month>\d\d?)(?P=mark)(?P<day>\d\d?)"
     r"|(?P<day2>\d\d?)(?P<sign>[./-])(?P<month2>\d\d?)(?P=sign)(?P<year2>\d{4}))(?!\d)"
 )
-_DATES = regex(rf"(?:\d+([./-])\d+\1\d+(?!\d)|[T ]{_TIME}|{_TO})+")  # how a line begins
+_DATES = regex(rf"(?:\d+([./-])\d+\1\d+(?!\d)|[T ]{_TIME}|{_TO})+")  # the dates at the start of a line
 _PLAIN_DATE = regex(r"\d{4}-\d\d-\d\d(?!\d)")
-# Behind a date this is no text for people, but another date or a time.
+# After a date, these indicate another date or a time rather than a description.
 _UNCLEAR = regex(rf"\.\.|[-–—,;]?\s*\d{{4}}-\d\d-\d\d|{_TIME}\s*(?:\.\.|[-–—])")
 
 
@@ -62,7 +60,7 @@ class Calendar(msgspec.Struct, frozen=True, cache_hash=True):
         return self._joined(other, lambda mine, theirs: mine and not theirs, self.weekdays & ~other.weekdays)
 
     def _joined(self, other: Calendar, holds: Callable[[bool, bool], bool], weekdays: int) -> Calendar:
-        """The set in which `holds` decides on each date; only the exceptions of both sides need to be asked."""
+        """Combine two calendars with the Boolean operator `holds`. Only their exceptions need to be evaluated."""
         pattern = Calendar(weekdays)
         differing = {
             day for day in self.exceptions | other.exceptions if holds(day in self, day in other) != (day in pattern)
@@ -74,8 +72,8 @@ class Calendar(msgspec.Struct, frozen=True, cache_hash=True):
         )
 
     def has_day_from(self, day: date) -> bool:
-        """Whether `day` or any later one is in the set; a list of dates ends some day."""
-        return self.weekdays != 0 or any(one >= day for one in self.added)
+        """Whether the set contains `day` or any later date."""
+        return self.weekdays != 0 or any(added >= day for added in self.added)
 
     @property
     def exceptions(self) -> frozenset[date]:
@@ -84,14 +82,15 @@ class Calendar(msgspec.Struct, frozen=True, cache_hash=True):
 
 
 def combined(how: Callable[[Calendar, Calendar], Calendar], parts: Iterable[Calendar]) -> Calendar | None:
-    """Combine all parts by `|` or `&`, which are commutative; None for none. Combines pairs, then pairs of the results:
-    one after the other would copy all dates for each date of a long list.
+    """Reduce calendars with `|` or `&`; None if there are none.
+
+    They are combined pairwise, because a sequential fold would take quadratic time for a long list.
     """
-    left = list(parts)
-    while len(left) > 1:
-        pairs = [left[at : at + 2] for at in range(0, len(left), 2)]
-        left = [how(*pair) if len(pair) == 2 else pair[0] for pair in pairs]
-    return left[0] if left else None
+    remaining = list(parts)
+    while len(remaining) > 1:
+        pairs = [remaining[index : index + 2] for index in range(0, len(remaining), 2)]
+        remaining = [how(*pair) if len(pair) == 2 else pair[0] for pair in pairs]
+    return remaining[0] if remaining else None
 
 
 EVERY_DAY = Calendar(0b1111111)
@@ -99,10 +98,11 @@ NO_DAY = Calendar()
 
 
 class DayRule(msgspec.Struct, frozen=True, cache_hash=True):
-    """On which days the firings of a schedule really happen (schedules/day_rules.py).
+    """Determines the days on which a schedule fires (schedules/day_rules.py).
 
-    Days of `run` that are not in `exclude` are open. A firing on a closed day is dropped or moved as `roll` says; then
-    it moves by `offset` open days. `nth` keeps only the n-th open days of a month; negative numbers count from its end.
+    Days of `run` that are not in `exclude` are *open*. A firing on a closed day is dropped or moved according to
+    `roll`, and then shifted by `offset` open days. `nth` keeps only the n-th open days of a month; negative numbers
+    count from its end.
     """
 
     run: Calendar = EVERY_DAY
@@ -110,27 +110,27 @@ class DayRule(msgspec.Struct, frozen=True, cache_hash=True):
     roll: Roll = "none"
     offset: int = 0
     nth: tuple[int, ...] = ()
-    excluded_by: str = ""  # the words that `exclude` was made from, for people
+    excluded_by: str = ""  # the source text of `exclude`, for messages
 
 
 class Blackout(msgspec.Struct, frozen=True):
-    """An interval in which nothing starts: wall times (seconds since 1970 on the zone's clock), without `until`."""
+    """An interval in which nothing starts, in wall times (seconds since 1970 on the zone's clock). Excludes `until`."""
 
     start: int
     until: int
     name: str = ""
 
     def __str__(self) -> str:
-        """As it is written in a file: `2026-12-24 18:00..2027-01-02 06:00 year's end`."""
+        """The notation of the configuration: `2026-12-24 18:00..2027-01-02 06:00 year's end`."""
         start, until = (datetime.fromtimestamp(wall, UTC) for wall in (self.start, self.until))
         return f"{start:%Y-%m-%d %H:%M}..{until:%Y-%m-%d %H:%M} {self.name}".rstrip()
 
 
 class Window(msgspec.Struct, frozen=True, cache_hash=True):
-    """When a service is meant to run. Times are seconds after midnight on the clock of `zone`.
+    """The hours in which a service should run. Times are seconds after midnight in `zone`.
 
-    On each of `days` it opens at every `start` and closes at the first `stop` after that: in the next morning, when the
-    stop is the earlier time of the two. It is restarted at each time of `restart` at which it is open.
+    On each of `days`, it opens at every `start` and closes at the next `stop`, which may fall on the following day. The
+    service is restarted at each `restart` time within the window.
     """
 
     days: Calendar = EVERY_DAY
@@ -141,17 +141,16 @@ class Window(msgspec.Struct, frozen=True, cache_hash=True):
 
 
 def weekdays(text: str) -> Calendar:
-    """The weekly pattern of `Mo-Fr`, `Mo, We, Fr`, `Sat-Sun`, `1-5`: a list with commas, spaces or both."""
+    """Parse a weekly pattern such as `Mo-Fr`, `Mo, We, Fr` or `1-5`, separated by commas, spaces or both."""
     return Calendar(weekday_mask(",".join(text.replace(",", " ").split())))
 
 
 def dates(lines: str | Iterable[str]) -> Calendar:
-    """The dates of a plain list: each line begins with `2026-12-25` or `2026-12-24..2027-01-01`; between both dates of
-    a range may also stand ` - ` or `to`.
+    """Parse a list whose lines each begin with `2026-12-25` or `2026-12-24..2027-01-01`.
 
-    What follows the first word, and whatever follows a `#`, is for people.
+    A range may also use ` - ` or `to`. The rest of a line, and anything after `#`, is a comment.
     """
-    found: set[date] = set()
+    days: set[date] = set()
     for number, line in enumerate(lines.splitlines() if isinstance(lines, str) else lines, 1):
         words = _as_range(line).split(maxsplit=1)
         if not words:
@@ -165,24 +164,22 @@ def dates(lines: str | Iterable[str]) -> Calendar:
         low, high = _date(first, number), _date(last or first, number)
         if high < low:
             raise ValueError(f"cannot read line {number} of the dates: '{words[0]}' ends before it begins")
-        if len(found) + (high - low).days >= DATES_MAX:
+        if len(days) + (high - low).days >= DATES_MAX:
             raise ValueError(
                 f"cannot read the dates: line {number} exceeds the limit of {DATES_MAX} dates; use weekdays for a "
                 "recurring pattern"
             )
-        found.update(low + timedelta(days=n) for n in range((high - low).days + 1))
-    return Calendar(added=frozenset(found))
+        days.update(low + timedelta(days=n) for n in range((high - low).days + 1))
+    return Calendar(added=frozenset(days))
 
 
 def begins_with_date(text: str) -> bool:
-    """Whether a text is meant as dates, not as weekdays (`1-5`) or a name."""
+    """Whether a string denotes dates, as opposed to weekdays (`1-5`) or a name."""
     return re.match(r"\d{4}|\d\d?([./-])\d\d?\1\d{4}", text) is not None
 
 
 def _as_range(line: str) -> str:
-    """A line without its comment and the signs of a table (`"25.12.2026";"Christmas"`), its dates as 2026-12-25, and
-    with `..` and no spaces in its range.
-    """
+    """Normalise a line to ISO dates and `..` ranges, without comments or CSV syntax (`"25.12.2026";"Christmas"`)."""
     text = line.partition("#")[0].strip().replace('"', "")
     if not _PLAIN_DATE.match(text) and (head := _DATES.match(text)):
         text = _OTHER_DATE.sub(_iso, head[0]) + text[head.end() :]
@@ -190,17 +187,17 @@ def _as_range(line: str) -> str:
     return _COLUMN.sub(r"\1 ", text, count=1)
 
 
-def _iso(found: re.Match[str]) -> str:
-    """`25.12.2026`, `2026/12/25` or `12/25/2026` as 2026-12-25; as it is where day and month are not certain."""
-    year, month, day = (int(found[part] or found[f"{part}2"]) for part in ("year", "month", "day"))
-    if found["sign"] in ("/", "-") and month > 12:
+def _iso(match: re.Match[str]) -> str:
+    """Convert `25.12.2026`, `2026/12/25` or `12/25/2026` to ISO format. Ambiguous dates are left unchanged."""
+    year, month, day = (int(match[part] or match[f"{part}2"]) for part in ("year", "month", "day"))
+    if match["sign"] in ("/", "-") and month > 12:
         month, day = day, month
-    elif found["sign"] in ("/", "-") and day <= 12 and month != day:
-        return found[0]
+    elif match["sign"] in ("/", "-") and day <= 12 and month != day:
+        return match[0]
     try:
         return date(year, month, day).isoformat()
     except ValueError:
-        return found[0]
+        return match[0]
 
 
 def _date(word: str, line: int) -> date:
@@ -213,7 +210,7 @@ def _date(word: str, line: int) -> date:
 
 
 def time_of_day(text: str) -> int:
-    """Seconds after midnight of `06:30`, `6:30` or `22:15:30`; `24:00` is the end of the day."""
+    """Parse `06:30`, `6:30` or `22:15:30` into seconds after midnight. `24:00` is the end of the day."""
     parts = text.strip().split(":")
     if 2 <= len(parts) <= 3 and all(part.isascii() and part.isdigit() and len(part) <= 2 for part in parts):
         hour, minute, second = (int(part) for part in (*parts, "0")[:3])
@@ -223,7 +220,7 @@ def time_of_day(text: str) -> int:
 
 
 def wall_time(text: str) -> int:
-    """The wall time of `2026-12-24T18:00`, `2026-12-24 18:00` or `2026-12-24`, as seconds since 1970 on that clock."""
+    """Parse `2026-12-24T18:00`, `2026-12-24 18:00` or `2026-12-24` into a wall time (seconds since 1970)."""
     day, _, time = text.strip().replace("T", " ").partition(" ")
     try:
         if len(day) == 10:
@@ -234,11 +231,11 @@ def wall_time(text: str) -> int:
 
 
 def blackouts(lines: str) -> tuple[Blackout, ...]:
-    """The intervals of a plain list: `2026-12-24 18:00..2027-01-02 06:00 year's end` on each line.
+    """Parse a list with one interval per line: `2026-12-24 18:00..2027-01-02 06:00 year's end`.
 
-    A date without a time is the whole day, at both ends. What follows is the blackout's name.
+    At either end, a date without a time includes the whole day. The rest of the line is the blackout's name.
     """
-    found = []
+    periods = []
     for number, line in enumerate(lines.splitlines(), 1):
         text = _as_range(line)
         if not text:
@@ -263,5 +260,5 @@ def blackouts(lines: str) -> tuple[Blackout, ...]:
             ) from None
         if until <= start:
             raise ValueError(f"cannot read line {number} of the periods: '{text}' ends before it begins")
-        found.append(Blackout(start, until, match[3] or ""))
-    return tuple(found)
+        periods.append(Blackout(start, until, match[3] or ""))
+    return tuple(periods)

@@ -1,6 +1,6 @@
-"""What a cron schedule does when clocks are changed: which of the missing and the repeated times count. Pure.
+"""The policy of a cron schedule for clock changes such as daylight saving time. Pure.
 
-Where the changes are: `zones.py`; the times of a schedule: `cron_times.py`.
+`zones.py` finds the transitions, and `cron_times.py` computes the occurrences.
 """
 
 from __future__ import annotations
@@ -14,18 +14,19 @@ Fold = Literal["cron", "first", "second", "both"]
 
 
 class ClockChange(msgspec.Struct, frozen=True):
-    """What a schedule does when clocks are changed.
+    """How a schedule treats skipped and repeated wall times.
 
-    `gap`, for wall times that are missing: run at the first valid instant after, at the last second before, or never.
-    `fold`, for wall times that come twice: run the first time, the second, or both. "cron" is the rule of Debian's
-    cron: a table that repeats by elapsed time is neither skipped nor doubled, any other runs once (run_after, first).
+    `gap` applies to skipped times: run at the first valid instant after, at the last second before, or not at all.
+    `fold` applies to repeated times: run at the first occurrence, the second, or both. "cron" is the rule of Debian's
+    cron: a table that repeats by elapsed time is neither skipped nor doubled, and any other runs once (run_after,
+    first).
     """
 
     gap: Gap = "cron"
     fold: Fold = "cron"
 
     def resolved(self, elapsed: bool) -> tuple[Gap, Fold]:
-        """The choices with "cron" spelled out, for a table that repeats by elapsed time or one that does not."""
+        """Resolve "cron" to concrete choices, depending on whether the table repeats by elapsed time."""
         gap, fold = self.gap, self.fold
         if gap == "cron":
             gap = "skip" if elapsed else "run_after"

@@ -1,18 +1,18 @@
-"""Cron expressions: text in, `CronTable` out. Grammar only; no clock and no zone.
+"""Parses cron expressions into a `CronTable`, independently of clocks and time zones.
 
-A table is a set of wall-clock times, kept as bit masks (bit n set = value n matches), so that a million schedules
-stay small and the next match is found by shifting integers. Fields, in order:
+A table is a set of wall-clock times, stored as bit masks (bit n is set if value n matches). That keeps a million
+schedules small, and finding the next match takes a few shifts. The fields are:
 
     [second]  minute  hour  day  month  weekday  [year]        5 fields: no second; 7 fields: with a year
 
-Each field is a list of `*`, `?`, `n`, `a-b`, each with an optional `/step`, of names (`Jan`, `Mo`, `Mon`), and of `H`
-or `a~b`: one value chosen by a stable hash of the caller's seed, so that a thousand hourly jobs do not start
-together. The day also knows `L` (last), `L-3`, `LW` (last Monday to Friday), `15W` (Monday to Friday nearest to the
-15th), the weekday `5#2` (second Friday) and `5L` (last Friday). When both day and weekday are restricted, either of
-them suffices, as in every cron since Vixie's; a field that begins with `*` or `?` counts as unrestricted.
+Each field is a list of `*`, `?`, `n` or `a-b`, each with an optional `/step`, and may use names (`Jan`, `Mo`, `Mon`).
+`H` and `a~b` select one value by a stable hash of the caller's seed, so that a thousand hourly jobs do not start
+together. The day also accepts `L` (last), `L-3`, `LW` (last workday) and `15W` (workday nearest to the 15th), and the
+weekday `5#2` (second Friday) and `5L` (last Friday). If both day and weekday are restricted, either may match, as in
+Vixie cron. A field that begins with `*` or `?` counts as unrestricted.
 
-Mistakes are `ValueError`s that name the field, the token and what is allowed. `schedules/cron_times.py` calculates the
-instants; the whole grammar with examples is in docs/reference/time.md.
+Errors are `ValueError`s that give the field, the token and the valid syntax. `schedules/cron_times.py` computes the
+occurrences, and docs/reference/time.md has the full grammar with examples.
 """
 
 from __future__ import annotations
@@ -45,11 +45,11 @@ _ELSEWHERE = {
 
 
 class NoSuchDate(ValueError):
-    """The expression can be read, and never fires: 31 February."""
+    """The expression is valid but never matches, like 31 February."""
 
 
 class Field(Struct, frozen=True, eq=False):
-    """What a field may hold: its name in messages, its bounds, its names and the highest value `H` chooses."""
+    """A cron field: its name in messages, its bounds, its named values and the highest value for `H`."""
 
     name: str
     low: int
@@ -101,7 +101,7 @@ class CronTable(msgspec.Struct, frozen=True):
     weekdays: int
     years: int = 0  # 0: every year
     rules: MonthDays | None = None
-    both: bool = True  # day and weekday must both match; else one suffices
+    both: bool = True  # day and weekday must both match; otherwise either suffices
     elapsed: bool = False  # minute or hour begins with `*`: repeats by elapsed time (see ClockChange)
 
     def days_in(self, year: int, month: int) -> int:
@@ -128,7 +128,7 @@ def month_length(year: int, month: int) -> int:
 
 @lru_cache(maxsize=4096)
 def _month(year: int, month: int) -> tuple[int, int]:
-    """Its length, and the weekday of its 1st."""
+    """A month's length, and the weekday of its 1st."""
     return month_length(year, month), date(year, month, 1).isoweekday() % 7
 
 
@@ -158,7 +158,7 @@ def _nearest_workday(day: int, length: int, first: int) -> int:
 
 @lru_cache(maxsize=4096)
 def _weekdays_by_rule(rules: MonthDays, length: int, first: int) -> int:
-    """d#n and dL of such a month."""
+    """The mask of days that match d#n and dL, with arguments as for `_days_by_rule`."""
     mask = 0
     for weekday in range(7):
         earliest = 1 + (weekday - first) % 7
@@ -175,10 +175,10 @@ _DAY_NAMES = ("Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat")
 
 
 def parse(expression: str, *, seed: str = "", days: Literal["or", "and"] = "or") -> CronTable:
-    """The table of a cron expression. `seed` decides what `H` and `~` choose: give the unit's full name.
+    """Parse a cron expression. `seed` determines the values of `H` and `~`; pass the unit's full name.
 
-    `days="and"` asks that day *and* weekday match where both are restricted (29 February on a Monday).
-    Raises ValueError for anything that is not an expression, and for dates that never come.
+    With `days="and"`, a restricted day and weekday must both match (29 February on a Monday). Raises ValueError for
+    invalid syntax, and for expressions that never match.
     """
     text = expression.strip()
     if text.startswith("@"):
@@ -194,7 +194,7 @@ def parse(expression: str, *, seed: str = "", days: Literal["or", "and"] = "or")
     minute, hour, day, month, weekday = fields
 
     def seeded(field: str) -> tuple[str, str]:
-        """A field and its seed; none where nothing is to be chosen, so that all units share what was parsed."""
+        """Pair a field with the seed only if it uses one, so that units share the cached results."""
         return field, seed if "~" in field or "h" in field.lower() else ""
 
     day_mask, day_rules = _days(*seeded(day))
@@ -218,7 +218,7 @@ def parse(expression: str, *, seed: str = "", days: Literal["or", "and"] = "or")
 
 
 def weekday_mask(text: str) -> int:
-    """The weekdays of a list such as `Mo-Fr,Su`, by the words of the weekday field (bit 0 is Sunday)."""
+    """Parse a list such as `Mo-Fr,Su` in the syntax of the weekday field. Bit 0 is Sunday."""
     mask, rules = _weekdays(text, "")
     if rules != (0, 0) or not mask:
         _refuse(WEEKDAY, text)
@@ -226,16 +226,17 @@ def weekday_mask(text: str) -> int:
 
 
 def quartz_weekdays(expression: str) -> tuple[str, str, str] | None:
-    """The weekday field of an expression that may come from Quartz, where 1 is Sunday: as it is written, what it means
-    here, and what it means there. `?` is what such expressions have in common. None for all others.
+    """Detect an expression that may come from Quartz, where weekday 1 is Sunday, by its `?`.
+
+    Returns the weekday field as written, as Headworks reads it and as Quartz does; None for other expressions.
     """
     fields = expression.split()
     if "?" not in fields or len(fields) < 5:
         return None
     field = fields[4] if len(fields) == 5 else fields[5]
-    here = _NUMBERED_DAY.sub(lambda day: _DAY_NAMES[int(day[0]) % 7], field)
-    there = _NUMBERED_DAY.sub(lambda day: _DAY_NAMES[int(day[0]) - 1], field)
-    return None if here == field else (field, here, there)
+    ours = _NUMBERED_DAY.sub(lambda day: _DAY_NAMES[int(day[0]) % 7], field)
+    quartz = _NUMBERED_DAY.sub(lambda day: _DAY_NAMES[int(day[0]) - 1], field)
+    return None if ours == field else (field, ours, quartz)
 
 
 def _macro(text: str) -> str:
@@ -247,7 +248,7 @@ def _macro(text: str) -> str:
 
 
 def _refuse_never(table: CronTable) -> None:
-    """Refuse 31 February. Forty years hold every pairing of a date with a weekday that there is outside of 2100."""
+    """Reject dates such as 31 February. Any forty years before 2100 contain every date on every weekday."""
     chosen = [YEAR_MIN + n for n in range(table.years.bit_length()) if table.years >> n & 1]
     years = chosen or range(2000, 2040)
     if not any(table.days_in(year, month) for year in years for month in range(1, 13)):
@@ -268,7 +269,7 @@ def _refuse(field: Field, token: str, allowed: str = "") -> NoReturn:
 
 @lru_cache(maxsize=4096)
 def _days(text: str, seed: str) -> tuple[int, tuple[int, int, bool]]:
-    """The day field: plain days as a mask; L, nW and LW apart."""
+    """Parse the day field into a mask of plain days, and the rules for L, nW and LW."""
     mask = from_end = nearest = 0
     last_workday = False
     for token in text.upper().split(","):
@@ -288,7 +289,7 @@ def _days(text: str, seed: str) -> tuple[int, tuple[int, int, bool]]:
 
 @lru_cache(maxsize=4096)
 def _weekdays(text: str, seed: str) -> tuple[int, tuple[int, int]]:
-    """The weekday field: plain weekdays as a mask (7 becomes 0, Sunday); d#n and dL apart."""
+    """Parse the weekday field into a mask of plain weekdays (7 becomes 0), and the rules for d#n and dL."""
     mask = nth = last = 0
     for token in text.upper().split(","):
         if token == "L":
@@ -313,17 +314,17 @@ def _mask(field: Field, text: str, seed: str) -> int:
 
 
 def _item(field: Field, token: str, seed: str) -> int:
-    """One part between commas: what, then how often."""
-    what, slash, every = token.partition("/")
-    if slash and not (every.isascii() and every.isdigit() and 1 <= int(every) <= field.high):
+    """Parse one list item, a range with an optional step, into a mask."""
+    span, slash, step_text = token.partition("/")
+    if slash and not (step_text.isascii() and step_text.isdigit() and 1 <= int(step_text) <= field.high):
         _refuse(field, token, f"use a step of 1-{field.high} after the /")
-    step = int(every) if slash else 1
-    low, high, hashed = _span(field, what, token)
+    step = int(step_text) if slash else 1
+    low, high, hashed = _span(field, span, token)
     if hashed:
         choices = min(step, high - low + 1) if slash else high - low + 1
         low += _choice(f"{seed}:{field.name}", choices)
         high = high if slash else low
-    elif slash and low == high and "-" not in what:  # 5/15: from 5 on, every 15
+    elif slash and low == high and "-" not in span:  # 5/15: from 5 on, every 15
         high = 6 if field is WEEKDAY else field.high
     mask = 0
     for value in range(low, high + 1, step):
@@ -331,24 +332,24 @@ def _item(field: Field, token: str, seed: str) -> int:
     return mask
 
 
-def _span(field: Field, what: str, token: str) -> tuple[int, int, bool]:
-    """The lowest and the highest value that a part speaks of, and whether one of them is to be chosen by hash."""
+def _span(field: Field, text: str, token: str) -> tuple[int, int, bool]:
+    """The bounds of a range, and whether a value within them is to be chosen by hash."""
     top = 6 if field is WEEKDAY else field.high
-    if what == "*" or (what == "?" and field in (DAY, WEEKDAY)):
+    if text == "*" or (text == "?" and field in (DAY, WEEKDAY)):
         return field.low, top, False
-    if what in ("H", "~"):
+    if text in ("H", "~"):
         return field.low, field.hash_high, True
-    if match := re.fullmatch(r"H\((\w+)-(\w+)\)|(\w+)~(\w+)", what):
+    if match := re.fullmatch(r"H\((\w+)-(\w+)\)|(\w+)~(\w+)", text):
         low, high = _number(field, match[1] or match[3], token), _number(field, match[2] or match[4], token)
-    elif match := re.fullmatch(r"(\w+)-(\w+)", what):
+    elif match := re.fullmatch(r"(\w+)-(\w+)", text):
         low, high = _number(field, match[1], token), _number(field, match[2], token)
     else:
-        low = high = _number(field, what, token)
-    if high < low and field is WEEKDAY:  # Fr-Mo runs over the end of the week
+        low = high = _number(field, text, token)
+    if high < low and field is WEEKDAY:  # Fr-Mo wraps around the end of the week
         high += 7
     if high < low:
         _refuse(field, token, f"ranges must be ascending; write {low}-{field.high},{field.low}-{high}")
-    return low, high, "H" in what[:1] or "~" in what
+    return low, high, "H" in text[:1] or "~" in text
 
 
 def _number(field: Field, word: str, token: str) -> int:

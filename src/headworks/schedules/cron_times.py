@@ -1,12 +1,12 @@
-"""Instants of a cron table: the next, the previous, all within a range, and how many.
+"""The occurrences of a cron table: the next, the previous, all within a range, and their number.
 
-A table (schedules/cron_expression.py) knows wall times; schedules/zones.py cuts time into spans in which wall times
-and instants differ by a constant, with the schedule's choice for changed clocks already applied. So each question here
-is the same question about the wall times of one span after another. The default choice is the rule of Debian's cron:
-a job with a fixed hour and minute runs once a day whatever the clocks do (in a gap at the first valid instant, in a
-fold the first time), and one whose hour or minute begins with `*` follows elapsed time, neither skipped nor doubled.
+A table (schedules/cron_expression.py) matches wall times. schedules/zones.py divides time into spans with a constant
+UTC offset, with the schedule's policy for clock changes already applied. So each function here searches the wall times
+of one span after another. The default policy is that of Debian's cron. A job with a fixed hour and minute runs once a
+day regardless of clock changes: at the first valid instant after a gap, and at the first occurrence in a fold. A job
+whose hour or minute begins with `*` follows elapsed time, and is neither skipped nor doubled.
 
-Ranges are `(after, until]`, so that the end of one is the beginning of the next: a schedule's cursor.
+Ranges are `(after, until]`, so the end of one, a schedule's cursor, is the start of the next.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _BLOCKS_MAX = (44 * 366 * DAY_S >> BLOCK_BITS) + 1  # 29 February on a Monday is
 
 
 class WallTimes(Protocol):
-    """What this module asks of a table: masks, as in `CronTable`; schedules/day_rules.py has another such table."""
+    """The masks that this module needs of a table. Implemented by `CronTable` and `day_rules.CalendarTable`."""
 
     @property
     def seconds(self) -> int: ...
@@ -45,7 +45,7 @@ class WallTimes(Protocol):
 
 
 def next_instant(table: WallTimes, zone: str, after: float, policy: ClockChange = CRON_RULE) -> float | None:
-    """The first instant later than `after`, or None when none will come."""
+    """The first instant later than `after`, or None if there is none."""
     at = floor(after) + 1
     gap, fold = policy.resolved(table.elapsed)
     block = at >> BLOCK_BITS
@@ -99,21 +99,21 @@ def instants(
 
 
 def count(table: WallTimes, zone: str, after: float, until: float, policy: ClockChange = CRON_RULE) -> int:
-    """How many instants lie within (after, until]: counted by the month, not one by one."""
+    """The number of instants within (after, until], computed per month without enumerating them."""
     start, end = floor(after) + 1, floor(until) + 1
     gap, fold = policy.resolved(table.elapsed)
-    found = 0
+    total = 0
     for number in range(start >> BLOCK_BITS, (end >> BLOCK_BITS) + 1):
         for first, low, high, offset in spans(zone, number, gap, fold):
             if offset is None:
-                found += start <= first < end and _first_wall(table, low, high) is not None
+                total += start <= first < end and _first_wall(table, low, high) is not None
             else:
-                found += _count_walls(table, max(low, start + offset), min(high, end + offset))
-    return found
+                total += _count_walls(table, max(low, start + offset), min(high, end + offset))
+    return total
 
 
 class LostTime(NamedTuple):
-    """An instant that the wall clock would have had for a table, but for a change of the clock."""
+    """An occurrence that a clock change suppresses."""
 
     at: float
     why: str
@@ -122,14 +122,15 @@ class LostTime(NamedTuple):
 def lost_times(
     table: WallTimes, zone: str, after: float, until: float, policy: ClockChange = CRON_RULE
 ) -> Iterator[LostTime]:
-    """What changes of the clock take away within (after, until], in order: times that are missing and not made up for,
-    all of them at the instant of the change; and times that come twice and count once, at the one that does not count.
+    """The occurrences that clock changes suppress within (after, until], in order.
 
-    None of it is an instant of the table (`instants`). Where every hour is alike, a missing hour takes nothing away.
+    Skipped times that are not made up for are reported at the instant of the transition. Repeated times that run once
+    are reported at the unused occurrence. None of them is among `instants`. An hourly schedule loses nothing to a
+    skipped hour.
     """
     gap, fold = policy.resolved(table.elapsed)
     every_hour = policy.gap == "cron" and table.hours == _EACH_HOUR
-    for transition in transitions(zone, after - DAY_S, until + DAY_S):  # none of them reaches further
+    for transition in transitions(zone, after - DAY_S, until + DAY_S):  # no transition has effects beyond a day
         at, before, offset = transition
         if before < offset and gap == "skip" and not (every_hour and (offset - before) % 3600 == 0):
             is_lost = _first_wall(table, at + before, at + offset) is not None
@@ -145,7 +146,7 @@ def lost_times(
 
 
 def _change_text(transition: Transition) -> str:
-    """A change of the clock in words."""
+    """Describe a clock change."""
     old, new = (datetime.fromtimestamp(transition.at + offset, UTC) for offset in (transition.before, transition.after))
     form = "%H:%M" if old.date() == new.date() else "%Y-%m-%d %H:%M"
     return f"clocks go {'forward' if new > old else 'back'} from {old:{form}} to {new:{form}}"
@@ -159,7 +160,7 @@ def _last_block(table: WallTimes, block: int) -> int:
 
 
 def _first_wall(table: WallTimes, low: int, high: int) -> int | None:
-    """The first matching wall time within low and high (not included)."""
+    """The first matching wall time in [low, high)."""
     day, second = divmod(low, DAY_S)
     today = date.fromordinal(day + _EPOCH)
     year, month = today.year, today.month
@@ -207,7 +208,7 @@ def _lowest(mask: int) -> int:
 
 
 def _walls(table: WallTimes, low: int, high: int) -> Iterator[int]:
-    """All matching wall times within low and high (not included), day by day."""
+    """All matching wall times in [low, high), day by day."""
     marks = _marks(table.minutes, table.seconds)
     wall = _first_wall(table, low, high) if low < high else None
     while wall is not None:
@@ -217,11 +218,11 @@ def _walls(table: WallTimes, low: int, high: int) -> Iterator[int]:
         while hours:
             if hours & 1:
                 for mark in marks:
-                    found = hour + mark
-                    if found >= high:
+                    candidate = hour + mark
+                    if candidate >= high:
                         return
-                    if found >= wall:
-                        yield found
+                    if candidate >= wall:
+                        yield candidate
             hours >>= 1
             hour += 3600
         wall = _first_wall(table, next_day, high) if next_day < high else None
@@ -235,7 +236,7 @@ def _marks(minutes: int, seconds: int) -> tuple[int, ...]:
 
 
 def _last_wall(table: WallTimes, low: int, high: int) -> int | None:
-    """The last matching wall time within low and high (not included)."""
+    """The last matching wall time in [low, high)."""
     day, second = divmod(high - 1, DAY_S)
     today = date.fromordinal(day + _EPOCH)
     year, month = today.year, today.month
@@ -276,7 +277,7 @@ def _last_time(table: WallTimes, second: int) -> int | None:
 
 
 def _count_walls(table: WallTimes, low: int, high: int) -> int:
-    """How many matching wall times lie within low and high (not included)."""
+    """The number of matching wall times in [low, high)."""
     if low >= high:
         return 0
     (first, start), (last, end) = divmod(low, DAY_S), divmod(high, DAY_S)
@@ -289,25 +290,25 @@ def _count_walls(table: WallTimes, low: int, high: int) -> int:
 
 
 def _count_days(table: WallTimes, first: int, last: int) -> int:
-    """How many matching days lie within first and last (not included), as days since 1970."""
-    found, day = 0, first
+    """The number of matching days in [first, last), given as days since 1970."""
+    total, day = 0, first
     while day < last:
         today = date.fromordinal(day + _EPOCH)
         length = month_length(today.year, today.month) - today.day + 1
         ahead = table.days_in(today.year, today.month) >> today.day
-        found += (ahead & (1 << min(length, last - day)) - 1).bit_count()
+        total += (ahead & (1 << min(length, last - day)) - 1).bit_count()
         day += length
-    return found
+    return total
 
 
 def _times_before(table: WallTimes, second: int) -> int:
-    """How many matching times a day has before a second of it."""
+    """The number of matching times in a day before `second`."""
     hour, rest = divmod(second, 3600)
     minute, second = divmod(rest, 60)
     minutes, seconds = table.minutes.bit_count(), table.seconds.bit_count()
-    found = (table.hours & (1 << hour) - 1).bit_count() * minutes * seconds
+    total = (table.hours & (1 << hour) - 1).bit_count() * minutes * seconds
     if table.hours >> hour & 1:
-        found += (table.minutes & (1 << minute) - 1).bit_count() * seconds
+        total += (table.minutes & (1 << minute) - 1).bit_count() * seconds
         if table.minutes >> minute & 1:
-            found += (table.seconds & (1 << second) - 1).bit_count()
-    return found
+            total += (table.seconds & (1 << second) - 1).bit_count()
+    return total

@@ -1,11 +1,11 @@
-"""Windows: is a service meant to run now, and when does that change?
+"""Determines whether a service's window is open, and when that changes.
 
-Each open day of a window gives intervals of wall times, from a start to the first stop after it, which may lie in the
-next morning. Each end of an interval is turned into an instant on its own: in a gap of the clock into the first valid
-instant, in a fold into the earlier of the two. An interval that vanishes in a gap is empty. The window is open within
-the union of all intervals, so a midnight between two whole days is no change.
+Each day of a window yields intervals of wall time, from a start to the next stop, which may fall on the following day.
+Both ends are converted to instants separately: to the first valid instant after a gap, and to the earlier one in a
+fold. An interval that lies within a gap is empty. The window is the union of all intervals, so midnight between two
+whole days is not a change.
 
-The values are those of schedules/calendar.py; the rules for changed clocks are in schedules/zones.py.
+schedules/calendar.py defines `Window`, and schedules/zones.py handles clock changes.
 """
 
 from __future__ import annotations
@@ -23,31 +23,31 @@ from msgspec import Struct
 from headworks.schedules.calendar import Window
 from headworks.schedules.zones import DAY_S, instant, offset_at
 
-SEARCH_DAYS_MAX = 800  # a change that is further away than this is none
+SEARCH_DAYS_MAX = 800  # changes beyond this horizon are ignored
 
 _EPOCH = date(1970, 1, 1).toordinal()
 
 
 class WindowChange(Struct, frozen=True):
-    """What happens to a window at an instant."""
+    """A window opens, closes or restarts its service."""
 
     at: float
     kind: Literal["open", "close", "restart"]
 
 
 def is_open(window: Window, at: float) -> bool:
-    """Whether the service is meant to run at an instant."""
+    """Whether the window is open at an instant."""
     return any(start <= at < end for start, end in _intervals(window, _day_of(window, at) - 2, 4))
 
 
-@lru_cache(maxsize=10_000)  # a cursor stands still until its next change has come
+@lru_cache(maxsize=10_000)  # a cursor stays the same until its next change
 def next_change(window: Window, at: float) -> WindowChange | None:
     """The first opening, closing or restart later than `at`; None when none comes within two years."""
     return next(changes(window, at), None)
 
 
 def changes(window: Window, after: float) -> Iterator[WindowChange]:
-    """All changes later than `after`, in order, for two years. A restart time at which the window opens is none."""
+    """All changes in the two years after `after`, in order. A restart that coincides with an opening is omitted."""
     return merge(_boundaries(window, after), _restarts(window, after), key=attrgetter("at"))
 
 
@@ -59,7 +59,7 @@ def _boundaries(window: Window, after: float) -> Iterator[WindowChange]:
     for start, end in _merged(_intervals(window, day - 2, SEARCH_DAYS_MAX + 2)):
         if start > after:
             yield WindowChange(start, "open")
-        if after < end < horizon:  # else it is open for as long as we look
+        if after < end < horizon:  # otherwise it stays open up to the horizon
             yield WindowChange(end, "close")
 
 
@@ -77,7 +77,7 @@ def _day_of(window: Window, at: float) -> int:
 
 
 def _intervals(window: Window, first: int, days: int) -> Iterator[tuple[int, int]]:
-    """The intervals of instants that begin on so many days from `first` on, by their beginnings."""
+    """The intervals that begin within `days` days from `first`, as instants, ordered by their start."""
     for day in range(first, first + days):
         if date.fromordinal(day + _EPOCH) not in window.days:
             continue
@@ -90,7 +90,7 @@ def _intervals(window: Window, first: int, days: int) -> Iterator[tuple[int, int
 
 
 def _merged(intervals: Iterator[tuple[int, int]]) -> Iterator[tuple[int, int]]:
-    """The union of intervals as intervals that do not touch."""
+    """Merge overlapping and adjacent intervals."""
     current = next(intervals, None)
     if current is None:
         return

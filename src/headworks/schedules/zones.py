@@ -1,10 +1,10 @@
-"""Zones: how the wall clock of a place and the instants of the world belong together, also when clocks are changed.
+"""Conversion between wall times and instants, including across clock changes.
 
-Instants are seconds since 1970 in UTC. A *wall time* is what a clock in the zone shows, written as the seconds since
-1970-01-01 00:00 on that clock. When clocks go forward, wall times are missing (a gap); when they go back, wall times
-come twice (a fold). `spans` cuts time into pieces in which the relation is simple, with the schedule's choice for
-gaps and folds already applied; everything above is then arithmetic on integers. Aware datetimes are never compared:
-two of one zone compare by the wall clock and ignore the fold.
+Instants are seconds since 1970 in UTC. A *wall time* is the reading of a zone's clock, as seconds since 1970-01-01
+00:00 on that clock. When clocks go forward, wall times are skipped (a *gap*); when they go back, wall times repeat (a
+*fold*). `spans` divides time into pieces with a simple mapping, with the schedule's policy for gaps and folds already
+applied, so callers need only integer arithmetic. Aware datetimes are never compared, because two in the same zone
+compare by wall time and ignore the fold.
 
 Read next: schedules/cron_times.py, which finds the matches within spans.
 """
@@ -19,15 +19,15 @@ from typing import NamedTuple
 from zoneinfo import ZoneInfo, available_timezones
 
 DAY_S = 86_400
-BLOCK_BITS = 25  # spans are worked out and remembered for 2**25 s (388 days) at a time
-CALM_S_MAX = 400 * DAY_S  # as far as `no_transition_until` looks
-_MARGIN_S = 3 * DAY_S  # no change of a clock reaches further than a day
+BLOCK_BITS = 25  # spans are computed and cached in blocks of 2**25 s (388 days)
+CALM_S_MAX = 400 * DAY_S  # the horizon of `no_transition_until`
+_MARGIN_S = 3 * DAY_S  # no clock change exceeds a day
 
 
 class Span(NamedTuple):
-    """Wall times from `low` up to, not including, `high`, and what they mean.
+    """The wall times in [low, high), and their mapping to instants.
 
-    With an `offset` each wall time is the instant `wall - offset`. Without one, all of them are the one instant `at`.
+    With an `offset`, each maps to `wall - offset`. Without one, all map to the single instant `at`.
     """
 
     at: int  # the first instant
@@ -37,7 +37,7 @@ class Span(NamedTuple):
 
 
 def zone_info(name: str) -> ZoneInfo:
-    """The zone of an IANA name; ValueError with a suggestion when there is none."""
+    """Look up an IANA time zone. Raises ValueError with a suggestion if it is unknown."""
     try:
         return ZoneInfo(name)
     except (KeyError, ValueError, OSError):
@@ -49,7 +49,7 @@ def zone_info(name: str) -> ZoneInfo:
 
 
 def offset_at(zone: str, at: float) -> int:
-    """How far the clocks of a zone are ahead of UTC at an instant, in seconds."""
+    """A zone's UTC offset at an instant, in seconds."""
     return _offset(zone_info(zone), int(at // 1))
 
 
@@ -87,7 +87,7 @@ def offset_changes(zone: str, start: int, end: int) -> list[tuple[int, int]]:
 
 
 class Transition(NamedTuple):
-    """An instant at which the clocks of a zone are changed, with the offsets before and after."""
+    """A clock change, with the UTC offsets before and after."""
 
     at: int
     before: int
@@ -95,7 +95,7 @@ class Transition(NamedTuple):
 
 
 def transitions(zone: str, after: float, until: float) -> list[Transition]:
-    """The changes of the clock within (after, until], in order."""
+    """The clock changes within (after, until], in order."""
     blocks = range(int(after) >> BLOCK_BITS, (int(until) >> BLOCK_BITS) + 1)
     return [
         transition for block in blocks for transition in _transitions_in(zone, block) if after < transition.at <= until
@@ -110,7 +110,7 @@ def _transitions_in(zone: str, block: int) -> tuple[Transition, ...]:
 
 @lru_cache(maxsize=65_536)
 def no_transition_until(zone: str, day: int) -> int:
-    """Up to when no change of the clock reaches, from the beginning of a day on (in days since 1970)."""
+    """The instant up to which no clock change has an effect, from the start of `day` (in days since 1970)."""
     start = (day - 1) * DAY_S
     return next(
         (transition.at - DAY_S for transition in transitions(zone, start, start + CALM_S_MAX)),
@@ -123,16 +123,16 @@ def spans(zone: str, block: int, gap: str, fold: str) -> tuple[Span, ...]:
     """The spans whose instants lie in block number `block`, in order; no instant is in two of them."""
     start, end = block << BLOCK_BITS, (block + 1) << BLOCK_BITS
     changes = offset_changes(zone, start - _MARGIN_S, end + _MARGIN_S)
-    found = []
+    result = []
     for n, (at, offset) in enumerate(changes):
         before = changes[n - 1][1] if n else offset
         until, after = changes[n + 1] if n + 1 < len(changes) else (end + _MARGIN_S, offset)
-        found += [
+        result += [
             clipped
             for piece in _period(at, until, (before, offset, after), gap, fold)
             if (clipped := _clip(piece, start, end))
         ]
-    return tuple(found)
+    return tuple(result)
 
 
 def _period(start: int, end: int, offsets: tuple[int, int, int], gap: str, fold: str) -> Iterator[Span]:
@@ -154,7 +154,7 @@ def _period(start: int, end: int, offsets: tuple[int, int, int], gap: str, fold:
 
 
 def _clip(piece: Span, start: int, end: int) -> Span | None:
-    """The part of a span whose instants lie within start and end; None when nothing is left."""
+    """The part of a span whose instants lie in [start, end); None if that is empty."""
     if piece.offset is None:
         return piece if start <= piece.at < end else None
     low, high = max(piece.low, start + piece.offset), min(piece.high, end + piece.offset)
