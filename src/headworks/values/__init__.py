@@ -33,10 +33,10 @@ __all__ = [
 
 
 class Watch(Protocol):
-    """One watcher's place. Close it when you are done."""
+    """A subscription to values. Close it when you are done."""
 
     async def next(self) -> Changes:
-        """What is new; waits until there is something. `Unavailable` once this or the engine is closed."""
+        """Wait for changes and return them. Raises `Unavailable` once the watch or the engine is closed."""
 
     def close(self) -> None:
         """Stop watching; callers that wait in `next` get an error."""
@@ -46,22 +46,22 @@ class Engine(Protocol):
     """Latest readings by name."""
 
     async def set(self, readings: Sequence[Reading], by: str) -> SetResult:
-        """Take a batch of readings, in order. `by` is recorded, never checked."""
+        """Store a batch of readings, in order. `by` is recorded but never verified."""
 
     async def get(self, names: Sequence[str]) -> list[Value]:
         """The values of these names; unknown ones are left out."""
 
     async def list(self, patterns: Sequence[str] = (), *, after: str = "", limit: int = 1000) -> list[Value]:
-        """Values whose names fit, in the order of names, from the first name behind `after`."""
+        """The values whose names match and sort after `after`, in name order."""
 
     async def watch(self, patterns: Sequence[str] = ()) -> Watch:
-        """Follow the names that fit, also those that do not exist yet."""
+        """Watch the matching names, including those that do not exist yet."""
 
     async def forget(self, names: Sequence[str]) -> int:
-        """Remove names; how many there were. Watchers are not told."""
+        """Remove names, and return how many existed. Watchers are not notified."""
 
     def statistics(self) -> dict[str, int]:
-        """Counts since opening, and what there is."""
+        """Counters since the engine was opened, and current sizes."""
 
     async def close(self) -> None:
         """Save the values and end all watches."""

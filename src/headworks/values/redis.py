@@ -1,18 +1,17 @@
-"""Redis as a place that shares values with other platforms and programs.
+"""Mirrors values to Redis, to share them with other platforms and programs.
 
-    hw:values      a hash: the name, and [value, at, quality, by] as JSON
-    hw:readings    a stream of the newest readings: `from`, the platform that has sent them; `readings`,
-                   [[name, value, at, quality, by], …] as JSON; `forgotten`, names as JSON; and a `number` that counts
-    hw:stream      a hash: that `number`, and the `bytes` of the stream, which is trimmed by them
-    hw:sent:ID     the last batch of a platform, so that one whose answer was lost is not added twice
+    hw:values      a hash from name to [value, at, quality, by] as JSON
+    hw:readings    a stream of recent batches: `from`, the sending platform; `readings`,
+                   [[name, value, at, quality, by], …] as JSON; `forgotten`, names as JSON; a sequence `number`
+    hw:stream      a hash with that `number`, and the size in `bytes` by which the stream is trimmed
+    hw:sent:ID     a platform's last batch number, which makes a retry after a lost response idempotent
 
-The platform keeps its own copy, so it reads values as quickly as without Redis. Each reading is also sent to Redis,
-many in one call of a script, which costs little and is done as a whole. While Redis is away, readings wait; when there
-are too many, the oldest are dropped and counted. Readings of others arrive through the stream; when a part of it
-is missing, because it was trimmed or Redis has lost its data, both sides are compared again. When several platforms
-change a name at the same time, all keep what Redis has got last.
+The platform keeps its own copy, so reads are as fast as without Redis. Readings are sent in batches, each in one atomic
+script call. While Redis is unavailable they are queued, and on overflow the oldest are dropped and counted. Readings of
+other platforms arrive through the stream. If it has a gap, because it was trimmed or Redis lost its data, both sides
+are resynchronised. When several platforms change a name concurrently, all keep the last write that Redis received.
 
-Read next: `embedded.py`, the engine that this extends. Who starts it: `system/unit_data/unit_data.py`.
+Read next: `embedded.py`, the engine that this extends. `system/unit_data/unit_data.py` starts it.
 """
 
 from __future__ import annotations
@@ -59,8 +58,8 @@ end
 redis.call('SET', KEYS[4], batch, 'EX', 86400)
 """
 _decode = msgspec.json.decode
-_WRONG = (LookupError, ValueError, TypeError)  # of what another program has written
-_FORMS = ("protocol", "decode_responses", "legacy_responses")  # options with which the client gives other answers
+_WRONG = (LookupError, ValueError, TypeError)  # raised by malformed data from other programs
+_FORMS = ("protocol", "decode_responses", "legacy_responses")  # client options that change the response format
 
 
 class _Shared(msgspec.Struct, array_like=True, gc=False):
@@ -86,18 +85,18 @@ class RedisMirror:
     def __init__(self, engine: Embedded, url: str) -> None:
         self._engine = engine
         self._name = without_login(url).removeprefix("redis://").removeprefix("rediss://")
-        place, _, query = url.partition("?")
-        url = f"{place}?{'&'.join(one for one in query.split('&') if one.partition('=')[0] not in _FORMS)}"
-        usual: dict[str, Any] = {"socket_timeout": ANSWER_S, "socket_connect_timeout": ANSWER_S}
-        patient: dict[str, Any] = {**usual, "socket_timeout": ANSWER_S + LOOK_MS / 1000}
-        self._redis: Any = Redis.from_url(url, **usual)
-        self._reader: Any = Redis.from_url(url, **patient)
+        base_url, _, query = url.partition("?")
+        url = f"{base_url}?{'&'.join(option for option in query.split('&') if option.partition('=')[0] not in _FORMS)}"
+        options: dict[str, Any] = {"socket_timeout": ANSWER_S, "socket_connect_timeout": ANSWER_S}
+        blocking_options: dict[str, Any] = {**options, "socket_timeout": ANSWER_S + LOOK_MS / 1000}
+        self._redis: Any = Redis.from_url(url, **options)
+        self._reader: Any = Redis.from_url(url, **blocking_options)
         self._id = os.urandom(8).hex()
         self._waiting: deque[Value | str] = deque()  # readings, and names that were forgotten
         self._sending: list[Value | str] = []  # the batch that is repeated until Redis confirms it
         self._batches = 0
-        self._changed: set[str] | None = None  # while both sides are compared: names whose news are on their way
-        self._received: set[str] = set()  # names whose last change here has come from Redis
+        self._changed: set[str] | None = None  # during a resync: the names with unsent changes
+        self._received: set[str] = set()  # names whose latest change came from Redis
         self._more, self._is_receiving = asyncio.Event(), False
         self._troubles = {self._send_all: "", self._receive_all: ""}
         self.lost = 0
@@ -106,12 +105,12 @@ class RedisMirror:
 
     @property
     def trouble(self) -> str:
-        """Why Redis cannot be used now, for sending or for receiving; empty when all is well."""
+        """Why sending or receiving currently fails; empty if both work."""
         return next(filter(None, self._troubles.values()), "")
 
     @property
     def waiting(self) -> int:
-        """Readings that Redis does not have yet."""
+        """The number of readings that Redis has not confirmed."""
         return len(self._waiting) + len(self._sending)
 
     def _offer(self, values: Sequence[Value], gone: Sequence[str]) -> None:
@@ -150,120 +149,128 @@ class RedisMirror:
     async def _send(self, changes: Sequence[Value | str]) -> None:
         if not changes:
             return
-        last = {one if isinstance(one, str) else one.name: one for one in changes}.values()
+        last = {change if isinstance(change, str) else change.name: change for change in changes}.values()
         pairs = [
             part
-            for one in last
-            if not isinstance(one, str)
-            for part in (one.name, _encode([one.value, one.at, one.quality, one.by]))
+            for change in last
+            if not isinstance(change, str)
+            for part in (change.name, _encode([change.value, change.at, change.quality, change.by]))
         ]
-        readings = [(one.name, one.value, one.at, one.quality, one.by) for one in changes if not isinstance(one, str)]
-        texts = _encode(readings), _encode([one for one in last if isinstance(one, str)]), msgspec.msgpack.encode(pairs)
+        readings = [
+            (change.name, change.value, change.at, change.quality, change.by)
+            for change in changes
+            if not isinstance(change, str)
+        ]
+        texts = (
+            _encode(readings),
+            _encode([change for change in last if isinstance(change, str)]),
+            msgspec.msgpack.encode(pairs),
+        )
         keys = (VALUES, READINGS, STREAM, SENT + self._id)
         await self._redis.eval(_SET, len(keys), *keys, self._batches, self._id, KEPT_BYTES_MAX, *texts)
 
     async def _receive_all(self) -> None:
-        """First what there is, then what changes."""
-        failures, place = 0, None
+        """Load the current values, then follow the stream."""
+        failures, position = 0, None
         while True:
             try:
-                if place is None or (failures and not await self._reader.xrange(READINGS, place.id, place.id)):
-                    place = await self._load()
-                place = await self._receive(place)
+                if position is None or (failures and not await self._reader.xrange(READINGS, position.id, position.id)):
+                    position = await self._load()
+                position = await self._receive(position)
                 failures, self._troubles[self._receive_all] = 0, ""
             except (RedisError, OSError) as error:
                 failures += 1
                 self._troubles[self._receive_all] = self._reason(error)
                 await asyncio.sleep(backoff_s(failures, BACKOFF_S, BACKOFF_S_MAX))
 
-    async def _receive(self, place: _Place) -> _Place | None:
-        """Take the next entries of the stream; None when some are missing before them."""
-        for _, entries in await self._reader.xread({READINGS: place.id}, count=20, block=LOOK_MS) or ():
+    async def _receive(self, position: _Place) -> _Place | None:
+        """Apply the next entries of the stream. Returns None if there is a gap before them."""
+        for _, entries in await self._reader.xread({READINGS: position.id}, count=20, block=LOOK_MS) or ():
             for id, fields in entries:
-                place = place._replace(id=id.decode())
+                position = position._replace(id=id.decode())
                 with suppress(*_WRONG):
                     if b"number" in fields:
-                        if int(fields[b"number"]) != place.number + 1:
+                        if int(fields[b"number"]) != position.number + 1:
                             return None
-                        place = place._replace(number=place.number + 1)
+                        position = position._replace(number=position.number + 1)
                     await self._take_entry(fields)
-        return place
+        return position
 
     async def _take_entry(self, fields: Mapping[bytes, bytes]) -> None:
-        """Our own changes count again where those of others have replaced them here, but came earlier to Redis."""
+        """Apply an entry. Our own changes are reapplied if an earlier one of another platform overwrote them here."""
         is_own = fields.get(b"from") == self._id.encode()
         if is_own and not self._received:
             return
         readings, gone = _readings(fields[b"readings"]), _decode(fields.get(b"forgotten", b"[]"), type=list[str])
         if is_own:
-            readings = list({one.name: one for one in readings if one.name in self._received}.values())
+            readings = list({reading.name: reading for reading in readings if reading.name in self._received}.values())
             gone = [name for name in gone if name in self._received]
         if readings or gone:
             await self._take(readings, gone)
 
     async def _load(self) -> _Place:
-        """Of each name both sides get the newer value; the place in the stream from which on to read."""
-        at_once = self._reader.pipeline().xrevrange(READINGS, count=1).hget(STREAM, "number").hgetall(VALUES)
-        waiting = {one if isinstance(one, str) else one.name for one in (*self._sending, *self._waiting)}
+        """Resynchronise, so that both sides have the newer value of each name. Returns the stream position."""
+        pipeline = self._reader.pipeline().xrevrange(READINGS, count=1).hget(STREAM, "number").hgetall(VALUES)
+        waiting = {change if isinstance(change, str) else change.name for change in (*self._sending, *self._waiting)}
         self._changed = waiting
         try:
-            newest, number, found = await at_once.execute()
-            own = {value.name: value for value in await self._engine.list(limit=WAITING_MAX)}
+            newest, number, remote = await pipeline.execute()
+            local = {value.name: value for value in await self._engine.list(limit=WAITING_MAX)}
         finally:
             self._changed = None
-        for key, text in found.items():
+        for key, text in remote.items():
             with suppress(*_WRONG):
                 name, (value, at, quality, by) = key.decode(), _decode(text)
-                if name not in waiting and (name not in own or own[name].at <= at):
-                    known = own.pop(name, None)
-                    if known is None or (known.value, known.at) != (value, at):
+                if name not in waiting and (name not in local or local[name].at <= at):
+                    current = local.pop(name, None)
+                    if current is None or (current.value, current.at) != (value, at):
                         await self._take([msgspec.convert([name, value, at, quality, by], _Shared)])
-        self._offer([value for value in own.values() if value.name not in waiting], [])
+        self._offer([value for value in local.values() if value.name not in waiting], [])
         return _Place(newest[0][0].decode() if newest else "0-0", int(number or 0))
 
     async def _take(self, readings: Sequence[_Shared], forgotten: Sequence[str] = ()) -> None:
-        """Readings of others, which must not be sent back."""
+        """Apply readings from Redis without echoing them back."""
         if len(self._received) > 2 * NAMES_MAX:  # forgotten names add up
             self._received.clear()
-        self._received.update(forgotten, (one.name for one in readings))
+        self._received.update(forgotten, (reading.name for reading in readings))
         self._is_receiving = True
         try:
-            for by, own in groupby(readings, lambda one: str(one.by)):
-                taken = [Reading(one.name, one.value, one.at, one.quality) for one in own]
+            for by, group in groupby(readings, lambda reading: str(reading.by)):
+                taken = [Reading(reading.name, reading.value, reading.at, reading.quality) for reading in group]
                 await self._engine.set(taken, by)
             await self._engine.forget(forgotten)
         finally:
             self._is_receiving = False
 
     def _reason(self, error: Exception) -> str:
-        told = (
+        reason = (
             "authentication failed; check the password"
             if isinstance(error, AuthenticationError)
             else str(error) or "no response"
         )
-        return f"cannot use Redis at {self._name}: {told}"
+        return f"cannot use Redis at {self._name}: {reason}"
 
     async def close(self) -> None:
-        """Disconnect. What waits is lost to others; the platform keeps its values."""
+        """Disconnect. Queued readings never reach Redis, but the platform keeps its values."""
         self._engine.on_change.remove(self._offer)
-        left = set(self._tasks)
-        while left:  # the client loses a cancellation that comes while it connects
-            for task in left:
+        pending = set(self._tasks)
+        while pending:  # the client swallows a cancellation while it connects
+            for task in pending:
                 task.cancel()
-            _, left = await asyncio.wait(left, timeout=CANCEL_S)
+            _, pending = await asyncio.wait(pending, timeout=CANCEL_S)
         await self._redis.aclose()
         await self._reader.aclose()
 
 
 def _readings(text: bytes) -> list[_Shared]:
-    """Without wrong ones, such as with an unknown quality: the engine could not read its copy on disk again."""
+    """Decode readings, skipping invalid ones. An unknown quality would make the engine's snapshot unreadable."""
     with suppress(msgspec.ValidationError):
         return _decode(text, type=list[_Shared])
-    found = []
-    for one in _decode(text, type=list[msgspec.Raw]):
+    valid = []
+    for raw in _decode(text, type=list[msgspec.Raw]):
         with suppress(msgspec.ValidationError):
-            found.append(_decode(one, type=_Shared))
-    return found
+            valid.append(_decode(raw, type=_Shared))
+    return valid
 
 
 def _encode(value: Any) -> str:

@@ -1,11 +1,11 @@
 """The data types of values: a *reading* is what a source reports, a *value* is the latest reading of a name.
 
-`at` is the source's own time, in seconds since the epoch. `quality` is the source's opinion of the reading, in the
-three words of the field: good, uncertain, bad. A reading without a time gets the time of its arrival.
+`at` is the source's timestamp in seconds since the epoch, and defaults to the time of arrival. `quality` is the
+source's own assessment, in the usual industrial terms: good, uncertain or bad.
 
-A reading travels as an array, `[name, value, at, quality]`, whose last two parts may be missing: sources send many.
+Sources send many readings, so each is encoded as an array, `[name, value, at, quality]`. The last two are optional.
 
-Next: `embedded.py`. Which names and values there may be: `model/report_limits.py`.
+Read next: `embedded.py`, and `model/report_limits.py` for the valid names and values.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ Quality = Literal["good", "uncertain", "bad"]
 
 
 class Reading(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What a source says about a name."""
+    """A value as reported by its source."""
 
     name: str
     value: Scalar
@@ -31,7 +31,7 @@ class Reading(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Value(msgspec.Struct, frozen=True, gc=False):
-    """The latest reading of a name. `seq` grows with each reading that the engine took."""
+    """The latest reading of a name. `seq` increases with each reading that the engine accepts."""
 
     name: str
     value: Scalar
@@ -49,17 +49,15 @@ class SetResult(msgspec.Struct, frozen=True):
 
 
 class Changes(msgspec.Struct, frozen=True):
-    """What a watcher gets: values in the order of their `seq`, and how many older ones were dropped because it was too
-    slow.
-    """
+    """Values for a watcher, in `seq` order, and the number of older ones that were dropped because it was slow."""
 
     values: list[Value]
     lost: int = 0
 
 
 def matcher(patterns: Sequence[str]) -> Callable[[str], bool]:
-    """Whether a name fits one of the patterns: `plc.level`, `plc.*`, `*.temperature`. No pattern: every name fits."""
+    """Compile glob patterns such as `plc.*` into a predicate. An empty list matches every name."""
     if not patterns or "*" in patterns:
         return lambda _: True
-    whole = re.compile("|".join(translate(pattern) for pattern in patterns))
-    return lambda name: whole.match(name) is not None
+    combined = re.compile("|".join(translate(pattern) for pattern in patterns))
+    return lambda name: combined.match(name) is not None
