@@ -44,13 +44,12 @@ class ProxiedWorld:
     def tick(self) -> None:
         events: list[e.Event] = []
         for run in (instance.run for instance in self.state.instances.values() if instance.run is not None):
-            assert run.route is not None
-            if not run.route.port:
+            if run.route is not None and not run.route.port:
                 events.append(PortAssigned(run.id, 61000))
             elif run.pid is None:
                 events.append(e.RunStarted(run.id, 100, self.now))
             elif run.id in self.signalled or run.digest in self.broken:
-                assert run.ready_at is None or run.route.drained
+                assert run.ready_at is None or run.route is None or run.route.drained
                 events.append(e.RunEnded(run.id, Exit(code=1)))
             elif run.is_draining:
                 events.append(RunDrained(run.id))
@@ -79,3 +78,19 @@ def test_the_service_stays_available_and_converges(seed: int) -> None:
     digests = {name: is_serving(each) and each.run and each.run.digest for name, each in state.instances.items()}
     assert digests == dict.fromkeys(unit.instance_names(), state.index.digests["main/web"])
     assert all(request.status != "open" for request in state.requests.values())
+
+
+def test_a_standby_starts_when_its_dependency_is_ready_again() -> None:
+    world = ProxiedWorld(0)
+    common = {"triggers": (OnStart(),), "ready": Ready("notify")}
+    for command in ("a", "b"):
+        db = UnitSpec("main", "db", "service", (command,), "/", **common)
+        web = UnitSpec(
+            "main", "web", "service", (command,), "/", depends_on={"main/db": "ready"},
+            proxy=ServiceProxy("127.0.0.1", 8000), **common,
+        )  # fmt: skip
+        world.send(e.ConfigApplied(spec=PlatformSpec("test", {"main/db": db, "main/web": web}), by="test"))
+        for _ in range(100):
+            world.tick()
+        running = {name: instance.run and instance.run.digest for name, instance in world.state.instances.items()}
+        assert running == world.state.index.digests

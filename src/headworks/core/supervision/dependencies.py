@@ -274,7 +274,7 @@ def index(spec: PlatformSpec) -> Dependents:
         for name in unit.follows:
             restarted_with.setdefault(name, []).append(unit.full_name)
         for name in (*unit.depends_on, *grants):
-            dependents.setdefault(name, []).extend(unit.instance_names())
+            dependents.setdefault(name, []).extend(filter(None, (*unit.instance_names(), unit.standby_name)))
         if (
             unit.on_apply
             or unit.finish_by is not None
