@@ -203,7 +203,7 @@ class Loading:
             if name == MAIN and "backup" in app.tree.entries:
                 from headworks.config.recipes.backup_task import with_backup_task
 
-                app = self._app(name, with_backup_task(app.tree, self.context(app, _NOTHING, "")))
+                app = self._app(name, with_backup_task(app.tree, self.context(app, _NOTHING, ""), self.checks.home))
             self._declare_secrets(app)
             if name == MAIN:
                 self._expand_recipes(app)

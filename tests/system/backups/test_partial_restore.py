@@ -37,7 +37,8 @@ def test_one_database_service_topic_or_volume() -> None:
         query(url, "create table t as select 1 as n")
         (uploads / "photo").write_bytes(large)  # too large to be copied into the cut
         here.hw("topic", "produce", "orders", "1").good()
-        kit.write_text(here.hw("backup", "--kit").good().out)
+        here.hw("backup", "--kit", before=("sh", "-c", f'umask 022; exec "$@" >{kit}', "sh")).good()
+        assert kit.stat().st_mode & 0o777 == 0o600
         here.hw("backup").good()
         here.hw("backup", archive).good()
         query(url, "update t set n = 2")

@@ -1,37 +1,28 @@
-"""Off-site backups: retention, recovery kits, conditions, and files that change while restic reads them."""
+"""Off-site backups: retention, recovery kits, conditions and configuration."""
 
 from __future__ import annotations
 
-import json
 import os
 import random
-import sqlite3
-import tarfile
 import time
-from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from headworks.errors import Corrupt, Refused
+from headworks.config import Checks, ConfigError, load
+from headworks.errors import Corrupt
 from headworks.home import Layout
 from headworks.host.offsite_status import BackupStatus, DrillStatus, KitStatus, offsite_conditions, write_status
-from headworks.model.offsite import OffsiteSettings
-from headworks.operations.backup.progress import Progress
-from headworks.operations.backup.report import Report
-from headworks.operations.backup.restoring import restore
-from headworks.operations.backup.writing import write_backup
+from headworks.model.offsite import OffsiteSettings, offsite_settings
+from headworks.operations.backup.scratch import scratch_directory
 from headworks.operations.offsite.catalog import Catalog, Cut
-from headworks.operations.offsite.cut_archive import CutArchive, covering_paths
-from headworks.operations.offsite.fetching import restore_cut
+from headworks.operations.offsite.cut_archive import covering_paths
 from headworks.operations.offsite.kit import SCHEMA, Kit, read_kit
-from headworks.operations.offsite.restic import Restic, Upload
 from headworks.timeline import Moment
 
 HOUR, DAY = 3600, 86400
 NOW = 1000.0 * DAY
-SEGMENT = "data/orders-0/00000000000000000000.log"
 
 
 def cut(sequence: int, age_s: float, *, complete: bool = True, lineage: str = "1-a") -> Cut:
@@ -128,70 +119,40 @@ def test_the_paths_for_restic_cover_exactly_the_wanted_files(tmp_path: Path) -> 
     assert list(covering_paths(root, names)) == sorted(os.listdir(root))
 
 
-class Scene:
-    """A stopped home whose files are modified between the instant and restic's read."""
-
-    def __init__(self, root: Path) -> None:
-        self.root, self.home, self.copy = root, root / "home", root / "copy"
-        (self.home / Layout.RUNTIME).mkdir(parents=True)
-        self.meanwhile: Callable[[], object] = lambda: None
-        scene = self
-
-        class LateRestic(Restic):
-            def upload(self, *arguments: object) -> Upload:
-                scene.meanwhile()
-                return super().upload(*arguments)
-
-        env = {"PATH": os.environ["PATH"], "RESTIC_REPOSITORY": f"{root}/repository", "RESTIC_PASSWORD": "key"}
-        self.restic = LateRestic(env, "test", root, ())
-        self.restic.create()
-
-    def write(self, name: str, content: bytes) -> Path:
-        (self.home / name).parent.mkdir(parents=True, exist_ok=True)
-        (self.home / name).write_bytes(content)
-        return self.home / name
-
-    def round_trip(self, *exclude: str) -> Report:
-        with tarfile.open(self.root / "cut.tar", "w") as tar:
-            source = self.home, self.restic
-            archive = CutArchive(tar, self.root, Progress(), source=source, known={}, age_s=float)
-            archive.started_at += DAY  # no file is recent
-            with closing(archive):
-                report = write_backup(self.home, archive, exclude).report
-        restore_cut(self.restic, self.root / "cut.tar", self.copy, Progress())
-        return report
+def load_backup(directory: Path, section: str) -> OffsiteSettings | None:
+    (directory / "platform.yaml").write_text(f"platform: plant\nbackup: {section}")
+    return offsite_settings(load(directory, checks=Checks(home=str(directory / "home"))).spec)
 
 
-def test_files_return_as_of_the_instant_or_are_reported(tmp_path: Path) -> None:
-    scene, old = Scene(tmp_path), os.urandom(10_000)
-    names = [SEGMENT.replace("orders", topic) for topic in ("grown", "replaced", "deleted")]
-    grown, replaced, deleted = (scene.write(name, old) for name in names)
-    odd = os.fsdecode(b"volumes/main/a/-odd \xff\n[$HOME]*")
-    rewritten = scene.write("volumes/main/a/rewritten", b"old")
-    for name in (odd, "volumes/main/a/cache/private", "volumes/main/moved/file"):
-        scene.write(name, old)
-    (scene.home / "volumes/main/moved").rename(tmp_path / "disk")
-    (scene.home / "volumes/main/moved").symlink_to(tmp_path / "disk")
-    database = sqlite3.connect(scene.home / "volumes/main/a/app.db")
-    database.executescript("pragma journal_mode = wal; create table t as select 'only in the WAL'")
+@pytest.mark.parametrize(("to", "path"), [("~/nas", "~/nas"), ("../nas", "{}/../nas"), ("sftp:nas:b", "sftp:nas:b")])
+def test_the_repository_is_resolved_like_other_paths(tmp_path: Path, to: str, path: str) -> None:
+    settings = load_backup(tmp_path, f'{{to: "{to}", every: 1m, exclude: [a, b]}}')
+    assert settings.task.env["RESTIC_REPOSITORY"] == os.path.normpath(os.path.expanduser(path.format(tmp_path)))
+    assert (settings.every_s, settings.keep_s, settings.exclude) == (60, 30 * DAY, ["a", "b"])
 
-    def meanwhile() -> None:
-        with grown.open("ab") as file:
-            file.write(b"later")
-        scene.write("compacted", bytes(20_000)).rename(replaced)
-        deleted.unlink()
-        scene.write(SEGMENT, b"a later topic")
-        rewritten.write_text("newer")
 
-    scene.meanwhile = meanwhile
-    with closing(database):
-        report = scene.round_trip("volumes/main/a/cache")
-    assert report.changed == ["volumes/main/a/rewritten"]
-    assert all((scene.copy / name).read_bytes() == old for name in (*names, odd, "volumes/main/moved/file"))
-    assert not (scene.copy / SEGMENT).exists()
-    with closing(sqlite3.connect(scene.copy / "volumes/main/a/app.db")) as copy:
-        assert copy.execute("select * from t").fetchall() == [("only in the WAL",)]
-    listing = scene.restic._run("ls", "--json", "latest").splitlines()
-    assert "private" not in [json.loads(line).get("name") for line in listing]
-    with pytest.raises(Refused, match="only the index"):
-        restore(tmp_path / "cut.tar", tmp_path / "partial")
+@pytest.mark.parametrize(
+    ("section", "message"),
+    [
+        ("{every: 1m}", "has no repository"),
+        ("{to: 's3://bucket/x'}", "not a restic repository"),
+        ("{to: home/backups}", "inside the home"),
+        ("{to: /b, every: 1s}", "too short"),
+        ("{to: /b, every: 2d, keep_for: 1d}", "shorter than `every`"),
+        ("{to: /b}\ntasks: {backup: {command: [hw]}}", "needs the unit name"),
+    ],
+)
+def test_mistakes_in_the_configuration(tmp_path: Path, section: str, message: str) -> None:
+    with pytest.raises(ConfigError) as raised:
+        load_backup(tmp_path, section)
+    (error,) = raised.value.errors
+    assert message in error.message
+
+
+def test_only_abandoned_scratch_directories_are_deleted(tmp_path: Path) -> None:
+    (tmp_path / ".copy-killed/read-only").mkdir(mode=0o500, parents=True)
+    with scratch_directory(tmp_path, ".copy-") as first:
+        (first / "file").touch()
+        with scratch_directory(tmp_path, ".copy-") as second:
+            assert set(tmp_path.iterdir()) == {first, second}
+    assert not any(tmp_path.iterdir())

@@ -5,8 +5,11 @@ Read next: `operations/backup/`, `operations/offsite/`, `restore.py`.
 
 from __future__ import annotations
 
+import os
+import stat
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -139,6 +142,9 @@ def _offsite(cli: CliContext, options: dict[str, Any]) -> Answer | None:
     home, progress = cli.home.absolute(), Progress(cli.message)
     offsite = offsite_of(home)
     if options["kit"]:
+        with suppress(OSError):
+            if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
+                os.fchmod(sys.stdout.fileno(), 0o600)
         print(offsite.kit.text(), flush=True)
         write_status(home, KitStatus(offsite.kit.digest))
         cli.message("the kit unlocks all backups; store it securely, and not on this machine")

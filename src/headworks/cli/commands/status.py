@@ -218,7 +218,7 @@ def _offsite(summaries: list[Answer], display: Display) -> list[str]:
     """`last off-site backup 40s ago, last drill 2d ago`; the oldest first."""
 
     def ago(at: float | None) -> str:
-        return "never" if at is None else f"{age(at, display)} ago"
+        return "pending" if at is None else f"{age(at, display)} ago"
 
     lines = []
     for summary in sorted(summaries, key=lambda summary: summary["backup_at"] or 0)[:POOLS_MAX]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -16,7 +17,7 @@ EVERY_S_MIN = 10.0
 DRILL_CHECK_S = 3600.0  # the drill task runs this often, and does nothing unless a drill is due
 
 
-def with_backup_task(tree: MappingNode, context: ValidationContext) -> MappingNode:
+def with_backup_task(tree: MappingNode, context: ValidationContext, home: str | None) -> MappingNode:
     """The platform's tree with the task, unless `backup:` is invalid."""
     section, location = tree.get("backup"), tree.keys["backup"]
     if not isinstance(section, MappingNode):
@@ -37,18 +38,23 @@ def with_backup_task(tree: MappingNode, context: ValidationContext) -> MappingNo
         return ScalarNode(location, value, value)
 
     directory, to = context.report.folder_of(location.file), str(settings.to)
-    is_relative = ":" not in to and not to.startswith(("/", "$"))
+    is_directory = ":" not in to and not to.startswith("$")
+    path = os.path.normpath(os.path.join(directory, os.path.expanduser(to)))
+    if is_directory and home is not None and Path(path).resolve().is_relative_to(Path(home).resolve()):
+        hint = "choose another disk or a remote store"
+        context.report.add(section.entries["to"].location, "the repository is inside the home", hint)
+    drill_directory = os.path.join(directory, os.path.expanduser(settings.drill_directory))
     variables = {
         "every": f"{settings.every:.0f}",
         "keep_for": f"{settings.keep_for:.0f}",
         "exclude": "\n".join(settings.exclude),
         "drills": str(settings.drill_every > 0).lower(),
         "drill_every": f"{settings.drill_every:.0f}",
-        "drill_directory": settings.drill_directory and os.path.join(directory, settings.drill_directory),
+        "drill_directory": settings.drill_directory and drill_directory,
     }
     if settings.drill_every:
         variables["drill_check"] = f"{min(settings.drill_every, DRILL_CHECK_S):.0f}"
-    repository = scalar(os.path.normpath(os.path.join(directory, to))) if is_relative else section.entries["to"]
+    repository = scalar(path) if is_directory and not to.startswith("/") else section.entries["to"]
     task: dict[str, Node] = {
         "use": scalar(RECIPE),
         "vars": mapping({name: scalar(value) for name, value in variables.items()}),

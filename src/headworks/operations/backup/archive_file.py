@@ -5,7 +5,6 @@ from __future__ import annotations
 import gzip
 import os
 import tarfile
-import tempfile
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -18,6 +17,7 @@ from headworks.host.service_data import record_backup
 from headworks.operations.backup.archive import Archive
 from headworks.operations.backup.old_backups import mark_incomplete
 from headworks.operations.backup.progress import Progress
+from headworks.operations.backup.scratch import scratch_directory
 from headworks.operations.backup.writing import Written, write_backup
 
 COMPRESSED = (".gz", ".tgz")
@@ -61,10 +61,10 @@ def back_up_to_stream(home: Path, output: IO[bytes], exclude: Sequence[str], pro
 
 def _write(home: Path, output: IO[bytes], place: Path, exclude: Sequence[str], progress: Progress | None) -> Written:
     with (
-        tempfile.TemporaryDirectory(prefix=".hw-backup-", dir=place) as scratch,
+        scratch_directory(place, ".hw-backup-") as scratch,
         tarfile.open(fileobj=output, mode="w|", format=tarfile.PAX_FORMAT) as tar,
     ):
-        return write_backup(home, Archive(tar, Path(scratch), progress), exclude)
+        return write_backup(home, Archive(tar, scratch, progress), exclude)
 
 
 def _spare(target: Path, spared: Path) -> None:

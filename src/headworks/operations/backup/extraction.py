@@ -18,7 +18,7 @@ from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.home import Layout
 from headworks.host.data_directories import DataDirectory
 from headworks.model.limits import NAME
-from headworks.model.provisions import ACCOUNT_NAME_MAX
+from headworks.model.provisions import ACCOUNT_NAME_MAX, PLACEHOLDERS
 from headworks.model.volumes import is_volume_name, volume_path
 from headworks.names import app_of, short
 from headworks.operations.backup.report import Report
@@ -129,9 +129,10 @@ def import_database(home: Path, copy: Path, subject: Subject, new_name: str) -> 
             command = (*current.provides.databases, "import", subject.app, new_name)
             hook_process(published_installation(home), state, instance.run.id, command).complete(home, stdin=dump)
         except Error as error:
-            hint = f"`--only service:{service}` restores the whole server without a dump"
+            hint = f"check both names; if the dump itself cannot be loaded, use `--only service:{service}`"
             raise Error(f"cannot restore the database of {subject.app}: {error.message}", hint=hint) from error
-    return f"it is a database of {service} in the namespace {new_name}, and belongs to {subject.app}"
+    address = current.provides.address.rpartition("/")[2].replace(PLACEHOLDERS["namespace"], new_name)
+    return f"the logins of {subject.app} can connect to the database `{address or new_name}` of {service}"
 
 
 def _data_dir(copy: Path, subject: Subject) -> DataDirectory:

@@ -16,7 +16,6 @@ import os
 import re
 import shutil
 import tarfile
-import tempfile
 import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -33,6 +32,7 @@ from headworks.model.escaping import escape
 from headworks.operations.backup.archive import CHECKSUMS, CHUNK_BYTES, DESCRIPTION, FINAL_DESCRIPTION, REFERENCES
 from headworks.operations.backup.config_files import CONFIG
 from headworks.operations.backup.report import FALLBACK_SUFFIX, REPORT, PhysicalCopy, Report
+from headworks.operations.backup.scratch import remove_abandoned, scratch_directory
 from headworks.operations.backup.selection import TOPS, USER_TOPS
 from headworks.operations.backup.writing import SCHEMA
 from headworks.sizes import size
@@ -79,8 +79,7 @@ def restore(
         raise Unavailable(
             f"cannot restore {home}: it needs {size(needed)}, but only {size(free)} is free", hint="nothing was written"
         )
-    new = Path(tempfile.mkdtemp(prefix=f".{home.name}.", dir=place))
-    try:
+    with scratch_directory(place, _prefix(home)) as new:
         with _opened(file) as archive:
             _write(archive, new, fetch, wanted)
         report = _report(file, new)
@@ -108,9 +107,6 @@ def restore(
         else:
             new.rename(home)
         files.sync(place)
-    except BaseException:
-        shutil.rmtree(new, ignore_errors=True)
-        raise
     fields = report.fields() if report is not None else {**Report().fields(), "complete": None}
     return {**description, **fields, "file": str(file), "restored": str(home), "config_copy": str(home / CONFIG)}
 
@@ -148,12 +144,17 @@ def _report(file: Path, home: Path) -> Report | None:
 
 def check_empty(home: Path, *own: Path) -> None:
     """Raise Refused unless a home can be restored at this path."""
+    remove_abandoned(home if os.path.ismount(home) else home.parent, _prefix(home))
     allowed = {home / "lost+found", *own} if os.path.ismount(home) else set()
     if home.is_symlink() or (home.exists() and (not home.is_dir() or set(home.iterdir()) - allowed)):
         raise Refused(
             f"cannot restore to {home}: the directory is not empty",
             hint="nothing was changed; choose another directory with --home, or run `hw down` and move this one aside",
         )
+
+
+def _prefix(home: Path) -> str:
+    return f".{home.name}.restoring-"
 
 
 @contextmanager

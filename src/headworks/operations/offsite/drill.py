@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import time
-import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -17,12 +15,12 @@ from headworks.host.offsite_status import BackupStatus, DrillStatus, read_status
 from headworks.names import short
 from headworks.operations.backup.dumps import data_dirs_of
 from headworks.operations.backup.progress import Progress
+from headworks.operations.backup.scratch import scratch_directory
 from headworks.operations.backup.writing import stored_state
 from headworks.operations.offsite.fetching import catalog_of, check_space, downloaded, restore_cut
 from headworks.operations.offsite.kit import Offsite
 from headworks.operations.offsite.sandbox import can_serve, run_in_sandbox
 from headworks.operations.offsite.shipping import locked
-from headworks.operations.services.removal import delete
 from headworks.store.sqlite.backup import integrity_problem
 from headworks.streams.log.recovery.damage_search import check_topics
 from headworks.timeline import timeline_of
@@ -42,16 +40,10 @@ def is_due(home: Path, offsite: Offsite) -> bool:
 
 @contextmanager
 def scratch_home(home: Path, parent: Path, progress: Progress) -> Iterator[Path]:
-    """An unused path for a restored copy, in a private directory. That of an interrupted command is deleted first."""
-    scratch = parent / f"headworks-copy-{zlib.crc32(os.fsencode(home)):08x}"
+    """An unused path for a restored copy. Expired backups are not deleted while it exists."""
     (home / Layout.OFFSITE).mkdir(mode=0o700, exist_ok=True)
-    with locked(home, "drill", progress):
-        _discard(scratch)
-        scratch.mkdir(mode=0o700)
-        try:
-            yield scratch / "home"
-        finally:
-            _discard(scratch)
+    with locked(home, "drill", progress), scratch_directory(parent, "headworks-copy-") as scratch:
+        yield scratch / "home"
 
 
 def drill(home: Path, offsite: Offsite, progress: Progress) -> dict[str, Any]:
@@ -67,15 +59,6 @@ def drill(home: Path, offsite: Offsite, progress: Progress) -> dict[str, Any]:
     status.passed_at = time.time()
     write_status(home, status)
     return result
-
-
-def _discard(directory: Path) -> None:
-    """Releases and user data may have read-only directories."""
-    for parent, names, _ in os.walk(directory):
-        for path in (Path(parent, name) for name in names):
-            if not path.is_symlink() and not os.access(path, os.R_OK | os.W_OK | os.X_OK):
-                path.chmod(0o700)
-    delete(directory)
 
 
 def _restore_and_check(home: Path, offsite: Offsite, copy: Path, progress: Progress) -> dict[str, Any]:

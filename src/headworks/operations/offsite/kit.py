@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,6 +15,7 @@ from headworks.config.node_name import node_name
 from headworks.errors import Corrupt, NotFound, Refused
 from headworks.home import Layout
 from headworks.model.offsite import RECIPE, OffsiteSettings, offsite_settings
+from headworks.operations.backup.scratch import scratch_directory
 from headworks.operations.backup.writing import stored_state
 from headworks.operations.offsite.restic import Restic
 from headworks.system.runs import spawn_request
@@ -108,15 +108,15 @@ def restic_for(kit: Kit, output: Callable[[str], None]) -> Iterator[Restic]:
     from headworks.operations.services.packages import install
 
     programs, path = programs_of(SHIPPED / RECIPE), os.environ.get("PATH", os.defpath)
-    place = os.environ.get("TMPDIR") or ("/var/tmp" if os.access("/var/tmp", os.W_OK) else None)  # /tmp may be in RAM
-    with tempfile.TemporaryDirectory(prefix="hw-restore-", dir=place) as scratch:
+    place = os.environ.get("TMPDIR") or ("/var/tmp" if os.access("/var/tmp", os.W_OK) else "/tmp")  # /tmp may be in RAM
+    with scratch_directory(Path(place), "hw-restore-") as scratch:
         try:
             directory = find_on_machine(programs, "", path).directories[0]
         except NotFound:
-            directory = str(install(Path(scratch), programs.packages(), output, programs.apt))
+            directory = str(install(scratch, programs.packages(), output, programs.apt))
         base = {name: os.environ[name] for name in ("HOME", "SSH_AUTH_SOCK") if name in os.environ}
         secrets = [value for name, value in kit.env.items() if "PASSWORD" in name or "SECRET" in name]
-        yield Restic({**base, "PATH": f"{directory}:{path}", **kit.env}, kit.host, Path(scratch), secrets)
+        yield Restic({**base, "PATH": f"{directory}:{path}", **kit.env}, kit.host, scratch, secrets)
 
 
 def _digest(value: object) -> str:
