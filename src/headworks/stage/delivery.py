@@ -31,6 +31,7 @@ from headworks.stage.interface import (
     Position,
     Rewirable,
     RolledBack,
+    Suspendable,
 )
 from headworks.stage.transform import Result, Sql, Transform, Unchanged
 from headworks.streams.log.record_batch import Record
@@ -127,7 +128,7 @@ class Delivery:
                 self._busy_since = None
                 failures = 1 if self.progress.delivered > before else failures + 1
                 self._report(error, failures)
-                self._close()
+                self._close(will_retry=True)
                 throttled_s = self._target.throttled_until - time.monotonic()
                 over.wait(max(backoff_s(failures, BACKOFF_S, BACKOFF_S_MAX), throttled_s))
         if self._is_resumed:
@@ -419,12 +420,12 @@ class Delivery:
             self._note_activity()
         self.progress = progress
 
-    def _close(self) -> None:
+    def _close(self, *, will_retry: bool = False) -> None:
         if self._responder is not None:
             self._responder.reset()
         for end in (self._target, self._source, self._dead_letters):
             try:
-                end.close()
+                end.suspend() if will_retry and isinstance(end, Suspendable) else end.close()
             except Error as error:
                 log.debug("cannot close %s: %s", self.name, error.message)
 

@@ -102,6 +102,14 @@ class Acknowledging(Protocol):
 
 
 @runtime_checkable
+class Suspendable(Protocol):
+    """Optional for a source that keeps the connection to its sender while the target is unavailable."""
+
+    def suspend(self) -> None:
+        """Called instead of `close` before a retry."""
+
+
+@runtime_checkable
 class Holding(Protocol):
     """Optional for a source that holds records in memory for up to `interval_s`, so that they share a commit."""
 

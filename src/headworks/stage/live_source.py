@@ -69,6 +69,8 @@ class LiveSource:
         self._commit_at = -inf  # held records must not wait for a sender that has failed
         if self._pending and offset <= self._pending[-1].offset + 1:  # otherwise another process has moved it
             self._pending = [record for record in self._pending if record.offset >= offset]
+            if not self._pending:  # the commit succeeded, but its response was lost
+                self.confirm()
         return {0: Position(offset, self.note)}
 
     def read(self, places: Mapping[int, Position], wait_s: float) -> list[Batch]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 import os
 import time
+from collections import deque
 from collections.abc import Mapping
 from contextlib import closing
 from math import inf
@@ -17,9 +18,10 @@ from pathlib import Path
 from urllib.parse import parse_qsl, urlencode
 
 from headworks import files
+from headworks.errors import Error
 from headworks.stage import memory
 from headworks.stage.interface import Position
-from headworks.stage.live_source import LiveSource
+from headworks.stage.live_source import BATCH_RECORDS_MAX, LiveSource
 from headworks.stage.mqtt_connection import MqttConnection
 from headworks.stage.positions.claims import digest
 from headworks.stage.positions.writer import fetch_home
@@ -29,6 +31,7 @@ from headworks.streams.log.record_batch import Record
 PREVIEW_S = 5.0
 LINGER_S = 0.05  # after a small read, so that the next messages share a wake-up
 SMALL_RECORDS, SMALL_BYTES = 10, 64 * 1024  # a larger read may have filled the broker's send window
+RECENT_MAX = 3 * BATCH_RECORDS_MAX  # messages whose redelivery is recognized
 log = logging.getLogger("headworks")
 
 
@@ -46,6 +49,7 @@ class MqttSource(LiveSource):
         self._connection: MqttConnection | None = None
         self._session: dict[str, str] = {}
         self._linger_until = 0.0
+        self._recent = deque[int](maxlen=RECENT_MAX)
 
     def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
         """See `Source`. The delivery stores a new client id before its first use."""
@@ -56,22 +60,43 @@ class MqttSource(LiveSource):
         client_id = self._address.options.get("client_id") or ("" if is_copy else previous) or _new_client_id()
         if previous and client_id != previous:
             self._report(f"the MQTT client id has changed; messages queued for `client_id={previous}` are not read")
-        self._store(client=client_id, machine=machine, filter=stored.get("filter", "") if client_id == previous else "")
+        if self._connection is None or client_id != self._session["client"]:
+            self.close()
+            topics = stored.get("filter", "") if client_id == previous else ""
+            self._store(client=client_id, machine=machine, filter=topics)
         return super().resume(known)
 
     def receive(self, wait_s: float) -> list[Record]:
         """See `LiveSource`."""
-        if self._connection is None:
-            self._connection = MqttConnection(self._address, self._session["client"], is_persistent=True)
-            self._subscribe(self._connection)
-        time.sleep(max(0.0, self._linger_until - time.monotonic()))
-        records = self._connection.receive(wait_s)
+        try:
+            if self._connection is None:
+                self._connection = MqttConnection(self._address, self._session["client"], is_persistent=True)
+                self._subscribe(self._connection)
+            time.sleep(max(0.0, self._linger_until - time.monotonic()))
+            records = self._connection.receive(wait_s)
+        except Error:
+            self.close()
+            raise
+        self._report_duplicates(self._connection)
         is_small = (
             0 < len(records) < SMALL_RECORDS and sum(len(record.value or b"") for record in records) < SMALL_BYTES
         )
         if is_small and not self._connection.window.is_limiting:
             self._linger_until = time.monotonic() + LINGER_S
         return records
+
+    def _report_duplicates(self, connection: MqttConnection) -> None:
+        """They are not dropped, because a new message may have the same packet ID and content."""
+        receipts = connection.take_fingerprints()
+        if any(is_resent and fingerprint in self._recent for fingerprint, is_resent in receipts):
+            self._report(
+                f"the broker of {self._address.shown} has resent messages after a lost connection; "
+                "they are stored twice"
+            )
+        self._recent.extend([fingerprint for fingerprint, _ in receipts])
+
+    def suspend(self) -> None:
+        """See `Suspendable`. After a disconnect, the broker would resend the batch that is being retried."""
 
     def sender_blocked_at(self) -> float:
         """See `LiveSource`."""

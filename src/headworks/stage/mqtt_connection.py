@@ -55,6 +55,7 @@ class MqttConnection:
         self._responses: list[tuple[Any, Any]] = []
         self._records: list[Record] = []
         self._unacknowledged: list[tuple[int, int]] = []
+        self._fingerprints: list[tuple[int, bool]] = []
         self._size_bytes = 0
         self.window = InflightWindow()
         self._cause = "the connection was closed"
@@ -111,6 +112,11 @@ class MqttConnection:
             self._client.loop_read()
         records, self._records, self._size_bytes = self._records, [], 0
         return records
+
+    def take_fingerprints(self) -> list[tuple[int, bool]]:
+        """A hash and the DUP flag of each QoS 1 message since the previous call."""
+        fingerprints, self._fingerprints = self._fingerprints, []
+        return fingerprints
 
     def acknowledge(self) -> None:
         """Acknowledge all received messages."""
@@ -174,4 +180,5 @@ class MqttConnection:
         self._unacknowledged.append((message.mid, message.qos))
         if message.qos:
             self.window.received(time.monotonic())
+            self._fingerprints.append((hash((message.mid, key, record.value)), bool(message.dup)))
         self._size_bytes += len(key) + size_bytes

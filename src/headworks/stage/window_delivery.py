@@ -103,9 +103,9 @@ class WindowDelivery(Delivery):
         self._reset({})
         super()._flush()
 
-    def _close(self) -> None:
+    def _close(self, *, will_retry: bool = False) -> None:
         self._barrier.close()
-        super()._close()
+        super()._close(will_retry=will_retry)
 
     # --- input
 

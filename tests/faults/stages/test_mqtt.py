@@ -140,6 +140,53 @@ def test_a_batch_is_stored_once_after_a_write_with_an_unknown_outcome(
     assert values(broker.address, topic) == [1, 2]
 
 
+def test_a_crash_of_the_target_broker_repeats_no_message(
+    broker: Running, hub: Mosquitto, topic: str, tmp_path: Path
+) -> None:
+    with running_stage(tmp_path, broker.address, StageSpec(f"{hub.url}/#", (topic,))) as stage:
+        wait_for(lambda: "subscribed" in stage.log())
+        hub.publish("a", [0])
+        wait_for(lambda: values(broker.address, topic) == [0])
+        broker.end(signal.SIGKILL)
+        try:
+            hub.publish("a", range(1, 10))
+            wait_for(lambda: "retrying" in stage.log())
+        finally:
+            broker.start()
+        wait_for(lambda: "recovered" in stage.log())
+        hub.publish("a", [10])
+        wait_for(lambda: 10 in values(broker.address, topic))
+        assert values(broker.address, topic) == list(range(11)) and stage.log().count("subscribed") == 1
+
+
+def test_a_commit_whose_response_was_lost_is_acknowledged(
+    broker: Running, hub: Mosquitto, topic: str, start: Start
+) -> None:
+    first = start(f"{hub.url}/#")
+    hub.publish("a", [1])
+    first._write(wait_for(lambda: first._source.read(first._places, 0.1)))
+    first._close(will_retry=True)
+    first._open()
+    first._close()
+    second = start(f"{hub.url}/#")
+    hub.publish("a", [2])
+    deliver(second, 1)
+    assert values(broker.address, topic) == [1, 2]
+
+
+def test_duplicates_after_a_lost_connection_are_reported(
+    broker: Running, hub: Mosquitto, topic: str, start: Start, caplog: pytest.LogCaptureFixture
+) -> None:
+    delivery = start(f"{hub.url}/#")
+    hub.publish("a", [1])
+    delivery._write(wait_for(lambda: delivery._source.read(delivery._places, 0.1)))
+    delivery._close()
+    delivery._open()
+    assert "stored twice" not in caplog.text
+    deliver(delivery, 2)
+    assert values(broker.address, topic) == [1, 1] and "stored twice" in caplog.text
+
+
 def test_held_messages_are_not_acknowledged(broker: Running, hub: Mosquitto, topic: str, start: Start) -> None:
     first = start(f"{hub.url}/#", "?every=1h")
     hub.publish("a", [1], qos=0)
