@@ -5,7 +5,7 @@ To the boot process this is an ordinary run, so PIDs, signals, logs, exit status
     placeholder → worker   a length with descriptors (lifeline, stderr, listeners), then the variables of the run
     worker → placeholder   its PID, or 0 if it is full
     shell → worker         "start", once it handles signals; "stop" for each SIGTERM or SIGINT
-    worker → shell         the exit status; or "restart" before the worker exits on purpose
+    worker → shell         the exit status; or "restart" and the reason before the worker exits on purpose
 
 If the connection ends without a status, the shell executes the stage's command again, which finds or starts another
 worker. Both ends always run the same code, so the protocol has no versions.
@@ -31,14 +31,14 @@ from headworks.host import installed_code
 from headworks.host.stage_workers import RESTARTS_VARIABLE, WORKER_ARGUMENT, inherited_listeners
 
 NUMBER = struct.Struct("!I")
-START, RESTART = b"start\n", b"restart\n"
+START, RESTART = b"start\n", b"restart %b\n"
 LIFELINE_FD = 62
 ATTEMPTS_MAX = 5  # failed handovers
 WORKERS_MAX = 100  # for one environment
 RESPONSE_S = 60.0
 CRASHES_MAX, CRASHES_S = 4, 600.0  # after so many crashes of the worker in this time, the stages are separated
 CRASHES_VARIABLE = "HEADWORKS_WORKER_CRASHES"  # their monotonic times
-EXIT_VARIABLE = "HEADWORKS_WORKER_EXIT"  # set by the shell: `restart` or `crash`
+EXIT_VARIABLE = "HEADWORKS_WORKER_EXIT"  # set by the shell: `restart REASON` or `crash`
 RUN_VARIABLES = (
     "HEADWORKS_UNIT", "HEADWORKS_INSTANCE", "HEADWORKS_RUN", "HEADWORKS_TOKEN", "HEADWORKS_STAGE", RESTARTS_VARIABLE,
 )  # fmt: skip
@@ -50,8 +50,8 @@ SCRIPT = (
     "trap '' PIPE; trap 'hw_stop=1 hw_signal=1; echo stop >&0 2>&-' TERM INT; hw_stop= hw_exit=crash; "
     "echo start >&0 2>&-; "
     'while hw_signal=; read -r hw_line || [ "$hw_signal" ]; do '
-    'case $hw_line in [0-9]*) exit "$hw_line";; restart) hw_exit=restart;; esac; done; '
-    f'[ "$hw_stop" ] && exit 1; export {EXIT_VARIABLE}=$hw_exit; exec "$@"'
+    'case $hw_line in [0-9]*) exit "$hw_line";; restart*) hw_exit=$hw_line;; esac; done; '
+    f'[ "$hw_stop" ] && exit 1; export {EXIT_VARIABLE}="$hw_exit"; exec "$@"'
 )
 
 
@@ -81,7 +81,7 @@ def _record_worker_exit() -> int:
         crashes.append(now)
     os.environ[CRASHES_VARIABLE] = " ".join(map(str, crashes))
     os.environ[RESTARTS_VARIABLE] = f"{int(os.environ.get(RESTARTS_VARIABLE, '0')) + 1:+}"
-    event = "was killed or has crashed" if cause == "crash" else "was restarted"
+    event = "was killed or has crashed" if cause == "crash" else f"was restarted because {cause.partition(' ')[2]}"
     print(f"the shared worker {event}; resuming from the last commit", file=sys.stderr, flush=True)
     return len(crashes)
 

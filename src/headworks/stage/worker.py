@@ -59,7 +59,7 @@ class HostedStage:
         self.connection, self.has_room, self._changed = connection, has_room, changed
         self.over = PollableEvent()
         self.is_started = self.is_stop_requested = self.is_finished = self.is_stuck = False
-        self._status = 1
+        self.name, self._status = "", 1
         self._descriptors: list[int] = []
         threading.Thread(target=self._serve, daemon=True).start()
 
@@ -94,7 +94,7 @@ class HostedStage:
         threads = worker_threads.ThreadGroup(f"{THREAD_NAME}{_CREDENTIALS.unpack(peer)[0]}", stderr)
         threads.enter()
         run_variables.set(ChainMap(variables, os.environ))
-        unit = Unit()
+        self.name, unit = variables["HEADWORKS_UNIT"], Unit()
         run_context.set(RunContext(unit, listeners))
         importlib.invalidate_caches()  # a missing driver may have been installed meanwhile
         self.is_stuck = True  # until the opposite is known
@@ -107,7 +107,7 @@ class HostedStage:
         unit.close()
         self.is_stuck = not threads.join(THREADS_S)
         if self.is_stuck:
-            logging.warning("a thread of the stage did not stop; restarting the shared worker")
+            logging.warning("%s did not stop in time; restarting the shared worker and its other stages", self.name)
 
     def read_request(self) -> None:
         """Call this when the connection is readable."""
@@ -159,7 +159,7 @@ class Worker:
             if not self._stages:
                 os._exit(0)
             if self._terminated.fileno() in self._wait([self._listener, self._terminated], HANG_S / 2):
-                self._retire(END_S)
+                self._retire(END_S, "it received a stop signal")
 
     def _wait(self, files: list[socket.socket | PollableEvent], timeout_s: float) -> set[int]:
         """Relay stop requests, and return the readable descriptors."""
@@ -179,13 +179,13 @@ class Worker:
 
     def _remove(self, stage: HostedStage) -> None:
         if stage.is_stuck:
-            self._retire(RETIRE_S)
+            self._retire(RETIRE_S, f"{stage.name} did not stop in time")
         self._stages.remove(stage)
         stage.release()
         with stage.connection:
             stage.send_status()
 
-    def _retire(self, timeout_s: float) -> NoReturn:
+    def _retire(self, timeout_s: float, reason: str) -> NoReturn:
         """Give all stages time to commit, and exit. Those that were not asked to stop resume in a new worker."""
         self._listener.close()
         ended = [stage for stage in self._stages if stage.is_finished]
@@ -198,7 +198,7 @@ class Worker:
         ended += [stage for stage in self._stages if stage.is_stop_requested and stage.is_finished]
         for stage in self._stages:
             if stage.is_started and stage not in ended:
-                stage.send(RESTART)
+                stage.send(RESTART % os.fsencode(reason))
         for stage in ended:  # last, because the exit of a placeholder kills the worker
             stage.send_status()
         os._exit(0)

@@ -133,8 +133,9 @@ def test_a_stuck_stage_is_stopped_with_the_worker(pair: Site) -> None:
     pair.hw("stop", "stuck").good()
     wait_for(lambda: not alive(first), "the end of the worker")
     assert_copied_once(pair, "left", "right")
-    assert pair.units()["left"]["pid"] == left and "the shared worker was restarted" in logs(pair, "left")
-    assert "did not stop" in logs(pair, "stuck")
+    assert pair.units()["left"]["pid"] == left
+    assert "the shared worker was restarted because stuck did not stop" in logs(pair, "left")
+    assert "stuck did not stop" in logs(pair, "stuck")
 
 
 @pytest.mark.nightly
