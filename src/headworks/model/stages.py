@@ -87,6 +87,7 @@ class TargetState(msgspec.Struct, frozen=True):
     lost: int = 0
     warning: str = ""  # why the result may be incomplete or wrong
     batch_s: float = 0.0  # the delay that a window or a batch always adds
+    fallback: str = ""  # why the stage runs in its own process although it could share a worker
 
 
 class Address(NamedTuple):

@@ -12,13 +12,15 @@ from headworks.host.stage_workers import DIRECTORY_VARIABLE
 def main() -> int:
     """Imports are late, because a placeholder needs none of the stage's code."""
     gc.disable()  # modules leave hardly any garbage, and records wait while a changed stage starts
+    fallback = ""
     if directory := os.environ.get(DIRECTORY_VARIABLE):
         from headworks.stage.placeholder import become_placeholder
 
-        print(f"running in its own process: {become_placeholder(directory)}", file=sys.stderr)
+        fallback = become_placeholder(directory)
+        print(f"running in its own process: {fallback}", file=sys.stderr)
     from headworks.stage.running import run_in_own_process
 
-    return run_in_own_process()
+    return run_in_own_process(fallback)
 
 
 if __name__ == "__main__":

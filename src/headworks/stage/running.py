@@ -33,8 +33,8 @@ REPORT_S = 1.0
 END_S = 8.0  # for the batches that are being written; less than the usual `stop.grace`
 
 
-def run_in_own_process() -> int:
-    """Run until SIGTERM, and return the exit status."""
+def run_in_own_process(fallback: str) -> int:
+    """Run until SIGTERM, and return the exit status. `fallback`: why the stage could not join a worker."""
     logging.basicConfig(format="%(message)s", level=logging.INFO)
     tune_garbage_collector()
     over = PollableEvent()
@@ -44,7 +44,7 @@ def run_in_own_process() -> int:
             signal.signal(number, lambda *_: over.set())
         signal.set_wakeup_fd(over.write_fd)  # any thread may get the signal, but only this one runs the handler
 
-    return run_stage(over, handle_signals)
+    return run_stage(over, handle_signals, fallback)
 
 
 def tune_garbage_collector() -> None:
@@ -54,7 +54,7 @@ def tune_garbage_collector() -> None:
     gc.enable()
 
 
-def run_stage(over: PollableEvent, before_start: Callable[[], None] = lambda: None) -> int:
+def run_stage(over: PollableEvent, before_start: Callable[[], None] = lambda: None, fallback: str = "") -> int:
     """Run until `over` is set, and return the exit status. Threads that are stuck may still be alive then."""
     try:
         spec = settings()
@@ -70,7 +70,7 @@ def run_stage(over: PollableEvent, before_start: Callable[[], None] = lambda: No
     for thread in threads:
         thread.start()
     current_run().unit.ready()
-    reporter = Reporter(deliveries, spec)
+    reporter = Reporter(deliveries, spec, fallback)
     while not is_readable(over, REPORT_S):
         active.clear()
         is_idle = all(delivery.is_idle for delivery in deliveries)
@@ -110,13 +110,15 @@ class Reporter:
     metrics.
     """
 
-    def __init__(self, deliveries: Sequence[Delivery], spec: StageSpec) -> None:
+    def __init__(self, deliveries: Sequence[Delivery], spec: StageSpec, fallback: str) -> None:
         self._deliveries = deliveries
         self._unit = current_run().unit
         self._sent: str | None = None  # the platform may still have a status from an earlier worker
         name = spec.position_name(variable("HEADWORKS_APP"), variable("HEADWORKS_UNIT"))
         source, targets = parse_address(spec.source).name, map(parse_address, spec.targets)
-        self._targets = [TargetState(one.shown, group_of(name, one), source, "starting") for one in targets]
+        self._targets = [
+            TargetState(one.shown, group_of(name, one), source, "starting", fallback=fallback) for one in targets
+        ]
 
     def send(self) -> None:
         """The state of all deliveries; nothing when it is the same as before."""
@@ -137,7 +139,7 @@ def _updated(known: TargetState, delivery: Delivery) -> TargetState:
     counts = (progress.delivered, progress.dead, progress.late, progress.lost)
     problem, warning = progress.problem[:DETAIL_MAX], delivery.doubt[:DETAIL_MAX]
     names = (known.target, known.group, known.source)
-    return TargetState(*names, problem, *progress.waiting, *counts, warning, delivery.delay_s)
+    return TargetState(*names, problem, *progress.waiting, *counts, warning, delivery.delay_s, known.fallback)
 
 
 def state(name: str, progress: Progress, now: float, delay_s: float) -> str:

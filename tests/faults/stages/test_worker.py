@@ -107,6 +107,10 @@ def test_a_killed_stage_cannot_keep_running_in_the_worker(pair: Site) -> None:
 
 
 def test_stages_outlive_their_worker_and_separate_if_it_keeps_crashing(pair: Site) -> None:
+    def fallbacks() -> list[dict]:
+        conditions = pair.hw("status", "--json").json.get("conditions", ())
+        return [condition for condition in conditions if condition["id"] == "stage-worker"]
+
     pids = {name: unit["pid"] for name, unit in pair.units().items()}
     for number in (signal.SIGTERM, *[signal.SIGKILL] * CRASHES_MAX):
         pid = worker(pair, "left")
@@ -117,6 +121,13 @@ def test_stages_outlive_their_worker_and_separate_if_it_keeps_crashing(pair: Sit
     assert {name: unit["pid"] for name, unit in pair.units().items()} == pids
     assert not any(map(worker_of, pids.values()))
     wait_for(lambda: "running in its own process: the shared worker has crashed" in logs(pair, "left"))
+    wait_for(lambda: [c["affects"] for c in fallbacks()] == [["main/left", "main/right"]])
+    assert fallbacks()[0]["command"] == "hw restart left right"
+    status = pair.hw("status").good().out
+    assert "`hw restart left`" in status and "hw why left" in status
+    pair.hw("restart", "left", "right").good()
+    wait_for(lambda: not fallbacks())
+    assert worker(pair, "left") == worker(pair, "right")
 
 
 def test_a_stuck_stage_is_stopped_with_the_worker(pair: Site) -> None:

@@ -1,4 +1,4 @@
-"""Conditions of running stages: blocked targets, late backlogs and doubtful results.
+"""Conditions of running stages: blocked targets, late backlogs, doubtful results and fallbacks from a worker.
 
 A stage's `max_delay` is how long its records may wait before either of the first two counts. Record timestamps may be
 historical or wrong, so a backlog is late only if it has also been observed for that long. A blocked target counts as
@@ -17,6 +17,7 @@ from headworks.model.state import Now, State
 from headworks.names import short, unit_of
 
 BLOCKED, LATE, DOUBTFUL = "stage", "stage-delay", "stage-warning"  # prefixes of IDs
+FALLBACK = "stage-worker"  # one condition for all stages
 BACKLOG_S = 900.0  # the default `max_delay` of a stage that is not blocked
 StageTargets = Mapping[str, list[TargetState]]
 
@@ -49,7 +50,7 @@ class StageConditions:
             warnings = dict.fromkeys(report.warning for report in reports if report.warning)
             lines[DOUBTFUL] = [f"{instance} warns: {warning}" for warning in warnings]
             conditions += _conditions(instance, lines)
-        return conditions
+        return [*conditions, *_fallback_conditions(targets)]
 
     def resolution(self, state: State, id: str) -> str:
         """Why a stage's alert is over; empty until a restarted stage has reported."""
@@ -60,6 +61,29 @@ class StageConditions:
         if name not in self._reporting:
             return "" if instance.up and not instance.held else f"{name} was stopped"
         return f"{name} no longer warns" if prefix == DOUBTFUL else f"{name} is delivering records again"
+
+
+def _fallback_conditions(targets: StageTargets) -> Iterator[Condition]:
+    reasons = {
+        instance: report.fallback for instance, reports in targets.items() for report in reports if report.fallback
+    }
+    if reasons:
+        subject = f"{len(reasons)} stages run in their own processes"
+        if len(reasons) == 1:
+            subject = f"{next(iter(reasons))} runs in its own process"
+        units = tuple(map(unit_of, reasons))
+        yield Condition(
+            FALLBACK,
+            f"{subject}, which takes more memory: {'; '.join(dict.fromkeys(reasons.values()))}",
+            fix="restart each stage to return it to a shared worker",
+            command=f"hw restart {' '.join(map(short, units))}",
+            affects=units,
+            kind=Kind.STAGE_WARNING,
+            details=tuple(
+                f"{name} needs more memory in its own process until `hw restart {short(unit_of(name))}`: {reason}"
+                for name, reason in reasons.items()
+            ),
+        )
 
 
 def _tolerated_s(report: TargetState, limit_s: float, observed_s: float, now: float) -> float:
