@@ -132,7 +132,7 @@ def test_a_target_that_lost_its_position_is_reported(plant: Plant, kind: str, re
         with connect(central.address) as client:
             client.delete_topic("t")
     plant.start(device, spec) if restarted else catch_up(delivery)
-    assert len(plant.incidents) == 1 and "earlier records" in plant.incidents[0]
+    assert len(plant.incidents) == 1 and "delivers up to" in plant.incidents[0]
 
 
 def test_an_idle_stage_refills_a_restored_database(plant: Plant, server: Server) -> None:

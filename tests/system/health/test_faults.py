@@ -178,7 +178,7 @@ def test_a_killed_broker(platform: Platform) -> None:
         os.kill(int((platform.home / "runtime/broker/pid").read_text().split()[0]), signal.SIGKILL)
 
     found = shown(platform, "topics:broker", kill, "degraded")
-    assert found["reason"].startswith("the broker exited unexpectedly")
+    assert found["reason"].startswith("the broker exited unexpectedly in the last minute")
     assert row(platform, "topics")["state"] == "degraded"
 
 

@@ -172,7 +172,7 @@ def _no_line(cli: CliContext, chosen: list[str], choice: dict[str, Any]) -> str:
             runs = [one["last"] for one in client.unit(unit_of(chosen[0]))["instances"] if one["last"]]
             if runs and all(run.get("skipped") for run in runs):
                 return f"no output from {names}: it was skipped (`skip: true`); use `hw run {unit}` to run it"
-    own = "check whether the program writes its own log file or redirects output with `>`"
+    own = "if it runs a program, check whether that writes its own log file or redirects output with `>`"
     return f"no output from {names}; {own}"
 
 

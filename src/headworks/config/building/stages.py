@@ -255,7 +255,8 @@ def check_stages(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str
         topic = topics.get(stage.source)
         if topic is None and stage.source not in written:
             example = f"declare it: `topics: {{{stage.source}: {{}}}}`"
-            hint = did_you_mean(stage.source, {*topics, *written}, "topics") or example
+            hint = did_you_mean(stage.source, {*topics, *written}, "topics")
+            hint = f"{hint}\nif a client or a stage in another file creates it, {example}" if hint else example
             declared.refuse(("from",), f"unknown topic `{stage.source}`", hint)
         elif topic is not None and topic.schema is not None and stage.sql:
             _check_columns(declared, _with_files(stage.sql) or stage.sql, topic.schema.text)

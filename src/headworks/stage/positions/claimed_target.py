@@ -261,7 +261,7 @@ class ClaimedTarget:
             if skipped and route.spec.start == "oldest":
                 route.report(
                     f"the target has no position, so the stage continues at its consumer group; if the target is new "
-                    f"or was restored, `hw stage replay` delivers the {skipped:,} earlier records"
+                    f"or was restored, `hw stage replay` delivers up to {skipped:,} earlier records"
                 )
             return
         own = positions_in(topic, positions)

@@ -106,6 +106,6 @@ def topics_health(broker: Broker) -> HealthPart:
         reason = BROKER_STATES.get(state, "the broker is running")
         if crashed_s < CRASH_S:
             again = "and was restarted" if state == "up" else "and is restarting"
-            health, reason = HealthState.DEGRADED, f"the broker exited unexpectedly {span(crashed_s)} ago {again}"
+            health, reason = HealthState.DEGRADED, f"the broker exited unexpectedly in the last minute {again}"
         measured = part(TOPICS, "broker", health, reason, up=float(state == "up"), restarts=process.restarts)
     return group("", TOPICS, [measured], measured.reason)
