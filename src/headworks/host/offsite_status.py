@@ -38,6 +38,7 @@ class BackupStatus(msgspec.Struct):
     repository: str = ""  # a digest of its address
     kit: str = ""  # a digest of the current recovery kit
     lineage: str = ""  # `FIRST-RANDOM`: identifies this home among its restored copies
+    inherited: dict[str, int] = {}  # the lineages when this home first saw the repository, with their last backups
     sequence: int = 0  # the highest in the repository
     last_at: float | None = None
     complete_at: float | None = None

@@ -17,6 +17,7 @@ from support import conda, seaweedfs
 from support.cables import cables
 from support.cli import SLEEPER, Site, site
 from support.ports import free_port
+from support.processes import started
 from support.recipes import IDLE, database, environment_of, service_site
 from support.waiting import wait_for
 
@@ -152,16 +153,39 @@ def test_a_copy_does_not_write_to_the_repository_of_its_original() -> None:
         original.hw("backup").good()
         (kit := copy.root / "kit").write_text(original.hw("backup", "--kit").good().out)
         config = original.write(f"backup: {{to: {original.root}/repository, {MANUAL}}}{SLEEPER}# edited").read_text()
-        assert "stop it before" in copy.hw("restore", str(kit)).good().err
+        assert "in the future" in copy.hw("restore", str(kit), "--at", "2999-01-01").err
+        restored = copy.hw("restore", str(kit))
+        assert restored.code == 3 and "stop it before" in restored.err
         assert (original.folder / "platform.yaml").read_text() == config
         assert "its original runs in" in copy.hw("backup").err and len(backups(original)) == 1
 
         original.hw("down").good()
+        assert "postponed" in copy.hw("backup", env={"HEADWORKS_UNIT": "backup"}).good().err
         copy.hw("backup").good()
         original.hw("backup").good()  # as if it had only been cut off
         assert "still writes to the repository" in copy.hw("backup").err
         copy.hw("backup", "--force").good()
         assert len(backups(original)) == 4
+
+        shutil.rmtree(copy.home)
+        copy.hw("restore", str(kit), "--no-start").good()
+        original.hw("backup").good()
+        assert "still writes to the repository" in copy.hw("backup").err
+
+
+def test_the_lock_of_a_killed_restic_is_removed() -> None:
+    with site() as here:
+        here.up(f"backup: {{to: {here.root}/repository, {MANUAL}}}{SLEEPER}")
+        here.hw("backup").good()
+        env = here.environment(**json.loads(here.hw("backup", "--kit").good().out)["env"])
+        index = next((here.root / "repository/index").iterdir())
+        index.rename(here.root / "index")
+        os.mkfifo(index)  # restic holds its lock while it waits for this file
+        with started(["restic", "check"], env=env):
+            wait_for(lambda: any((here.root / "repository/locks").glob("?" * 64)), "the lock")
+        (here.root / "index").rename(index)
+        assert "already locked" in here.hw("backup").err
+        here.hw("backup").good()
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
@@ -187,7 +211,8 @@ def test_a_machine_with_another_postgresql_and_no_restic() -> None:
 
         hide = f"mount -t tmpfs none /usr/lib/postgresql && mount --bind /dev/null {shutil.which('restic')}"
         restored = here.hw("restore", str(kit), before=("unshare", "--mount", "sh", "-c", f'{hide} && exec "$@"', "sh"))
-        assert f"needs version {old['db'].programs.version}, and this machine has 18" in restored.good().err
+        assert f"needs version {old['db'].programs.version}, and this machine has 18" in restored.err
+        assert restored.code == 3
         assert (here.folder / "platform.yaml").read_text() == config
         assert "placeholder" in (here.folder / "platform.yaml.before-restore").read_text()
         here.hw(*re.findall(r"run `hw (.*) -d` to start", restored.err)[0].split(), "--wait").good()

@@ -64,16 +64,18 @@ def test_incomplete_backups_and_wrong_clocks_displace_no_complete_backup() -> No
 
 def test_only_the_younger_lineage_yields() -> None:
     before, copy = [cut(1, 9), cut(2, 8)], cut(3, 7, lineage="3-b")
-    assert not catalog_of([*before, copy]).has_active_original("3-b")
+    inherited = catalog_of(before).writers
+    assert not catalog_of([*before, copy]).has_active_original(inherited, "3-b")
+    assert catalog_of([*before, copy]).has_active_original(inherited, ""), "a second copy"
     both = catalog_of([*before, copy, cut(4, 6)])
-    assert both.has_active_original("3-b") and not both.has_active_original("1-a")
+    assert both.has_active_original(inherited, "3-b") and not both.has_active_original({}, "1-a")
     assert Catalog([], {"running": "3-b", "abandoned": "1-a"}).expired(DAY, float, "1-a", ()) == ["abandoned"]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_kit_survives_editors_and_damage_is_an_error(tmp_path: Path, encoding: str) -> None:
     kit, file = Kit(SCHEMA, "plant", "plant", {"RESTIC_REPOSITORY": "/é", "RESTIC_PASSWORD": "x"}), tmp_path / "kit"
-    content = f"\r\n{kit.text()}\r\n".encode(encoding)
+    content = f"# plant\r\n```json\r\n{kit.text()}\r\n```".encode(encoding)
     file.write_bytes(content)
     assert read_kit(file) == kit
     generator = random.Random(0)
@@ -136,6 +138,8 @@ def test_the_repository_is_resolved_like_other_paths(tmp_path: Path, to: str, pa
     [
         ("{every: 1m}", "has no repository"),
         ("{to: 's3://bucket/x'}", "not a restic repository"),
+        ("{to: /b, evry: 1m}", "evry"),
+        ("{to: /b, every: soon}", "soon"),
         ("{to: home/backups}", "inside the home"),
         ("{to: /b, every: 1s}", "too short"),
         ("{to: /b, every: 2d, keep_for: 1d}", "shorter than `every`"),

@@ -158,9 +158,13 @@ def _offsite(cli: CliContext, options: dict[str, Any]) -> Answer | None:
         if not options["if_due"] or is_due(home, offsite):
             cli.show(drill(home, offsite, progress), _drill_lines)
     else:
-        from headworks.operations.offsite.shipping import ship
+        from headworks.operations.offsite.shipping import Postponed, ship
 
-        answer = ship(home, offsite, progress, force=options["force"])
+        try:
+            answer = ship(home, offsite, progress, force=options["force"])
+        except Postponed as reason:
+            cli.message(f"postponed: {reason}")
+            return None
         cli.show(answer, _shipped_lines, lambda shown: [shown["snapshot"]])
         return answer
     return None

@@ -22,7 +22,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
 from headworks.cli.service_programs import reinstall_nginx
 from headworks.cli.text import Display, clock
-from headworks.cli.times import last_moment
+from headworks.cli.times import instant, last_moment
 from headworks.client import Answer
 from headworks.client.boot import pid_of
 from headworks.client.find_home import command, home_named, home_of, not_running, platforms_folder
@@ -30,7 +30,7 @@ from headworks.config.reading.applied_from import applied_from
 from headworks.errors import NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.home import Layout
-from headworks.host.offsite_status import KitStatus, write_status
+from headworks.host.offsite_status import BackupStatus, KitStatus, write_status
 from headworks.model.limits import NAME
 from headworks.names import short
 from headworks.operations.backup import extraction, new_machine, restoring
@@ -64,7 +64,7 @@ def restore(cli: CliContext, /, file: Path, **options: Any) -> None:
     """
     kit = read_kit(file)
     if kit is None and (options["at"] or options["list"]):
-        raise click.UsageError("--at and --list require a recovery kit")
+        raise Refused(f"cannot use --at or --list: {file} is not a recovery kit", hint="see `hw backup --kit`")
     if options["only"] is not None or options["new_name"] is not None:
         _restore_one(cli, file, kit, options)
         return
@@ -96,15 +96,24 @@ def _from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> None:
         start = _finish(cli, home, answer, lambda name: fetching.fetch_fallback(restic, home, name, progress), options)
     if home.stat().st_uid == os.geteuid():
         write_status(home, KitStatus(kit.digest))
+        write_status(home, BackupStatus(kit.repository_digest, inherited=catalog.writers))
     has_original = answer["home"] != str(home.absolute()) and pid_of(Path(answer["home"]), "boot") is not None
     if not has_original:
         _put_back_config(cli, home, answer)
     is_configured = not _print_missing_config(cli, home, answer)
-    if has_original:
-        cli.message(f"the original runs in {answer['home']}; stop it before you start this copy", "yellow")
-    if options["no_start"] or has_original or not is_configured or answer["complete"] is False or answer["fallbacks"]:
+    obstacles = {
+        f"its original runs in {answer['home']}; stop it before you start this copy": has_original,
+        "its configuration files are not in place; put them back, or copy them to another directory and run "
+        f"`{command(home)} up DIRECTORY --move`": not is_configured,
+        "the dumps named above are older than the rest": bool(answer["fallbacks"]),
+        "the backup is incomplete": answer["complete"] is False,
+    }
+    if options["no_start"] or any(obstacles.values()):
         _print_next_step(cli, home, answer, start)
-        return
+        if options["no_start"]:
+            return
+        cli.message(f"the platform was not started, because {next(filter(obstacles.get, obstacles))}", "red")
+        raise click.exceptions.Exit(Exit.UNMET)
     hw = [sys.executable, "-P", "-c", "from headworks.cli.entry_point import run; run()"]
     up = [*hw, "--home", str(home), "up", *start, "--wait", "--timeout", "1h"]
     sys.stdout.flush()
@@ -157,6 +166,9 @@ def _chosen(catalog: Catalog, at: str | None) -> Cut:
     if by_id := [cut for cut in catalog.cuts if cut.id == at[:SHORT]]:
         return by_id[0]
     until = int(last_moment(at, time.time())) + 1  # times are listed in whole seconds
+    if instant(at, time.time()) > max(time.time(), latest.at) + 60:
+        hint = "add the date, or write `yesterday 09:40`; omit --at for the latest backup"
+        raise Refused(f"cannot restore to {exact_time(until - 1)}: that is in the future", hint=hint)
     if earlier := [cut for cut in catalog.cuts if cut.at < until]:
         return max(earlier, key=lambda cut: cut.at)
     oldest = exact_time(min(cut.at for cut in catalog.cuts))

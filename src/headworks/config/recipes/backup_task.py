@@ -5,12 +5,11 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from msgspec.structs import replace
+from pydantic import ValidationError
 
-from headworks.config.reading.diagnostics import Report
-from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode
+from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, plain
 from headworks.config.schema.backup import Backup
-from headworks.config.schema.validate import ValidationContext, validate_section
+from headworks.config.schema.validate import ValidationContext
 from headworks.model.offsite import RECIPE, TASK
 
 EVERY_S_MIN = 10.0
@@ -22,9 +21,10 @@ def with_backup_task(tree: MappingNode, context: ValidationContext, home: str | 
     section, location = tree.get("backup"), tree.keys["backup"]
     if not isinstance(section, MappingNode):
         return tree
-    settings, invalid = validate_section(Backup, section, replace(context, report=Report()))  # reported with the rest
-    if invalid:
-        return tree
+    try:
+        settings = Backup.model_validate(plain(section), context=context.scope)
+    except ValidationError:
+        return tree  # reported with the other top-level keys
     if problem := _problem(tree, section, settings):
         key, message, hint = problem
         context.report.add(section.entries[key].location if key else location, message, hint)

@@ -61,10 +61,19 @@ class Catalog(NamedTuple):
         """The newest complete backup."""
         return next((cut for cut in self.cuts if cut.complete), None)
 
-    def has_active_original(self, lineage: str) -> bool:
-        """Whether an older home has continued to write since this lineage began."""
-        first = first_sequence(lineage)
-        return any(first_sequence(cut.lineage) < first <= cut.sequence for cut in self.cuts)
+    @property
+    def writers(self) -> dict[str, int]:
+        """The highest sequence number of each lineage."""
+        return {cut.lineage: cut.sequence for cut in reversed(self.cuts)}
+
+    def has_active_original(self, inherited: Mapping[str, int], lineage: str) -> bool:
+        """Whether another home has written since the `writers` were inherited. Once this home has begun its
+        `lineage`, younger ones must yield to it, and do not count.
+        """
+        return any(
+            sequence > inherited.get(writer, 0) and (not lineage or writer in inherited)
+            for writer, sequence in self.writers.items()
+        )
 
     def expired(
         self, keep_s: float, age_s: Callable[[float], float], lineage: str, in_use: Collection[str]

@@ -80,12 +80,13 @@ def offsite_of(home: Path) -> Offsite:
 
 
 def read_kit(file: Path) -> Kit | None:
-    """None if the file is not JSON, and may thus be an archive. Raises Corrupt."""
+    """Text around the kit is ignored. Returns None for other files, such as archives. Raises Corrupt."""
     with file.open("rb") as source:
         content = source.read(KIT_BYTES_MAX)
     for encoding in ("utf-8-sig", "utf-16"):  # a kit travels through editors and password managers
         text = content.decode(encoding, errors="replace").strip()
-        if text.startswith("{"):
+        if text.startswith("{") or ("hw.recovery-kit" in text and "\0" not in text):
+            text = text[max(0, text.find("{")) : text.rfind("}") + 1]
             break
     else:
         return None

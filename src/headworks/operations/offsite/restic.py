@@ -8,6 +8,7 @@ import os
 import re
 import select
 import signal
+import socket
 import subprocess
 import tempfile
 import time
@@ -19,12 +20,14 @@ from typing import IO, Any, NamedTuple
 
 from headworks.durations import span
 from headworks.errors import Unavailable
+from headworks.host.processes import is_running
 from headworks.operations.backup.archive import NO_OUTPUT, Dump
 from headworks.operations.backup.progress import Progress
 from headworks.redact import Redactor
 
 CONTACT_S_MAX = 45.0  # newer versions retry an unreachable store for 15 minutes
 STALL_S_MAX = 1800.0  # without progress; long enough to upload the last packs over a slow link
+RETRIES_MAX, RETRYING_S_MAX = 4, CONTACT_S_MAX  # the shorter limit once so many requests have failed
 COMMAND_S_MAX = 6 * 3600.0
 EXIT_S = 5.0
 UNREADABLE_FILES = 3  # restic's exit status for a snapshot that lacks some files
@@ -78,9 +81,17 @@ class Restic:
         listed = self._run("--no-lock", "snapshots", "--json", f"--host={self.host}", timeout_s=STALL_S_MAX)
         return json.loads(listed) or []
 
-    def unlock(self) -> None:
-        """Remove stale locks."""
+    def unlock(self, *, has_waited: bool) -> bool:
+        """Remove stale locks. Returns False if that must wait until they are 30 minutes old.
+
+        restic tests a younger lock of this machine by sending SIGHUP to its PID, which another process may have now.
+        """
+        for lock in () if has_waited else self._run("--no-lock", "list", "locks", timeout_s=STALL_S_MAX).split():
+            owner = _message(b"".join(self._run("--no-lock", "cat", "lock", lock.decode()).splitlines()))
+            if owner.get("hostname") == socket.gethostname() and is_running(owner.get("pid", 0)):
+                return False
         self._run("unlock", timeout_s=STALL_S_MAX)
+        return True
 
     def forget(self, snapshots: Sequence[str]) -> None:
         """Delete snapshots. Their data stays until `prune`."""
@@ -95,7 +106,7 @@ class Restic:
         """Write a snapshot, or only these paths. Reading takes no lock, so a stale one cannot prevent a recovery."""
         options = [f"--target={target}", *("--include=/" + re.sub(r"[*?[\\]", "?", tree) for tree in sorted(trees))]
         with self._started("--no-lock", "restore", "--json", snapshot, *options) as (process, stderr):
-            self._follow(process, progress, stall_s=COMMAND_S_MAX)  # older versions report no progress
+            self._follow(process, stderr, progress, stall_s=COMMAND_S_MAX)  # older versions report no progress
             if process.wait():
                 raise self._failure("restore", stderr)
 
@@ -106,7 +117,7 @@ class Restic:
             listing.seek(0)
             options = ("--files-from-raw=-", f"--parent={parent}" if parent else "--force")
             with self._started(*self._backup(tags), *options, cwd=root, stdin=listing) as (process, stderr):
-                return self._result(process, stderr, self._follow(process, progress))
+                return self._result(process, stderr, self._follow(process, stderr, progress))
 
     def upload_output(self, name: str, dump: Dump, tags: Sequence[str], progress: Progress) -> Upload | str:
         """Store the output of a dump command as one file. Returns the reason if the command fails."""
@@ -116,7 +127,7 @@ class Restic:
             ThreadPoolExecutor(1) as pool,
         ):
             assert process.stdin is not None
-            summary = pool.submit(self._follow, process, progress)
+            summary = pool.submit(self._follow, process, stderr, progress)
             with process.stdin:
                 problem = dump(process.stdin)
             try:
@@ -141,14 +152,22 @@ class Restic:
         return Upload(summary["snapshot_id"], summary["total_bytes_processed"], added, failed)
 
     def _follow(
-        self, process: subprocess.Popen[bytes], progress: Progress, stall_s: float = STALL_S_MAX
+        self, process: subprocess.Popen[bytes], stderr: IO[bytes], progress: Progress, stall_s: float = STALL_S_MAX
     ) -> dict[str, Any]:
         """Read the status messages until the end of the output, and return the summary."""
         assert process.stdout is not None
         poll, pending, summary = select.poll(), b"", dict[str, Any]()
         poll.register(process.stdout, select.POLLIN)
-        position, advanced_at = (0, 0), time.monotonic()
-        while (left_s := advanced_at + stall_s - time.monotonic()) > 0 and poll.poll(left_s * 1000):
+        position, advanced_at, retries, read_bytes = (0, 0), time.monotonic(), 0, 0
+        while time.monotonic() - advanced_at < (limit_s := RETRYING_S_MAX if retries >= RETRIES_MAX else stall_s):
+            complaints = os.pread(stderr.fileno(), 1 << 16, read_bytes)
+            read_bytes += len(complaints)
+            for line in (line for line in complaints.splitlines() if b"retrying" in line):
+                if not retries:
+                    progress.announce(f"restic: {self._redact(line.decode(errors='replace'))[:MESSAGE_CHARS_MAX]}")
+                retries += 1
+            if not poll.poll(1000):
+                continue
             if not (data := os.read(process.stdout.fileno(), 1 << 16)):
                 return summary
             *lines, pending = (pending + data).split(b"\n")
@@ -156,10 +175,10 @@ class Restic:
                 summary = message if message.get("message_type") == "summary" else summary
                 current = message.get("bytes_done", message.get("bytes_restored", 0)), message.get("files_done", 0)
                 if current > position:
-                    position, advanced_at = current, time.monotonic()
+                    position, advanced_at, retries = current, time.monotonic(), 0
                     progress.update(current[0], message.get("total_bytes", 0))
         process.kill()
-        raise Unavailable(f"restic has made no progress for {span(stall_s)}", hint="check the repository's server")
+        raise self._failure("", stderr, f"no progress for {span(limit_s)}")
 
     def _run(self, *arguments: str, timeout_s: float = COMMAND_S_MAX) -> bytes:
         verb = next(word for word in arguments if not word.startswith("-"))
@@ -196,7 +215,7 @@ class Restic:
         lines = (_error_text(_message(line)) or line.decode(errors="replace") for line in stderr.read().splitlines())
         text = " ".join(self._redact(" ".join(dict.fromkeys(lines))).split()).partition("Is there a repository")[0]
         details = "; ".join(filter(None, (cause, text.strip().removeprefix("Fatal: ")[-MESSAGE_CHARS_MAX:])))
-        subject = "open the repository" if verb == "cat" else f"run `restic {verb}`"
+        subject = "use the repository" if verb in ("", "cat") else f"run `restic {verb}`"
         return Unavailable(f"cannot {subject}: {details or 'restic was killed'}")
 
 

@@ -33,7 +33,12 @@ CUT_FILE = "cut.tar"
 SURVEY_S, PRUNE_S = 3600.0, 86400.0
 STALE_LOCK_S = 31 * 60.0
 YOUNG_BACKUPS = 4  # a new lineage looks for its original before each of its first backups
+HOLD_S_MAX = 900.0
 FORCE_HINT = "if this platform replaces the original, stop the original and run `hw backup --force`"
+
+
+class Postponed(Exception):
+    """No backup was made, and none is due yet."""
 
 
 @contextmanager
@@ -78,6 +83,7 @@ class _Shipment:
     def __init__(self, home: Path, offsite: Offsite, status: BackupStatus, progress: Progress) -> None:
         self._home, self._status, self._progress = home, status, progress
         self._settings, self._restic = offsite.settings, offsite.restic
+        self._is_scheduled = os.environ.get("HEADWORKS_UNIT") == offsite.settings.task.name
         self._now = timeline_of(home).now()
         self.scratch = home / Layout.OFFSITE / "scratch"
 
@@ -111,25 +117,29 @@ class _Shipment:
             restic.create()
         self._remove_stale_locks()
         catalog = Catalog.of(restic.snapshots())
+        self._check_takeover(catalog)
         status.sequence = max([status.sequence, *(cut.sequence for cut in catalog.cuts)])
         status.lineage = status.lineage or f"{status.sequence + 1}-{os.urandom(4).hex()}"
-        if catalog.has_active_original(status.lineage):
-            raise Conflict("this is a restored copy, and its original still writes to the repository", hint=FORCE_HINT)
         status.parts = {key: part for key, part in status.parts.items() if part.snapshot[:SHORT] in catalog.parts}
         return catalog
 
     def _remove_stale_locks(self) -> None:
-        """restic tests a lock younger than 30 minutes by sending SIGHUP to its PID. After a reboot that PID may belong
-        to any process, so the locks are left to expire first.
-        """
         status = self._status
-        if "already locked" not in status.error + status.maintenance_error:
-            status.locked_at = None
-        elif status.locked_at is None:
-            status.locked_at = time.time()
-        elif self._is_older(status.locked_at, STALE_LOCK_S):
-            self._restic.unlock()
-            status.locked_at = None
+        if "already locked" in status.error + status.maintenance_error:
+            status.locked_at = status.locked_at or time.time()
+            if not self._restic.unlock(has_waited=self._is_older(status.locked_at, STALE_LOCK_S)):
+                return
+        status.locked_at = None
+
+    def _check_takeover(self, catalog: Catalog) -> None:
+        """A scheduled backup begins a lineage only after the previous writer has missed its turn."""
+        status, hold_s = self._status, min(2 * self._settings.every_s + 10, HOLD_S_MAX)
+        if not status.lineage:
+            status.inherited = status.inherited or catalog.writers
+        if catalog.has_active_original(status.inherited, status.lineage):
+            raise Conflict("this is a restored copy, and its original still writes to the repository", hint=FORCE_HINT)
+        if self._is_scheduled and catalog.cuts and not (status.lineage or self._is_older(catalog.cuts[0].at, hold_s)):
+            raise Postponed("another copy of this platform has just made a backup; waiting to see whether it continues")
 
     def _write(self) -> tuple[Written, Cut]:
         status = self._status
