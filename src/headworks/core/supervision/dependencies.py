@@ -1,12 +1,13 @@
-"""Dependencies: whether the dependencies of a unit are met, and in which order units stop.
+"""Evaluates the dependencies of a unit, and the order in which units stop.
 
-A start waits as long as a dependency can still come to its condition, also through that unit's restarts. When it
-cannot (it failed for good, or an operator stopped it), the start is skipped for now, with the reason, and checked
-again whenever the other one changes. Conditions about ends (succeeded, failed, completed) speak of the current
-platform start, except for release tasks (`core/releases/release_tasks.py`).
-Instances on other nodes count like those here (`core/cluster/remote_dependencies.py`).
+A start waits as long as a dependency can still reach its condition, even across restarts. If it cannot (it failed
+permanently, or an operator stopped it), the start is skipped with a reason, and checked again whenever the dependency
+changes. Exit conditions (succeeded, failed, completed) refer to the current platform start, except for release tasks
+(`core/releases/release_tasks.py`).
 
-Who calls this: core/supervision/supervise.py; core/fold.py builds the index.
+Remote instances count like local ones (`core/cluster/remote_dependencies.py`).
+
+Called by core/supervision/supervise.py; core/apply_config.py builds the index.
 """
 
 from __future__ import annotations
@@ -29,10 +30,10 @@ from headworks.names import on_node
 
 
 class UnmetDependency(Struct, frozen=True):
-    """The first dependency that is not as it should be."""
+    """The first dependency that is not satisfied."""
 
     reason: str
-    hopeless: bool  # nothing will change it by itself
+    hopeless: bool  # it will not be satisfied without intervention
 
 
 GIVEN_UP = frozenset({Status.FAILED, Status.SKIPPED})
@@ -44,7 +45,7 @@ def _requirement(name: str, condition: Condition) -> str:
 
 
 def holds(condition: Condition, instance: Instance, platform_start: int) -> bool:
-    """Whether one instance is in the condition that another unit waits for."""
+    """Whether an instance satisfies a dependency condition."""
     last = instance.last if instance.last is not None and instance.last.platform_start == platform_start else None
     if condition == "started":
         return instance.run is not None and instance.run.pid is not None
@@ -67,9 +68,9 @@ def holds_by_release(state: State, target: UnitSpec, condition: Condition, depen
 
 
 def unmet(state: State, spec: UnitSpec) -> UnmetDependency | None:
-    """What keeps a unit from starting: its lease, or the first dependency that does not hold; None when all is well."""
-    if without_lease := missing_lease(state, spec):
-        return UnmetDependency(without_lease, hopeless=False)
+    """The missing lease or first unmet dependency that blocks a unit's start, or None."""
+    if lease_reason := missing_lease(state, spec):
+        return UnmetDependency(lease_reason, hopeless=False)
     for binding in spec.bindings:
         if binding.node and (reason := _missing_grant(state, binding)):
             return UnmetDependency(reason, hopeless=False)
@@ -84,41 +85,42 @@ def unmet(state: State, spec: UnitSpec) -> UnmetDependency | None:
             if holds(condition, instance, state.platform_start) and not is_outdated(state, target, instance):
                 continue
             return _unmet(instance, condition, target, state.platform_start)
-        if target.awaited and (elsewhere := unmet_remotely(state, target, condition)) is not None:
-            return elsewhere
-    return UnmetDependency(gone, hopeless=False) if (gone := ended_needs(state, spec)) else None
+        if target.awaited and (remote := unmet_remotely(state, target, condition)) is not None:
+            return remote
+    return UnmetDependency(stop_reason, hopeless=False) if (stop_reason := ended_needs(state, spec)) else None
 
 
 def unmet_remotely(state: State, target: UnitSpec, condition: Condition) -> UnmetDependency | None:
-    """The first instance of a unit that other nodes have, and that is not in the condition on any node. A node that
-    cannot learn anything of the others does not wait for them: it has to work on alone.
+    """The first remote instance of `target` that satisfies the condition on no node.
+
+    A node that cannot reach the cluster store does not wait, because it must keep working when disconnected.
     """
-    known, here = state.elsewhere, target.instance_names()
-    if DEPENDS not in target.awaited or known.source in {"away", "none"} or target.instances == 0:
+    remote, local_names = state.elsewhere, target.instance_names()
+    if DEPENDS not in target.awaited or remote.source in {"away", "none"} or target.instances == 0:
         return None
-    need = _requirement(target.full_name, condition)
-    if known.source == "pending":
-        return UnmetDependency(f"{need} (state not yet received from the cluster store)", hopeless=False)
-    others = [one for one in known.instances.get(target.full_name, ()) if one.name not in here]
-    if not others and not here:
+    requirement = _requirement(target.full_name, condition)
+    if remote.source == "pending":
+        return UnmetDependency(f"{requirement} (state not yet received from the cluster store)", hopeless=False)
+    others = [other for other in remote.instances.get(target.full_name, ()) if other.name not in local_names]
+    if not others and not local_names:
         if renamed_units.is_renamed_back(state, target):
             return None
-        return UnmetDependency(f"{need} (not running on any node yet)", hopeless=False)
-    coming = _coming_release(state, target.app)
-    if late := next((one for one in others if coming and one.version not in ("", coming)), None):
+        return UnmetDependency(f"{requirement} (not running on any node yet)", hopeless=False)
+    incoming = _incoming_release(state, target.app)
+    if outdated := next((other for other in others if incoming and other.version not in ("", incoming)), None):
         return UnmetDependency(
-            f"{_requirement(on_node(late.name, late.node), condition)} (waiting for {coming})", hopeless=False
+            f"{_requirement(on_node(outdated.name, outdated.node), condition)} (waiting for {incoming})", hopeless=False
         )
-    met = {one.name for one in others if condition in one.holds}
-    for one in others:
-        if one.name not in met:
-            hopeless = one.hopeless and condition != "failed"
-            return UnmetDependency(f"{_requirement(on_node(one.name, one.node), condition)}{one.why}", hopeless)
+    met = {other.name for other in others if condition in other.holds}
+    for other in others:
+        if other.name not in met:
+            hopeless = other.hopeless and condition != "failed"
+            return UnmetDependency(f"{_requirement(on_node(other.name, other.node), condition)}{other.why}", hopeless)
     return None
 
 
-def _coming_release(state: State, app: str) -> str:
-    """The name of the new release that an app is getting here; empty when there is none."""
+def _incoming_release(state: State, app: str) -> str:
+    """The name of the release being deployed on this node, or an empty string."""
     deployment = state.deployments.get(app)
     rollout = deployment.rollout if deployment is not None else None
     release = release_of(state, app, rollout.new) if rollout is not None and not rollout.is_back else None
@@ -147,7 +149,7 @@ def _missing_grant(state: State, binding: Binding) -> str:
 
 
 def missing_lease(state: State, spec: UnitSpec) -> str:
-    """Why this node may not start a unit that one node at a time may start; empty if it may."""
+    """Why this node may not start a leased unit; empty if it may."""
     if not spec.leased:
         return ""
     lease = state.leases.get(spec.full_name, UnitLease())
@@ -155,69 +157,77 @@ def missing_lease(state: State, spec: UnitSpec) -> str:
 
 
 def ended_needs(state: State, spec: UnitSpec) -> str:
-    """Why a service must not run now: a unit with which it stops or ends has no running instance. Else empty."""
+    """Why a service must stop because a unit that it follows has no running instance; otherwise empty."""
     for name, follow in spec.follows.items():
         target = state.unit(name)
         if follow == "restart" or target is None:
             continue
-        instances, others = [state.instances[each] for each in target.instance_names()], others_of(state, target)
+        instances, others = (
+            [state.instances[instance_name] for instance_name in target.instance_names()],
+            others_of(state, target),
+        )
         if not others and len(instances) < ((target.instances or 1) if target.awaited else 1):
-            continue  # nothing is known of the others
-        if any(one.run is not None and one.run.stop_at is None for one in instances):
+            continue  # remote state is unknown
+        if any(instance.run is not None and instance.run.stop_at is None for instance in instances):
             continue
-        if not all(one.has_ended for one in others):
+        if not all(other.has_ended for other in others):
             continue
         if follow == "end":
             return f"dependency {name} exited"
-        if all(map(is_stopped, instances)) and all(one.is_stopped for one in others):
+        if all(map(is_stopped, instances)) and all(other.is_stopped for other in others):
             return f"dependency {name} is stopped"
     return ""
 
 
 def others_of(state: State, target: UnitSpec) -> tuple[OtherInstance, ...]:
-    """The instances that other nodes have of a unit on which one of this node depends."""
+    """The remote instances of a unit that a local unit depends on."""
     return state.elsewhere.instances.get(target.full_name, ()) if DEPENDS in target.awaited else ()
 
 
 def is_stopped(instance: Instance) -> bool:
-    """Whether nothing starts it by itself."""
+    """Whether the instance will not start automatically."""
     return instance.held or not instance.up or instance.status is Status.SKIPPED
 
 
 def is_changing(instance: Instance) -> bool:
-    """Whether it waits for its update or restart."""
+    """Whether the instance has a pending update or restart."""
     return bool(instance.keeps) or any(start.replace != "no" for start in instance.starts)
 
 
 def outlived(state: State, instance: Instance) -> bool:
-    """Whether its run has to outlive others: units that stop together stop in the reverse order of their dependencies.
-    A kill waits for nothing, and neither does the end of a run that is not well.
+    """Whether the run must wait for its dependents to exit, since units stop in reverse dependency order.
+
+    Kills and stops of unhealthy runs do not wait.
     """
     run = instance.run
     if run is None or run.stop_signal == "KILL" or run.stop_kind != "asked":
         return False
-    return any(_is_stopping(one) for one in _dependents(state, instance))
+    return any(_is_stopping(dependent) for dependent in _dependents(state, instance))
 
 
 def stops_at(state: State, instance: Instance) -> float | None:
-    """When its run is told to end: at once, or when the last of those that it has to outlive has ended."""
+    """When the run gets its stop signal: immediately, or after the exit of the last dependent that it must outlive."""
     run = instance.run
     if run is None or run.stop_at is None or run.is_draining or outlived(state, instance):
         return None
-    ended = (one.last.ended_at for one in _dependents(state, instance) if one.last is not None and one.run is None)
+    ended = (
+        dependent.last.ended_at
+        for dependent in _dependents(state, instance)
+        if dependent.last is not None and dependent.run is None
+    )
     return max([run.stop_at, *(at for at in ended if at is not None)] if run.stop_kind == "asked" else [run.stop_at])
 
 
 def _dependents(state: State, instance: Instance) -> Iterator[Instance]:
     names = state.index.dependents.get(instance.unit, ())
-    return (one for name in names if (one := state.instances.get(name)) is not None)
+    return (dependent for name in names if (dependent := state.instances.get(name)) is not None)
 
 
 def outlived_by(state: State, spec: UnitSpec) -> list[str]:
-    """The instances that may be waiting for the end of a run of this unit."""
+    """The stopping instances that may be waiting for a run of this unit to exit."""
     needed = [unit for name in spec.depends_on if (unit := state.unit(name)) is not None]
     instances = (state.instances.get(name) for unit in needed for name in unit.instance_names())
-    return [one.name for one in instances if one is not None and _is_stopping(one)]
+    return [instance.name for instance in instances if instance is not None and _is_stopping(instance)]
 
 
 def _is_stopping(instance: Instance) -> bool:
@@ -228,8 +238,8 @@ def settled(state: State, spec: UnitSpec) -> bool:
     """Whether all dependencies hold, and no instance of a followed unit still waits for its update or restart."""
     followed = [unit for name in spec.follows if (unit := state.unit(name)) is not None]
     instances = (state.instances[name] for unit in followed for name in unit.instance_names())
-    others = (one for unit in followed for one in others_of(state, unit))
-    changing = any(map(is_changing, instances)) or any(one.is_changing for one in others)
+    others = (other for unit in followed for other in others_of(state, unit))
+    changing = any(map(is_changing, instances)) or any(other.is_changing for other in others)
     return not changing and unmet(state, spec) is None
 
 
@@ -241,7 +251,7 @@ def _unmet(instance: Instance, condition: Condition, target: UnitSpec, platform_
 def standing(
     instance: Instance, target: UnitSpec, platform_start: int, *, is_to_fail: bool = False
 ) -> tuple[str, bool]:
-    """Why an instance is not in a condition, as the end of a sentence, and whether nothing changes that by itself."""
+    """Return why an instance misses a condition, as a sentence suffix, and whether that needs intervention."""
     is_old = instance.last is not None and instance.last.platform_start != platform_start
     follows = target.kind == "task" and any(isinstance(trigger, After) for trigger in target.triggers)
     if instance.status is Status.FAILED and is_old and follows and not instance.held:
@@ -280,10 +290,9 @@ def index(spec: PlatformSpec) -> Dependents:
             or unit.finish_by is not None
             or any(isinstance(trigger, Every) and trigger.pause for trigger in unit.triggers)
         ):
-            dependents.setdefault(unit.full_name, []).append(
-                f"@{unit.full_name}"
-            )  # its next start follows its last end
-        if any(isinstance(trigger, Data | File) for trigger in unit.triggers):  # arrivals wait until it can start
+            # Its next start depends on its last exit.
+            dependents.setdefault(unit.full_name, []).append(f"@{unit.full_name}")
+        if any(isinstance(trigger, Data | File) for trigger in unit.triggers):  # input waits until the unit can start
             for name in (unit.full_name, *unit.depends_on, *grants):
                 dependents.setdefault(name, []).append(f"@{unit.full_name}")
         for trigger in unit.triggers:
@@ -301,7 +310,7 @@ def index(spec: PlatformSpec) -> Dependents:
 
 
 def started_after(units: Mapping[str, UnitSpec], coming: Iterable[str]) -> set[str]:
-    """The units that `after` triggers start when those of `coming` have started, however long the chain."""
+    """The units that `after` triggers start, transitively, once those in `coming` have started."""
     followers: dict[str, list[tuple[str, After]]] = {}
     for name, spec in units.items():
         for trigger in spec.triggers:
@@ -309,15 +318,15 @@ def started_after(units: Mapping[str, UnitSpec], coming: Iterable[str]) -> set[s
                 for unit in trigger.units:
                     followers.setdefault(unit, []).append((name, trigger))
     coming = set(coming)
-    later, left = set[str](), list(coming)
-    while left:
-        for name, trigger in followers.get(left.pop(), ()):
-            enough = any if trigger.any else all
-            if name not in later and enough(unit in coming for unit in trigger.units):
+    later, queue = set[str](), list(coming)
+    while queue:
+        for name, trigger in followers.get(queue.pop(), ()):
+            quantifier = any if trigger.any else all
+            if name not in later and quantifier(unit in coming for unit in trigger.units):
                 later.add(name)
                 if name not in coming:
                     coming.add(name)
-                    left.append(name)
+                    queue.append(name)
     return later
 
 
@@ -327,11 +336,10 @@ def _with_platform(spec: PlatformSpec) -> frozenset[str]:
 
 
 def _ranks(spec: PlatformSpec) -> dict[str, int]:
-    """0 for units that need nothing, else one more than the highest of what they need: higher ranks stop first."""
+    """Rank each unit one above its highest dependency, or 0 if it has none. Higher ranks stop first."""
     needs = {name: [other for other in unit.depends_on if other in spec.units] for name, unit in spec.units.items()}
     ranks: dict[str, int] = {}
-    for name in TopologicalSorter(
-        needs
-    ).static_order():  # validation refused cycles; one that came through is a CycleError
+    # Validation rejects cycles; any that slip through raise CycleError.
+    for name in TopologicalSorter(needs).static_order():
         ranks[name] = 1 + max((ranks[other] for other in needs[name]), default=-1)
     return ranks

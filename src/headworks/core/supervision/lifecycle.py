@@ -1,17 +1,16 @@
-"""Lifecycle: which state may follow which, as a table. Nothing else changes the state of an instance.
+"""The state machine of an instance, as a transition table. All state changes go through it.
 
-Rows are states, columns are inputs. A dot: the input changes nothing there (it came late). A dash: the input cannot
-come there; if it does, that is a bug of ours and an assertion says so. The table is read at import, and a missing
-cell fails there; the diagram in the docs is made from it (`diagram`).
+Rows are states and columns are inputs. A dot ignores a late input. A dash marks an impossible input, which fails an
+assertion. The table is checked for completeness at import, and `diagram` renders it for the docs.
 
-    start    a run is decided          stop    its end is decided       wait     a start waits for something, also one
-                                                                                 that was decided (lease expiry)
-    ready    it is ready               ended   nothing of it is left    backoff  it will be tried again soon
-    ill      its health probe fails    ok      … and it ended well      retry    it will be tried again, rarely
-    well     its probe answers again   reload  it re-reads its settings fail     nothing follows by itself
-                                       rest    nothing is wanted        skip     what it needs has failed
+    start  a run was decided     stop    a stop was decided        wait     a start is blocked, or a decided one is
+                                                                            withheld (lease expiry)
+    ready  the run is ready      ended   the run failed            backoff  a retry follows soon
+    ill    health check failed   ok      the run ended cleanly     retry    retries continue at a long interval
+    well   health check passed   reload  the run is reloading      fail     no automatic retry follows
+                                 rest    no run is desired         skip     a dependency has failed
 
-Who calls this: core/fold.py.
+Called by `change_status` in core/draft.py.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ skipped   starting .     .        .     -         .        .      .    inactive 
 unknown   starting ready degraded ready reloading stopping failed done inactive waiting backoff retrying failed skipped
 """
 
-INPUT_OF = {  # a decision names the state it wants; this is the input that leads there
+INPUT_OF = {  # the input that leads to the state a decision requests
     Status.READY: "ready",
     Status.INACTIVE: "rest",
     Status.WAITING: "wait",
@@ -63,7 +62,7 @@ INPUTS, TABLE = _read(_TABLE)
 
 
 def follow(status: Status, name: str) -> Status:
-    """The state after input `name`; an input that cannot come there is an assertion."""
+    """Return the state after input `name`. An invalid transition fails an assertion."""
     target = TABLE[status, name]
     assert target is not None, f"invalid transition {name!r} from state {status.value}"
     return target

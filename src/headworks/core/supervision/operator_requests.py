@@ -1,10 +1,9 @@
-"""Requests of operators and programs: what each changes at once, and when it is complete.
+"""Applies requests from operators and programs, and determines when they are complete.
 
-A request is stored before anything is done for it, and stays open until it is fulfilled or has failed. Its id makes it
-idempotent: a repeated request is the same request. Requests take precedence over triggers: overlap rules do not apply
-to them, and a later stop cancels starts that wait.
+A request is stored before it is acted on, and stays open until it succeeds or fails. Its ID makes it idempotent.
+Requests take precedence over triggers: overlap policies do not apply to them, and a later stop cancels pending starts.
 
-Who calls this: core/fold.py (`requested`), core/decide.py (`close_completed`).
+Called by core/fold.py (`requested`) and core/decide.py (`close_completed`).
 """
 
 from __future__ import annotations
@@ -37,31 +36,31 @@ from headworks.model.state import Instance, Now, Pause, Request, Start, State, S
 from headworks.model.trigger_input import RunInput
 from headworks.model.triggers import Cron, Every, Hours, Manual, OnStart, Trigger
 
-FOLLOWERS_MAX = 5  # named in an answer
-NAMED_MAX = 100  # instances named in a sentence; the others are counted
-NEVER = 1e18  # an instant that does not come
-BACKFILL_MAX = 1000  # instants of one request
-CLOSED_REQUESTS_MAX = 500  # kept to be asked about; all of them are in the journal
-CLOSED_TARGETS_MAX = 100_000  # of all these together; the newest one is kept however many it has
+FOLLOWERS_MAX = 5  # followers listed in a result
+NAMED_MAX = 100  # instances listed in a message; the rest are counted
+NEVER = 1e18  # a time that is never reached
+BACKFILL_MAX = 1000  # scheduled times per request
+CLOSED_REQUESTS_MAX = 500  # kept for queries; the journal has all of them
+CLOSED_TARGETS_MAX = 100_000  # across all closed requests; the newest is always kept
 WAITS = frozenset({Status.WAITING, Status.BACKOFF, Status.SKIPPED})
 NOT_COMING = frozenset({Status.BACKOFF, Status.RETRYING, Status.FAILED, Status.SKIPPED})
 
 
 def requested(draft: Draft, event: Requested, now: Now) -> None:
-    """Write the request down, with what it changes about what is wanted."""
+    """Store a request and apply its changes to the desired state."""
     request = event.request
     if request.id in draft.requests:
         return
     if request.ttl < 0:
         _cut(draft, request, now)
         return
-    known = [draft.instances[name] for name in request.targets if name in draft.instances]
-    standbys = {instance.name for instance in known if standby.standby_of(draft, instance.unit) is instance}
+    instances = [draft.instances[name] for name in request.targets if name in draft.instances]
+    standbys = {instance.name for instance in instances if standby.standby_of(draft, instance.unit) is instance}
     if standbys and request.verb not in {"stop", "hold"}:  # they are gone before the request completes
-        known = [instance for instance in known if instance.name not in standbys]
+        instances = [instance for instance in instances if instance.name not in standbys]
         targets = tuple(name for name in request.targets if name not in standbys)
         request = msgspec.structs.replace(request, targets=targets or request.targets)
-    request = msgspec.structs.replace(request, runs={instance.name: instance.number for instance in known})
+    request = msgspec.structs.replace(request, runs={instance.name: instance.number for instance in instances})
     put_request(draft, request)
     record_event(
         draft,
@@ -75,8 +74,8 @@ def requested(draft: Draft, event: Requested, now: Now) -> None:
     if request.deadline_at is not None:
         draft.timers.put(deadline_name(request.id), request.deadline_at)
     if request.verb in _ON_UNITS:
-        for unit in dict.fromkeys(instance.unit for instance in known):
-            if unit in draft.trigger_states:  # or it is on its way out of the configuration
+        for unit in dict.fromkeys(instance.unit for instance in instances):
+            if unit in draft.trigger_states:  # otherwise it is being removed from the configuration
                 _ON_UNITS[request.verb](draft, unit, request, now)
     elif request.verb in {"start", "run"}:
         start = Start(
@@ -86,35 +85,37 @@ def requested(draft: Draft, event: Requested, now: Now) -> None:
             deadline_at=request.deadline_at,
             arguments=arguments_of(request),
         )
-        if (had := event.input) is not None:
-            cause = f"{start.cause}, with the input of {had.run}"
+        if (run_input := event.input) is not None:
+            cause = f"{start.cause}, with the input of {run_input.run}"
             start = msgspec.structs.replace(
                 start,
                 cause=cause,
-                nominal_at=had.nominal_at,
-                trigger_input=had.trigger_input,
-                again=had.run,
-                arguments=had.arguments,
-                after=had.after,
+                nominal_at=run_input.nominal_at,
+                trigger_input=run_input.trigger_input,
+                again=run_input.run,
+                arguments=run_input.arguments,
+                after=run_input.after,
             )
-        for unit in dict.fromkeys(instance.unit for instance in known):
+        for unit in dict.fromkeys(instance.unit for instance in instances):
             _run(draft, unit, request, start, now)
     else:
         if request.verb == "restart":
-            units = dict.fromkeys(instance.unit for instance in known)
-            known = [one for unit in units for one in to_restart(draft.unit(unit), _targets(draft, unit, request))]
-        for instance in known:
+            units = dict.fromkeys(instance.unit for instance in instances)
+            instances = [
+                instance for unit in units for instance in to_restart(draft.unit(unit), _targets(draft, unit, request))
+            ]
+        for instance in instances:
             _change(draft, instance, request, now)
     draft.touched.update(request.targets)
 
 
 def arguments_of(request: Request) -> tuple[str, ...]:
-    """What `hw run NAME -- ARGUMENTS` adds to the command; `system/requests/validate.py` has checked them."""
+    """The arguments from `hw run NAME -- ARGUMENTS`, as validated by `system/requests/validate.py`."""
     return tuple(request.args.get("arguments", ()))
 
 
 def archived(draft: Draft, event: RecordsArchived, now: Now) -> None:
-    """Remove the requests that are complete: the archive has them."""
+    """Remove the closed requests, which are now archived."""
     closed = [request.id for request in draft.requests.values() if request.status != "open"]
     for old in closed:
         del draft.requests[old]
@@ -127,36 +128,36 @@ def archived(draft: Draft, event: RecordsArchived, now: Now) -> None:
 
 
 def forget_old(draft: Draft) -> None:
-    """Keep only the newest of those that are over; the journal has them all."""
+    """Keep only the newest closed requests; the journal has all of them."""
     closed = [request for request in draft.requests.values() if request.status != "open"]
     targets = 0
-    for place, request in enumerate(reversed(closed)):
+    for index, request in enumerate(reversed(closed)):
         targets += len(request.targets)
-        if place >= CLOSED_REQUESTS_MAX or (place and targets > CLOSED_TARGETS_MAX):
+        if index >= CLOSED_REQUESTS_MAX or (index and targets > CLOSED_TARGETS_MAX):
             del draft.requests[request.id]
             draft.writes.add(request_key(request.id))
 
 
 def deadline_name(request_id: str) -> str:
-    """The name under which a request's deadline is looked at."""
+    """The name that stands for a request's deadline in `touched` and the timers."""
     return f"?{request_id}"
 
 
 def _cut(draft: Draft, request: Request, now: Now) -> None:
-    """Requests that cause each other in a circle would continue for ever: the last one is on record, and not done."""
+    """Reject and record a request whose chain is too long, so that a cycle of requests terminates."""
     cause = f"the request chain reached its limit of {len(request.ancestors)} ({' ← '.join(request.ancestors[:3])} …)"
     put_request(
         draft, msgspec.structs.replace(request, status="failed", result=f"rejected: {cause}", ended_at=now.wall)
     )
-    told = f"{request.verb} {_listed(request.targets, ' ')} was rejected: {cause}"
-    record_event(draft, "RequestCut", request.id, now, told)
+    text = f"{request.verb} {_listed(request.targets, ' ')} was rejected: {cause}"
+    record_event(draft, "RequestCut", request.id, now, text)
 
 
-def _listed(texts: Iterable[str], between: str) -> str:
-    """All names, or the first ones and the number of the others."""
-    known = list(texts)
-    more = len(known) - NAMED_MAX
-    return between.join(known if more <= 0 else [*known[:NAMED_MAX], f"and {more} more"])
+def _listed(texts: Iterable[str], separator: str) -> str:
+    """Join the first `NAMED_MAX` texts, followed by a count of the rest."""
+    items = list(texts)
+    more = len(items) - NAMED_MAX
+    return separator.join(items if more <= 0 else [*items[:NAMED_MAX], f"and {more} more"])
 
 
 def _targets(draft: Draft, unit: str, request: Request) -> list[Instance]:
@@ -167,7 +168,7 @@ def _targets(draft: Draft, unit: str, request: Request) -> list[Instance]:
 
 
 def _run(draft: Draft, unit: str, request: Request, start: Start, now: Now) -> None:
-    """Start now, or at the instant that was asked for (`hw run --at`)."""
+    """Start a unit now, or at the time given by `hw run --at`."""
     at, trigger_state = request.args.get("at"), draft.trigger_states.get(unit)
     if at is None or trigger_state is None:
         add_starts(draft, unit, request, start, now)
@@ -178,23 +179,30 @@ def _run(draft: Draft, unit: str, request: Request, start: Start, now: Now) -> N
 
 
 def add_starts(draft: Draft, unit: str, request: Request, start: Start, now: Now) -> None:
-    """Give the start to the request's instances of a unit; with `concurrency`, to one that is free, if there is one."""
+    """Queue the start on the request's instances of a unit. With `concurrency`, pick one, preferably idle."""
     spec = draft.unit(unit)
     instances = [instance for instance in _targets(draft, unit, request) if not instance.held]
     if spec is None or not instances:
-        return  # the answer says so (`_answer`)
+        return  # `_answer` reports this
     if spec.concurrency is not None:
         instances = [
-            min(instances, key=lambda one: (not for_request(spec, one)[0], len(one.starts), one.run is not None))
+            min(
+                instances,
+                key=lambda candidate: (
+                    not for_request(spec, candidate)[0],
+                    len(candidate.starts),
+                    candidate.run is not None,
+                ),
+            )
         ]
     for chosen in instances:
         instance, alive = chosen, chosen.run is not None and chosen.run.stop_at is None
         if spec.kind == "task":
             instance, starts = _before_retries(draft, spec, instance, start, now)
         elif alive:
-            starts = tuple(one for one in instance.starts if one.replace != "no")  # their turn is still to come
+            starts = tuple(pending for pending in instance.starts if pending.replace != "no")  # keep pending restarts
         else:
-            starts = (msgspec.structs.replace(start, deadline_at=None),)  # it stays wanted, however long it takes
+            starts = (msgspec.structs.replace(start, deadline_at=None),)  # a service start has no deadline
         put_instance(draft, instance, up=spec.kind == "service", failures=0, recent=(), starts=starts)
         draft.touched.add(instance.name)
 
@@ -202,12 +210,15 @@ def add_starts(draft: Draft, unit: str, request: Request, start: Start, now: Now
 def _before_retries(
     draft: Draft, spec: UnitSpec, instance: Instance, start: Start, now: Now
 ) -> tuple[Instance, tuple[Start, ...]]:
-    """The starts of a task with a requested one, which waits for no retry; and the instance without replaced ones."""
+    """Queue a requested start ahead of retries. Return the instance, minus replaced retries, and the starts."""
     is_first, replaced = for_request(spec, instance)
     if start.again or not is_first:
-        starts = _with(instance.starts, start)
-        mine = next(one for one in starts if one.request == start.request)
-        return instance, (mine, *(one for one in starts if one is not mine)) if is_first else starts
+        starts = _with_start(instance.starts, start)
+        requested_start = next(pending for pending in starts if pending.request == start.request)
+        return instance, (
+            requested_start,
+            *(pending for pending in starts if pending is not requested_start),
+        ) if is_first else starts
     if replaced:
         instance = drop_starts(draft, instance, replaced, f"superseded by a new run ({start.cause})", now)
         last = instance.last.id if instance.last is not None else instance.name
@@ -215,15 +226,15 @@ def _before_retries(
     return instance, (start, *instance.starts)
 
 
-def _with(starts: tuple[Start, ...], start: Start) -> tuple[Start, ...]:
-    """The starts that wait, and this one: in place of the retry that waits, if it repeats the same run."""
-    had = RunInput(start.again, start.nominal_at, start.trigger_input, start.arguments, start.after)
-    same = (at for at, one in enumerate(starts) if had.is_part_of(one))
-    place = next(same, None) if start.again else None
-    if place is None:
+def _with_start(starts: tuple[Start, ...], start: Start) -> tuple[Start, ...]:
+    """Append a start, or substitute it for the pending retry of the same run."""
+    run_input = RunInput(start.again, start.nominal_at, start.trigger_input, start.arguments, start.after)
+    matches = (position for position, pending in enumerate(starts) if run_input.is_part_of(pending))
+    index = next(matches, None) if start.again else None
+    if index is None:
         return (*starts, start)
-    start = msgspec.structs.replace(start, cause=f"{start.cause}, in place of {starts[place].cause}")
-    return (*starts[:place], start, *starts[place + 1 :])
+    start = msgspec.structs.replace(start, cause=f"{start.cause}, in place of {starts[index].cause}")
+    return (*starts[:index], start, *starts[index + 1 :])
 
 
 def _pause(draft: Draft, unit: str, request: Request, now: Now) -> None:
@@ -240,7 +251,7 @@ def _resume(draft: Draft, unit: str, request: Request, now: Now) -> None:
 
 
 def _cancel(draft: Draft, unit: str, request: Request, now: Now) -> None:
-    """Take back what waits: booked runs, buffered and backfilled starts. What runs, runs on."""
+    """Cancel booked runs and buffered or backfilled starts. Current runs continue."""
     put_trigger_state(draft, msgspec.structs.replace(draft.trigger_states[unit], booked={}))
     for waiting in _targets(draft, unit, request):
         if waiting.starts:
@@ -250,21 +261,21 @@ def _cancel(draft: Draft, unit: str, request: Request, now: Now) -> None:
 
 
 def _backfill(draft: Draft, unit: str, request: Request, now: Now) -> None:
-    """One start for each instant of a range that has gone by, oldest first; they run one after the other."""
+    """Queue a start for each past scheduled time in a range, oldest first. They run sequentially."""
     spec = draft.unit(unit)
     assert spec is not None
     first, last = float(request.args["first"]), min(float(request.args["last"]), now.wall)
     planned = {at for trigger in spec.triggers for at in _planned(trigger, first, last)}
     names = [instance.name for instance in _targets(draft, unit, request)]
-    for place, at in enumerate(sorted(planned)[:BACKFILL_MAX]):
+    for index, at in enumerate(sorted(planned)[:BACKFILL_MAX]):
         start = Start(f"backfill requested by {request.by}", now.steady, at, request.id)
-        for name in names if spec.concurrency is None else [names[place % len(names)]]:
+        for name in names if spec.concurrency is None else [names[index % len(names)]]:
             instance = draft.instances[name]
             put_instance(draft, instance, starts=(*instance.starts, start))
 
 
 def _planned(trigger: Trigger, first: float, last: float) -> tuple[float, ...]:
-    """The instants that a trigger has from `first` to `last`; those that follow the end of a run have none."""
+    """A trigger's scheduled times from `first` to `last`. Triggers relative to the previous run have none."""
     if isinstance(trigger, Cron) or (isinstance(trigger, Every) and not trigger.pause):
         return instants(trigger, first - 1e-3, last, BACKFILL_MAX)
     return ()
@@ -278,17 +289,19 @@ def _change(draft: Draft, instance: Instance, request: Request, now: Now) -> Non
     if spec is None:
         return
     if instance.held and request.verb in {"start", "run", "restart", "reload"}:
-        return  # the answer says so (`_answer`)
+        return  # `_answer` reports this
     service = spec.kind == "service"
     start = Start(f"{request.verb} requested by {request.by}", now.steady, request=request.id)
     if request.verb == "reload":
         draft.writes.add(instance_key(instance.name))  # the instance does not change, but a signal must be sent
     if request.verb in {"stop", "hold"}:
         held = instance.held or request.verb == "hold"
-        up = instance.up and request.verb == "hold"  # a hold only covers what is wanted: `unhold` goes back to that
+        up = instance.up and request.verb == "hold"  # a hold preserves `up`, which `unhold` returns to
         if not service:
-            mine = request.verb == "hold"  # a start that no trigger repeats waits until the unit is free
-            dropped = tuple(one for one in instance.starts if not (mine and (one.trigger_input or one.one_off)))
+            is_hold = request.verb == "hold"  # a hold keeps the starts that no trigger would repeat
+            dropped = tuple(
+                pending for pending in instance.starts if not (is_hold and (pending.trigger_input or pending.one_off))
+            )
             instance = drop_starts(draft, instance, dropped, f"{request.verb} requested by {request.by}", now)
         instance = put_instance(
             draft, instance, up=up, held=held, starts=() if service else instance.starts, again_at=None
@@ -302,36 +315,36 @@ def _change(draft: Draft, instance: Instance, request: Request, now: Now) -> Non
         elif instance.run is not None and instance.run.stop_at is None:
             stop(draft, instance, f"{request.verb} requested by {request.by}", now)
     elif request.verb == "unhold":
-        back = service and instance.held and instance.up
-        rests = not service and instance.held and instance.run is None and instance.status is Status.INACTIVE
-        reason = _how_it_ended(instance) if rests else instance.reason  # the hold is none any more
-        put_instance(draft, instance, held=False, reason=reason, starts=(start,) if back else instance.starts)
+        resumes = service and instance.held and instance.up
+        is_idle_task = not service and instance.held and instance.run is None and instance.status is Status.INACTIVE
+        reason = _idle_reason(instance) if is_idle_task else instance.reason  # replace the hold's reason
+        put_instance(draft, instance, held=False, reason=reason, starts=(start,) if resumes else instance.starts)
         draft.touched.add(trigger_name(instance.unit))  # its triggers kept the input that arrived meanwhile
     elif request.verb == "restart" or (
         request.verb == "reload" and service and instance.up and spec.reload_signal is None
     ):
-        again = msgspec.structs.replace(start, replace="stop" if instance.run is not None else "no")
-        starts = (again,) if service else with_restart(instance, again, now)
+        restart_start = msgspec.structs.replace(start, replace="stop" if instance.run is not None else "no")
+        starts = (restart_start,) if service else with_restart(instance, restart_start, now)
         put_instance(draft, instance, up=service, failures=0, recent=(), starts=starts)
 
 
-def _how_it_ended(instance: Instance) -> str:
-    """Why a task rests that is not held: what its last run came to."""
+def _idle_reason(instance: Instance) -> str:
+    """The reason to show for an idle task that is not held: the outcome of its last run."""
     last = instance.last
     if last is None:
-        return Instance(instance.name, instance.unit).reason  # as in the beginning
+        return Instance(instance.name, instance.unit).reason  # the initial reason
     return last.stop_cause if last.stop_kind == "asked" else str(last.exit)
 
 
 def stop(draft: Draft, instance: Instance, cause: str, now: Now) -> None:
-    """End its run on request."""
+    """Stop an instance's run on request."""
     assert instance.run is not None
     run = msgspec.structs.replace(instance.run, stop_at=now.steady, stop_cause=cause, stop_kind="asked")
     change_status(draft, instance, "stop", cause, now, run=run)
 
 
 def signal_sent(draft: Draft, event: SignalSent, now: Now) -> None:
-    """A reload was delivered: the request knows."""
+    """Record in the request that its reload signal was delivered."""
     request = draft.requests.get(event.request)
     if request is not None and request.status == "open":
         put_request(draft, msgspec.structs.replace(request, runs={**request.runs, event.instance: -1}))
@@ -346,46 +359,46 @@ def close_completed(draft: Draft, looked_at: set[str], now: Now) -> Iterator[Clo
     `draft.incomplete_targets` has one incomplete target of each request: until it completes, the others need no check.
     """
     for request in draft.requests.values():
-        if request.status != "open" or request.verb == "apply":  # an upgrade closes its own
+        if request.status != "open" or request.verb == "apply":  # an upgrade closes its own request
             continue
-        late, place = (
+        late, index = (
             request.deadline_at is not None and request.deadline_at <= now.steady,
             _incomplete_target(draft, request),
         )
-        if place is not None and not late:
+        if index is not None and not late:
             continue
         if not looked_at.intersection((*request.targets, deadline_name(request.id))):
             continue
-        answers = [_answer(draft, request, name) for name in request.targets]
-        if None not in answers:
+        outcomes = [_answer(draft, request, name) for name in request.targets]
+        if None not in outcomes:
             draft.incomplete_targets.pop(request.id, None)
-            bad = [text for ok, text in filter(None, answers) if not ok]
-            result = _listed(bad or dict.fromkeys(text for _, text in filter(None, answers)), "; ")
-            yield CloseRequest(request.id, not bad, result)
+            failures = [text for ok, text in filter(None, outcomes) if not ok]
+            result = _listed(failures or dict.fromkeys(text for _, text in filter(None, outcomes)), "; ")
+            yield CloseRequest(request.id, not failures, result)
         elif late:
             draft.incomplete_targets.pop(request.id, None)
-            waiting = [name for name, answer in zip(request.targets, answers, strict=True) if answer is None]
+            waiting = [name for name, outcome in zip(request.targets, outcomes, strict=True) if outcome is None]
             text = f"deadline exceeded while waiting for {_listed(waiting, ', ')}"
             yield CloseRequest(request.id, False, text)
 
 
 def _incomplete_target(draft: Draft, request: Request) -> int | None:
     """The position of an incomplete target: the last one found, or the next one after it."""
-    known, many = draft.incomplete_targets.get(request.id, 0), len(request.targets)
-    for place in chain(range(known, many), range(known)):
-        if _answer(draft, request, request.targets[place]) is None:
-            draft.incomplete_targets[request.id] = place
-            return place
+    first, count = draft.incomplete_targets.get(request.id, 0), len(request.targets)
+    for index in chain(range(first, count), range(first)):
+        if _answer(draft, request, request.targets[index]) is None:
+            draft.incomplete_targets[request.id] = index
+            return index
     return None
 
 
 def results(state: State, request: Request) -> dict[str, tuple[bool, str] | None]:
-    """What each target has come to: (good, in words); None while it is on its way."""
+    """Each target's result as (success, message), or None while it is in progress."""
     return {name: _answer(state, request, name) for name in request.targets}
 
 
 def _answer(state: State, request: Request, name: str) -> tuple[bool, str] | None:
-    """What one target came to: (good, in words); None while it is on its way."""
+    """One target's result as (success, message), or None while it is in progress."""
     instance = state.instances.get(name)
     spec = None if instance is None else state.unit(instance.unit)
     if request.verb in _UNIT_ANSWERS and spec is not None:
@@ -393,10 +406,9 @@ def _answer(state: State, request: Request, name: str) -> tuple[bool, str] | Non
     if instance is None or request.verb in _UNIT_ANSWERS:
         return request.verb in {"stop", "hold"}, f"{name} is no longer in the configuration"
     if request.verb in {"stop", "hold"}:
-        gone = instance.run is None or instance.run.number > request.runs.get(
-            name, 0
-        )  # a later start is another matter
-        return (True, f"{name} is stopped{_kill_note(spec, instance, request)}") if gone else None
+        # A later run does not count.
+        has_ended = instance.run is None or instance.run.number > request.runs.get(name, 0)
+        return (True, f"{name} is stopped{_kill_note(spec, instance, request)}") if has_ended else None
     if request.verb == "reload" and spec is not None and (spec.kind == "task" or spec.reload_signal or not instance.up):
         return _reload_answer(spec, instance, request)
     if instance.held:
@@ -407,8 +419,8 @@ def _answer(state: State, request: Request, name: str) -> tuple[bool, str] | Non
         return True, f"{name} is no longer held but remains stopped (start it with `hw start {name}`)"
     if spec.kind == "task":
         return _task_answer(state, instance, request)
-    runs_on = instance.run is not None and not instance.starts and instance.number == request.runs.get(name)
-    if runs_on and request.verb in {"restart", "reload"}:
+    is_same_run = instance.run is not None and not instance.starts and instance.number == request.runs.get(name)
+    if is_same_run and request.verb in {"restart", "reload"}:
         if cause := request.args.get(restart_order.CANCELLED):
             return False, f"{name} was not restarted because {cause}"
         return False, f"{name} was not restarted and keeps running"
@@ -431,25 +443,27 @@ def _kill_note(spec: UnitSpec | None, instance: Instance, request: Request) -> s
     return f" ({last.id} was killed because it did not exit within stop.grace)"
 
 
-def _blocked_restart_answer(state: State, spec: UnitSpec, one: Instance, request: Request) -> tuple[bool, str] | None:
+def _blocked_restart_answer(
+    state: State, spec: UnitSpec, instance: Instance, request: Request
+) -> tuple[bool, str] | None:
     """A request does not wait for a ready service to follow another unit's restart, if only a user can unblock that."""
-    if one.status is not Status.READY or not all(start.when_settled for start in one.starts):
+    if instance.status is not Status.READY or not all(start.when_settled for start in instance.starts):
         return None
-    if (need := dependencies.unmet(state, spec)) is None or not need.hopeless:
+    if (unmet := dependencies.unmet(state, spec)) is None or not unmet.hopeless:
         return None
-    done = request.verb not in {"restart", "reload"} or one.number != request.runs.get(one.name)
-    return done, f"{one.name} is ready, but its next restart is blocked: {need.reason}"
+    done = request.verb not in {"restart", "reload"} or instance.number != request.runs.get(instance.name)
+    return done, f"{instance.name} is ready, but its next restart is blocked: {unmet.reason}"
 
 
 def _not_continued(state: State, spec: UnitSpec | None, instance: Instance) -> str:
-    """What a hold has ended for good: the last run of a task that nothing runs again, and what would have followed."""
+    """A suffix for the result if a hold interrupted a task run that will not be repeated, naming its followers."""
     last = instance.last
     if spec is None or last is None or last.ok or last.stop_kind != "asked" or not last.stop_cause.startswith("hold "):
         return ""
     if restart.runs_again(spec, last):
         return ""
     after = state.index.followers.get(instance.unit, ())
-    if not after and last.request is not None:  # the answer to that request said so
+    if not after and last.request is not None:  # that request's result already reported it
         return ""
     has_input = last.trigger_input is not None or last.nominal_at is not None or bool(last.after)
     command = f"`hw run {instance.unit}{f' --again {last.id}' if has_input else ''}`"
@@ -475,8 +489,8 @@ def _reload_answer(spec: UnitSpec, instance: Instance, request: Request) -> tupl
 
 
 def _is_paused(spec: UnitSpec) -> str:
-    means = effect_of_pause(spec)
-    return f"is paused: {means}" if means else "is paused, but has no schedules or triggers to suspend"
+    effect = effect_of_pause(spec)
+    return f"is paused: {effect}" if effect else "is paused, but has no schedules or triggers to suspend"
 
 
 def _is_resumed(spec: UnitSpec) -> str:
@@ -494,7 +508,7 @@ _UNIT_ANSWERS: dict[str, Callable[[UnitSpec], str]] = {
 def _service_answer(instance: Instance) -> tuple[bool, str] | None:
     if instance.status is Status.READY and not instance.starts:
         return True, f"{instance.name} is ready"
-    if instance.status is Status.DONE and not instance.starts:  # it ended well before that, and its policy lets it rest
+    if instance.status is Status.DONE and not instance.starts:  # it exited cleanly, and is not restarted
         return True, f"{instance.name} exited successfully"
     if (instance.run is None and instance.status in NOT_COMING) or not instance.up:
         return False, f"{instance.name} {instance.status.phrase}: {instance.reason}"
@@ -510,17 +524,21 @@ def _task_answer(state: State, instance: Instance, request: Request) -> tuple[bo
     if instance.run is not None and instance.run.request == request.id:
         return None
     if request.verb == "backfill":
-        never = f", {request.taken_back} cancelled" if request.taken_back else ""
-        good = not request.failed and not never
-        return good, f"{request.ended} run{'' if request.ended == 1 else 's'} succeeded, {request.failed} failed{never}"
+        cancelled = f", {request.taken_back} cancelled" if request.taken_back else ""
+        ok = not request.failed and not cancelled
+        return (
+            ok,
+            f"{request.ended} run{'' if request.ended == 1 else 's'} succeeded, {request.failed} failed{cancelled}",
+        )
     last = instance.last
     if last is None or last.request != request.id:
         if request.ended or request.failed:
             return not request.failed, f"{instance.name} {'failed' if request.failed else 'succeeded'}"
+        # The reason describes another run.
         stale = instance.run is not None or instance.status in {
             Status.DONE,
             Status.FAILED,
-        }  # that speaks of another run
+        }
         return False, f"{instance.name} did not run: {'its start was cancelled' if stale else instance.reason}"
     stopped = f"{last.id} was stopped: {last.stop_cause}"
     return bool(last.ok), stopped if last.stop_kind == "asked" else f"{last.id}: {last.exit}"

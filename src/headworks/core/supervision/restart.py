@@ -1,13 +1,13 @@
-"""Restart: whether and when an ended run of a service is followed by another.
+"""Decides whether and when to restart a run that has exited.
 
-A unit that dies at once must not eat the machine, and one that ran well for a day must not be punished for last
-week. So the first restart after a run of a second or more is immediate, the second waits for `backoff_s`, then the wait
-doubles with each end in a row up to a limit, and a run that was ready for `reset_after_s` clears the count. More than
-`burst` failures within `interval_s` is loud: it is still tried once per `backoff_max_s`, unless the spec says that it
-should give up.
+A crash loop must not overload the machine, and old failures must not penalize a stable unit. The first restart after a
+run of at least a second is immediate, and the second waits for `backoff_s`. The delay then doubles with each
+consecutive exit, up to a limit. A run that was ready for `reset_after_s` resets the count. After `burst` failures
+within `interval_s`, the problem is reported and the unit is retried every `backoff_max_s`, unless it is configured to
+give up.
 
-Jitter comes from the run's id, so that a thousand units that died together do not return together, and a replay
-decides the same. Who calls this: core/supervision/supervise.py, core/fold.py.
+Jitter is derived from the run ID, so units that failed together restart at different times, and a replay makes the same
+decisions. Called by core/supervision/supervise.py and core/fold.py.
 """
 
 from __future__ import annotations
@@ -27,22 +27,22 @@ SPAWN_AGAIN_S = 1.0
 
 
 class RestartLater(Struct, frozen=True):
-    """Start it again, at this instant."""
+    """Restart at the given time."""
 
     at: float
     reason: str  # shown by `hw why`
-    slow: bool = False  # the limit was reached: rarely, loudly
+    slow: bool = False  # show as `retrying` rather than `backoff`, and report it
 
 
 class NoRestart(Struct, frozen=True):
-    """Nothing follows by itself."""
+    """Do not restart automatically."""
 
     reason: str
     failed: bool
 
 
 def ended_well(spec: UnitSpec, end: Exit) -> bool:
-    """Whether an end without a stop request counts as good: code 0, a listed code, or a polite signal to a service."""
+    """Whether an unrequested exit is a success: status 0, a listed status, or a clean signal to a service."""
     if end.cause != "exit" or not end.known:
         return False
     if end.signal is not None:
@@ -51,7 +51,7 @@ def ended_well(spec: UnitSpec, end: Exit) -> bool:
 
 
 def wanted_again(rule: Restart, end: Exit, ok: bool) -> bool:
-    """Whether the policy restarts after this end. Listed exit codes come first: `prevent`, then `force`."""
+    """Whether the policy restarts after this exit. Listed statuses take precedence: `prevent`, then `force`."""
     if end.code is not None and end.code in rule.prevent:
         return False
     if end.code is not None and end.code in rule.force:
@@ -70,17 +70,19 @@ def wanted_again(rule: Restart, end: Exit, ok: bool) -> bool:
 
 
 def delay_s(rule: Restart, run: Run, in_a_row: int) -> float:
-    """Seconds to wait before the restart that follows end number `in_a_row` (1 for the first)."""
+    """Seconds to wait after `in_a_row` consecutive exits (1 for the first)."""
     if in_a_row <= 1 and (run.ran_s or 0.0) >= LONG_RUN_S:
         return 0.0
     wait_s = min(rule.backoff_max_s, rule.backoff_s * rule.factor ** min(max(0, in_a_row - 2), 64))
-    share = zlib.crc32(run.id.encode()) / 0xFFFFFFFF
-    return wait_s * (1 + rule.jitter * share)
+    fraction = zlib.crc32(run.id.encode()) / 0xFFFFFFFF
+    return wait_s * (1 + rule.jitter * fraction)
 
 
 def retry_s(spec: UnitSpec, last: Run, failures: int) -> float:
-    """Seconds to wait before a task runs again. Something that it needs may be unavailable for minutes, so a failure
-    waits as its spec says; a run that was interrupted is followed as quickly as that of a service.
+    """Seconds to wait before a task is retried.
+
+    A failure uses the task's backoff, because a dependency may be unavailable for minutes. An interrupted run uses the
+    shorter default of a service.
     """
     if last.exit is not None and last.exit.known and not never_began(last):
         return delay_s(spec.restart, last, last.attempt + 1)
@@ -91,12 +93,14 @@ def retry_s(spec: UnitSpec, last: Run, failures: int) -> float:
 
 
 def is_retried(spec: UnitSpec, run: Run) -> bool:
-    """Whether a task's ended run is tried again by itself: as often as its spec allows; one with an unknown end only if
-    that is declared safe; and one that never began as long as it takes if it was for records, which no other run has.
+    """Whether a task's run is retried automatically.
+
+    Failures are retried up to `retries` times, and a run with an unknown exit only if the task is `rerun_safe`. A run
+    that never began is retried indefinitely, because no other run has its input.
     """
     if spec.kind != "task" or run.exit is None or run.ok or (run.stop_at is not None and run.stop_kind == "asked"):
         return False
-    if run.exit.cause == "records" or run.is_last_try:  # they are gone
+    if run.exit.cause == "records" or run.is_last_try:  # "records": its input no longer exists
         return False
     if never_began(run):
         return True
@@ -106,12 +110,12 @@ def is_retried(spec: UnitSpec, run: Run) -> bool:
 
 
 def never_began(run: Run) -> bool:
-    """Whether a run was for records or files that its program has never seen: it counts as no try."""
+    """Whether a run had records or files that its program never saw. It does not count as an attempt."""
     return run.trigger_input is not None and run.exit is not None and run.exit.cause in {"spawn", "resources"}
 
 
 def repeated_start(run: Run, cause: str, now: Now) -> Start:
-    """A start with the whole input of an ended run."""
+    """A start that repeats a run with the same input."""
     return Start(
         cause, now.steady, run.nominal_at, run.request, run.attempt,
         trigger_input=run.trigger_input, one_off=run.one_off, again=run.again, arguments=run.arguments,
@@ -120,8 +124,9 @@ def repeated_start(run: Run, cause: str, now: Now) -> Start:
 
 
 def is_interrupted(instance: Instance, run: Run, *, went_down: bool) -> bool:
-    """Whether an ended run was interrupted, not by its own failure: the platform was shut down, or an operator holds
-    its unit. A requested run that is then held is complete: the answer to the request says so.
+    """Whether a run was interrupted by a shutdown or a hold.
+
+    A requested run that is then held counts as complete; the request's result reports this.
     """
     if went_down:
         return True
@@ -130,8 +135,9 @@ def is_interrupted(instance: Instance, run: Run, *, went_down: bool) -> bool:
 
 
 def after_stop(spec: UnitSpec, run: Run, now: Now) -> Start | None:
-    """Run an interrupted task again with the same input, if it is declared safe, or if a failed run would be retried.
-    This uses up no retry. A start with the platform is left out: the next platform start repeats it anyway.
+    """Return a start that repeats an interrupted task, if it is `rerun_safe` or has retries left.
+
+    This does not consume a retry. Runs triggered by the platform start are excluded, because the next one repeats them.
     """
     if not runs_again(spec, run):
         return None
@@ -139,7 +145,7 @@ def after_stop(spec: UnitSpec, run: Run, now: Now) -> Start | None:
 
 
 def runs_again(spec: UnitSpec, run: Run) -> bool:
-    """Whether `after_stop` has a start for an interrupted run."""
+    """Whether `after_stop` repeats an interrupted run."""
     if spec.kind != "task" or run.ok or (run.trigger_input is None and run.nominal_at is None and not run.one_off):
         return False
     has_tries = run.exit is not None and run.exit.known and run.attempt <= spec.retries
@@ -147,19 +153,19 @@ def runs_again(spec: UnitSpec, run: Run) -> bool:
 
 
 def reset_after_s(rule: Restart) -> float:
-    """How long a run must have been ready to be forgiven what came before it."""
+    """How long a run must stay ready to reset the failure count."""
     return rule.reset_after_s if rule.reset_after_s is not None else max(10 * rule.backoff_s, rule.backoff_max_s)
 
 
 def clears_failures(rule: Restart, run: Run) -> bool:
-    """Whether this run lasted long enough, ready, to clear the count of failures."""
+    """Whether this run was ready long enough to reset the failure count."""
     if run.ready_at is None or run.ended_at is None:
         return False
     return run.ended_at - run.ready_at >= reset_after_s(rule)
 
 
 def restart(spec: UnitSpec, instance: Instance) -> RestartLater | NoRestart:
-    """What follows the last run of a service that is still wanted."""
+    """Apply the restart policy to the last run of a service that should be up."""
     last, rule = instance.last, spec.restart
     assert last is not None and last.exit is not None and last.ended_at is not None
     if not wanted_again(rule, last.exit, bool(last.ok)):
@@ -170,19 +176,17 @@ def restart(spec: UnitSpec, instance: Instance) -> RestartLater | NoRestart:
         )
         return NoRestart(f"{last.exit}; {setting}", failed=not last.ok)
     if len(instance.recent) >= rule.burst:
-        told = (
+        reason = (
             f"{last.exit}; {len(instance.recent)} failure{'s' if len(instance.recent) > 1 else ''} within "
             f"{rule.interval_s:g} s"
         )
         if rule.on_limit == "fail":
-            return NoRestart(told + ", restart limit reached", failed=True)
+            return NoRestart(reason + ", restart limit reached", failed=True)
         return RestartLater(
-            last.ended_at + rule.backoff_max_s, told + f", retrying every {rule.backoff_max_s:g} s", slow=True
+            last.ended_at + rule.backoff_max_s, reason + f", retrying every {rule.backoff_max_s:g} s", slow=True
         )
     wait_s = delay_s(rule, last, instance.failures)
-    if (
-        last.exit.cause == "spawn"
-    ):  # a program, folder or port that is missing may come back, and should not wait for us
+    if last.exit.cause == "spawn":  # a missing program, directory or port may become available at any time
         wait_s = max(SPAWN_AGAIN_S, wait_s)
         return RestartLater(last.ended_at + wait_s, f"{last.exit}; retrying after {_wait_text(wait_s)}", slow=True)
     streak = f" ({instance.failures} exits in a row)" if instance.failures > 1 else ""
@@ -190,5 +194,5 @@ def restart(spec: UnitSpec, instance: Instance) -> RestartLater | NoRestart:
 
 
 def _wait_text(wait_s: float) -> str:
-    """Short waits in seconds, with their random part; long ones as `1 h 5 min`."""
+    """Format short delays in seconds, including their jitter, and long ones as `1 h 5 min`."""
     return f"{wait_s:.3g} s" if wait_s < 999 else span(wait_s)

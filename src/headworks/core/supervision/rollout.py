@@ -1,27 +1,24 @@
-"""Rollout: the instances of a service are updated and restarted one by one, so that a broken change stops only one.
+"""Rolling updates and restarts: a service's instances change one at a time, so a broken change stops only one.
 
-An applied configuration that changes a process reaches the instances of a unit in turn. Until its turn, each instance
-that worked with the previous configuration keeps it (`Instance.keeps`), even if it crashes or the platform restarts.
-The next instance has its turn when all updated ones are healthy: the first of them for `FIRST_S`, each for `EACH_S`,
-and one that has failed for the time after which its failures are forgiven. So a failing instance stops the update, and
-the others keep the working configuration until it is healthy or another configuration is applied.
+Until its turn, each instance that worked with the previous configuration keeps it (`Instance.keeps`), even if it
+crashes or the platform restarts. The next instance is updated once all updated ones have been healthy: the first for
+`FIRST_S`, each for `EACH_S`, and one that has failed until its failure count resets. A failing instance therefore stops
+the update until it recovers or another configuration is applied.
 
-The last instance is updated first, because fewer `instances:` remove the last ones. So lowering the number while an
-update is stopped removes the failing instance. The others keep what works for them: `PreviousSpec` records the
-failure, and a failing instance that remains takes over the configuration of a healthy one that is removed.
+The last instance is updated first, so lowering `instances:` during a stopped update removes the failing one. The others
+keep their working configuration: `PreviousSpec` records the failure, and a failing instance that remains inherits the
+configuration of a healthy one that is removed.
 
-Instances that have nothing to lose are updated at once: one that did not work with the previous configuration, and the
-only instance of a unit. So are all instances that must leave an address before any of them can take the new one.
+An instance is updated immediately if it did not work with the previous configuration, or is the only one of its unit.
+So are instances that must all release an address before any can bind the new one. A service with `proxy:` first gets a
+standby (`standby.py`), so even its only instance waits for its turn.
 
-A service with `proxy:` first gets a standby (`standby.py`), so even its only instance waits for its turn.
+Deployed units (`upgrade:`) have their own durations, measured from readiness, and smoke tests for each instance.
 
-Deployed units (`upgrade:`) have their own times, which count from readiness, and smoke tests for each instance.
-
-`hw restart` and restart times follow the same order, since the program itself may have changed. There a failure
+`hw restart` and scheduled restarts use the same order, since the program itself may have changed. There a failure
 cancels the remaining restarts.
 
-Who calls this: core/supervision/supervise.py; core/apply_config.py (`begin`); system/api/units.py shows the progress
-(`update_progress`).
+Called by core/supervision/supervise.py, core/apply_config.py (`begin`) and system/api/units.py (`update_progress`).
 """
 
 from __future__ import annotations
@@ -56,26 +53,30 @@ class Progress(NamedTuple):
 
 
 def begin(draft: Draft, old: PlatformSpec, name: str, now: Now) -> None:
-    """Decide which instances keep their configuration until their turn. `draft` has the applied one."""
+    """Decide which instances keep their configuration until their turn. `draft` already has the new one."""
     assert draft.spec is not None
     before, unit, applied = old.units[name], draft.spec.units[name], draft.index.digests[name]
-    was = run_digest(before)
-    known = {**draft.previous.get(name, {}), was: PreviousSpec(before, old.root)}
-    rejected, freed = _scaled_down(draft, before, now) if was == applied else ("", [])
+    old_digest = run_digest(before)
+    specs = {**draft.previous.get(name, {}), old_digest: PreviousSpec(before, old.root)}
+    rejected, freed = _scaled_down(draft, before, now) if old_digest == applied else ("", [])
     has_cover = len(unit.instance_names()) > 1 or unit.proxy is not None
     is_spared = (has_cover or bool(rejected)) and before.kind == unit.kind == "service"
     is_spared = is_spared and not waits_for_restart(draft, unit)
-    is_spared = is_spared and not any(_collide(one.unit, unit) for one in known.values())
+    is_spared = is_spared and not any(_collide(previous.unit, unit) for previous in specs.values())
     for instance in list(instances_of(draft, name)):
-        has = instance.keeps or was
+        digest = instance.keeps or old_digest
         if instance.run is not None and standby.is_serving(instance):  # `instances:` may have promoted a standby
-            has = instance.run.digest
-        is_settled = was == applied  # by an earlier call
-        keeps = has if is_spared and has != applied and (is_settled or _works(instance, has, before, now)) else ""
+            digest = instance.run.digest
+        is_settled = old_digest == applied  # by an earlier call
+        keeps = (
+            digest if is_spared and digest != applied and (is_settled or _works(instance, digest, before, now)) else ""
+        )
         if is_spared and freed and not instance.keeps and _rejects(draft, instance, before, applied, now):
             keeps = freed.pop()
         put_instance(draft, instance, keeps=keeps)
-    keep_previous(draft, name, {key: msgspec.structs.replace(one, rejected=rejected) for key, one in known.items()})
+    keep_previous(
+        draft, name, {key: msgspec.structs.replace(previous, rejected=rejected) for key, previous in specs.items()}
+    )
 
 
 def waits_for_restart(state: State, unit: UnitSpec) -> bool:
@@ -84,47 +85,57 @@ def waits_for_restart(state: State, unit: UnitSpec) -> bool:
 
 
 def _scaled_down(draft: Draft, before: UnitSpec, now: Now) -> tuple[str, list[str]]:
-    """What fewer instances of a service mean for its update, if nothing else about its processes changed: how the
-    update failed in an instance that no longer tries it, and which previous configurations worked in removed ones.
+    """Work out the effect of a scale-down on an update, if the processes are otherwise unchanged.
+
+    Returns the failure of an instance that no longer tries the update, and the previous configurations that worked in
+    removed instances.
     """
     name, applied = before.full_name, draft.index.digests[before.full_name]
-    found = [one for each in before.instance_names() if (one := draft.instances.get(each)) is not None]
-    left = {one.name for one in instances_of(draft, name)}
-    gone = [one for one in found if one.name not in left]
-    freed = [one.keeps for one in gone if one.keeps and _works(one, one.keeps, before, now)]
-    for one in found if freed else gone:
-        if failure := _rejects(draft, one, before, applied, now):
-            return f"{one.name} failed with the new configuration before the unit was scaled down: {failure}", freed
-    if any(not one.keeps and one.status in HEALTHY for one in found):
+    instances = [
+        instance
+        for instance_name in before.instance_names()
+        if (instance := draft.instances.get(instance_name)) is not None
+    ]
+    remaining = {instance.name for instance in instances_of(draft, name)}
+    removed = [instance for instance in instances if instance.name not in remaining]
+    freed = [instance.keeps for instance in removed if instance.keeps and _works(instance, instance.keeps, before, now)]
+    for instance in instances if freed else removed:
+        if failure := _rejects(draft, instance, before, applied, now):
+            return (
+                f"{instance.name} failed with the new configuration before the unit was scaled down: {failure}",
+                freed,
+            )
+    if any(not instance.keeps and instance.status in HEALTHY for instance in instances):
         return "", []
-    return next((one.rejected for one in draft.previous.get(name, {}).values()), ""), []
+    return next((previous.rejected for previous in draft.previous.get(name, {}).values()), ""), []
 
 
 def _rejects(draft: Draft, instance: Instance, spec: UnitSpec, applied: str, now: Now) -> str:
-    """How an updated instance fails with the applied configuration; empty when it does not."""
-    waits = None if instance.keeps else _on_trial(draft, instance, spec, applied, now)
-    if waits is None:
+    """Describe an updated instance's failure with the applied configuration; empty if there is none."""
+    progress = None if instance.keeps else _on_trial(draft, instance, spec, applied, now)
+    if progress is None:
         return ""
-    fails = waits.state == "stopped" or instance.failures > 0  # the end of its last run may be unknown
+    fails = progress.state == "stopped" or instance.failures > 0  # the exit of its last run may be unknown
     return _failure(instance, applied) or (instance.reason if fails else "")
 
 
 def _collide(before: UnitSpec, unit: UnitSpec) -> bool:
-    """Whether the new address of a socket is not free before the last instance has left the old one: `0.0.0.0` and
-    `127.0.0.1` with the same port.
-    """
+    """Whether all instances must release an address before the new one is free, as with `0.0.0.0` → `127.0.0.1`."""
     if (before.proxy is None) != (unit.proxy is None):  # the port passes between the program and the proxy
         return True
     old, new = set(before.listen.values()), set(unit.listen.values())
-    ports = [{one.rpartition(":")[2] for one in some if one.startswith("tcp://")} for some in (old - new, new - old)]
+    ports = [
+        {address.rpartition(":")[2] for address in addresses if address.startswith("tcp://")}
+        for addresses in (old - new, new - old)
+    ]
     return not ports[0].isdisjoint(ports[1] - {"0"})
 
 
 def _works(instance: Instance, digest: str, spec: UnitSpec, now: Now) -> bool:
-    """Whether an instance should run and worked with its configuration. One that fails repeatedly did not."""
+    """Whether an instance should be up and worked with its configuration. Repeated failures count as not working."""
     run = instance.run
-    runs = [one for one in (run, instance.last) if one is not None and one.digest == digest]
-    if not instance.up or instance.held or not any(one.ready_at for one in runs):
+    runs = [candidate for candidate in (run, instance.last) if candidate is not None and candidate.digest == digest]
+    if not instance.up or instance.held or not any(candidate.ready_at for candidate in runs):
         return False
     if run is not None and run.smoke_ok is False:
         return False
@@ -132,11 +143,11 @@ def _works(instance: Instance, digest: str, spec: UnitSpec, now: Now) -> bool:
     return instance.failures <= 1 or is_old or standby.is_serving(instance)
 
 
-# --- whose turn it is to be updated
+# --- update order
 
 
 def update_progress(state: State, instance: Instance, now: Now) -> Progress | None:
-    """The progress of the update that an instance waits for; None when it waits for none."""
+    """The progress of an instance's pending update, or None if it has none."""
     if not instance.keeps or state.spec is None or instance.unit not in state.spec.units:
         return None
     spec = state.spec.units[instance.unit]
@@ -147,23 +158,23 @@ def update_progress(state: State, instance: Instance, now: Now) -> Progress | No
     if rollout is not None and rollout.is_back and not rollout.is_asked_back and instance.run is None:
         return Progress("next")  # never start a rejected release again
     trial_s = 0.0 if rollout is not None and rollout.is_back else _first_s(spec)
-    if waits := _standby_progress(state, instance, trial_s, now):
-        return waits
+    if progress := _standby_progress(state, instance, trial_s, now):
+        return progress
     pending, tried = None, list[Instance]()
     for other in instances_of(state, instance.unit):
         if other.keeps or other.name == instance.name:
             continue
-        waits = _on_trial(state, other, spec, state.index.digests[instance.unit], now)
-        if waits is not None and waits.state == "stopped":
-            return waits
-        pending = pending or waits
+        progress = _on_trial(state, other, spec, state.index.digests[instance.unit], now)
+        if progress is not None and progress.state == "stopped":
+            return progress
+        pending = pending or progress
         if other.run is not None and other.run.started_at is not None:
             tried.append(other)
     previous = state.previous.get(instance.unit, {}).get(instance.keeps)
     if previous is not None and previous.rejected and not tried:
         return Progress("stopped", previous.rejected)
     pending = pending or _lasted(tried, now, _first_s(spec), from_ready=deployment is not None)
-    return pending or _lets_go(state, instance, spec) or Progress("next")
+    return pending or _replacement_blocker(state, instance, spec) or Progress("next")
 
 
 def _standby_progress(state: State, instance: Instance, trial_s: float, now: Now) -> Progress | None:
@@ -187,22 +198,22 @@ def _started_at(instance: Instance, now: Now) -> float:
 
 
 def _on_trial(state: State, other: Instance, spec: UnitSpec, applied: str, now: Now) -> Progress | None:
-    """What an updated instance still has to prove; None when it is healthy, or irrelevant."""
+    """What an updated instance must still pass; None if it is healthy or irrelevant."""
     run, failure = other.run, _failure(other, applied)
     if other.held or not other.up:  # an operator stopped it, perhaps because it failed
         return Progress("stopped", _failed(other, failure), other.name) if failure else None
     if run is None or run.stop_at is not None or run.digest != applied or other.status not in HEALTHY:
         if other.status is Status.DONE:
             return None
-        told = _failed(other, failure) if failure else f"{other.name} {other.status.phrase}: {other.reason}"
-        return Progress("stopped" if failure or other.status in FAILING else "pending", told, other.name)
+        reason = _failed(other, failure) if failure else f"{other.name} {other.status.phrase}: {other.reason}"
+        return Progress("stopped" if failure or other.status in FAILING else "pending", reason, other.name)
     if run.smoke_ok is False:
         return Progress("stopped", f"{other.name} failed a smoke test: {run.smoke}", other.name)
     wait_s = restart.reset_after_s(spec.restart) if failure else _each_s(spec)
-    waits = _lasted([other], now, wait_s, from_ready=spec.app in state.deployments)
-    if waits is None and smoke_tests.due(state, other):
+    progress = _lasted([other], now, wait_s, from_ready=spec.app in state.deployments)
+    if progress is None and smoke_tests.due(state, other):
         return Progress("pending", f"running smoke tests on {other.name}", other.name)
-    return waits
+    return progress
 
 
 def _first_s(spec: UnitSpec) -> float:
@@ -211,7 +222,7 @@ def _first_s(spec: UnitSpec) -> float:
 
 
 def _each_s(spec: UnitSpec) -> float:
-    """The same for each further one."""
+    """How long each further instance must run before the next one is replaced."""
     return EACH_S if spec.upgrade is None else spec.upgrade.healthy_for_s
 
 
@@ -220,22 +231,23 @@ def _failed(other: Instance, failure: str) -> str:
 
 
 def _failure(other: Instance, applied: str) -> str:
-    """How the last run of an instance failed with the applied configuration; empty when it did not fail. A run that
-    ended because the machine stopped has not failed.
-    """
+    """Describe the failure of the last run with the applied configuration, if any. An unknown exit does not count."""
     last = other.last
     if last is None or last.digest != applied or last.ok or last.stop_kind == "asked":
         return ""
     return str(last.exit) if last.exit is not None and last.exit.known else ""
 
 
-def _lets_go(state: State, instance: Instance, spec: UnitSpec) -> Progress | None:
-    """What prevents the replacement of a healthy instance now: an unhealthy one goes first, then the last one, and
-    what the new configuration depends on must be available.
+def _replacement_blocker(state: State, instance: Instance, spec: UnitSpec) -> Progress | None:
+    """Why a healthy instance cannot be replaced yet.
+
+    Unhealthy instances go first, then the last one, and the dependencies of the new configuration must be met.
     """
     if instance.run is None or instance.status not in HEALTHY:
         return None
-    waiting = [one for one in instances_of(state, instance.unit) if one.keeps and one.up and not one.held]
+    waiting = [
+        sibling for sibling in instances_of(state, instance.unit) if sibling.keeps and sibling.up and not sibling.held
+    ]
     for other in waiting:
         if other.status not in HEALTHY:
             return Progress("pending", f"{other.name} {other.status.phrase}", other.name)
@@ -245,7 +257,7 @@ def _lets_go(state: State, instance: Instance, spec: UnitSpec) -> Progress | Non
     return None if unmet is None else Progress("stopped" if unmet.hopeless else "pending", unmet.reason)
 
 
-# --- whose turn it is to be restarted
+# --- restart order
 
 
 def restart_progress(state: State, instance: Instance, start: Start, now: Now) -> Progress:
@@ -262,21 +274,21 @@ def restart_progress(state: State, instance: Instance, start: Start, now: Now) -
             continue
         if request is not None and other.name not in request.targets:
             continue
-        waits = any(_together(start, one) for one in other.starts)
-        lives = other.run is not None and other.run.stop_at is None
-        if waits and lives:
-            first = other if _together(start, other.starts[0]) else first
+        is_pending = any(_same_restart(start, pending) for pending in other.starts)
+        is_alive = other.run is not None and other.run.stop_at is None
+        if is_pending and is_alive:
+            first = other if _same_restart(start, other.starts[0]) else first
             continue
-        if not waits and (failure := _failed_since(other, start.at)):
+        if not is_pending and (failure := _failed_since(other, start.at)):
             return Progress("stopped", f"{other.name} failed after its restart: {failure}", other.name)
-        if lives and other.status in HEALTHY:
+        if is_alive and other.status in HEALTHY:
             if other.run is not None and (other.run.started_at or 0.0) >= start.at:
                 restarted.append(other)
             until = _started_at(other, now) + EACH_S
             if now.steady < until:
                 return Progress("pending", f"{other.name} has just restarted", other.name, until)
         elif other.status is not Status.DONE:
-            fails = other.status is Status.SKIPPED if waits else other.status in FAILING
+            fails = other.status is Status.SKIPPED if is_pending else other.status in FAILING
             reason = f"{other.name} {other.status.phrase}: {other.reason}"
             return Progress("stopped" if fails else "pending", reason, other.name)
     turn = (
@@ -290,7 +302,7 @@ def restart_progress(state: State, instance: Instance, start: Start, now: Now) -
 def _lasted(
     tried: Sequence[Instance], now: Now, for_s: float = FIRST_S, *, from_ready: bool = False
 ) -> Progress | None:
-    """Wait until one of these healthy instances has been running, or ready, for so long; None once it has."""
+    """Wait until one of these healthy instances has been running, or ready, for `for_s`; None once it has."""
 
     def since(instance: Instance) -> float:
         return min(now.steady, instance.since_at) if from_ready else _started_at(instance, now)
@@ -303,24 +315,22 @@ def _lasted(
 
 
 def _failed_since(other: Instance, at: float) -> str:
-    """How the last run of an instance failed, if it was started since then."""
+    """Describe the failure of an instance's last run, if that run started at or after `at`."""
     last = other.last
     if last is None or (last.started_at or 0.0) < at or last.ok or last.stop_kind == "asked":
         return ""
     return str(last.exit) if last.exit is not None and last.exit.known else ""
 
 
-def _together(one: Start, other: Start) -> bool:
-    return (one.cause, one.request, one.nominal_at) == (other.cause, other.request, other.nominal_at)
+def _same_restart(start: Start, other: Start) -> bool:
+    return (start.cause, start.request, start.nominal_at) == (other.cause, other.request, other.nominal_at)
 
 
 def without_turns(state: State) -> None:
-    """A state of a version without turns: processes that run with another configuration than the applied one wait for
-    their turn from now on.
-    """
+    """Migrate state from a version without rolling updates: outdated processes now wait for their turn."""
     for name, spec in state.spec.units.items() if state.spec is not None else ():
-        found = [] if spec.kind == "task" else list(instances_of(state, name))
-        for one in found if len(found) > 1 else ():
-            has = one.run.digest if one.run is not None and one.run.stop_at is None else ""
-            if has and not one.keeps and has != state.index.digests[name]:
-                state.instances[one.name] = msgspec.structs.replace(one, keeps=has)
+        instances = [] if spec.kind == "task" else list(instances_of(state, name))
+        for instance in instances if len(instances) > 1 else ():
+            digest = instance.run.digest if instance.run is not None and instance.run.stop_at is None else ""
+            if digest and not instance.keeps and digest != state.index.digests[name]:
+                state.instances[instance.name] = msgspec.structs.replace(instance, keeps=digest)

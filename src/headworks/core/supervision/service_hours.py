@@ -1,10 +1,10 @@
 """Service hours: a service runs within a window and is stopped outside it.
 
-Openings, closings and restarts are recorded like the instants of a schedule. So a service that an operator stops in the
-middle of the day stays stopped until the next opening, even if the platform restarts, and an opening that passed while
-no system process ran still counts.
+Openings, closings and restarts are recorded like scheduled times. A service that an operator stops during the day
+therefore stays stopped until the next opening, even if the platform restarts, and an opening that passed while the
+system process was down still counts.
 
-The window itself: schedules/windows.py. Who calls this: core/scheduling/fire_triggers.py.
+Windows are defined in schedules/windows.py. Called by core/scheduling/fire_triggers.py.
 """
 
 from __future__ import annotations
@@ -24,16 +24,20 @@ from headworks.schedules.windows import changes, is_open, next_change
 
 
 class ServiceHours(NamedTuple):
-    """The window of a service. `place`: the key of its cursor."""
+    """The window of a service. `place` is the key of its cursor."""
 
     place: str
     window: Window
 
 
 def hours_of(spec: UnitSpec) -> ServiceHours | None:
-    """The hours of a service that has one calendar."""
-    found = [ServiceHours(str(at), one.window) for at, one in enumerate(spec.triggers) if isinstance(one, Hours)]
-    return found[0] if len(found) == 1 else None
+    """The hours of a service, if it has exactly one window."""
+    hours = [
+        ServiceHours(str(number), trigger.window)
+        for number, trigger in enumerate(spec.triggers)
+        if isinstance(trigger, Hours)
+    ]
+    return hours[0] if len(hours) == 1 else None
 
 
 def closing_after(window: Window, at: float) -> float | None:
@@ -53,12 +57,12 @@ def _fate(kind: str, names: list[str]) -> tuple[Literal["done", "skipped"], str]
 
 
 def fire(state: State, spec: UnitSpec, number: int, trigger_state: TriggerState, now: Now) -> Iterator[Decision]:
-    """What the window asks for now."""
+    """Yield the decisions that the window requires now."""
     trigger = spec.triggers[number]
     assert isinstance(trigger, Hours)
-    place = str(number)
-    cursor = trigger_state.cursors.get(place)
-    names = spec.instance_names()  # also those that are held: what their hours want counts once they are free
+    key = str(number)
+    cursor = trigger_state.cursors.get(key)
+    names = spec.instance_names()  # includes held instances: their hours apply after the hold
     free = [name for name in names if not state.instances[name].held]
     if cursor is not None and cursor - now.wall > REWIND_S_MIN:  # the clock was set back
         edge = next_change(replace(trigger.window, restart=()), now.wall)
@@ -71,7 +75,7 @@ def fire(state: State, spec: UnitSpec, number: int, trigger_state: TriggerState,
         yield ResetTrigger(spec.full_name, number)
         if is_open(trigger.window, now.wall):
             yield from (RequestStart(name, Start("within service hours", now.steady)) for name in names)
-        else:  # these hours are new, and the service runs already
+        else:  # the hours are new, and the service may already be running
             yield from (WithdrawStart(name, "outside service hours") for name in names if state.instances[name].up)
         return
     first = next_change(trigger.window, cursor)
@@ -83,7 +87,7 @@ def fire(state: State, spec: UnitSpec, number: int, trigger_state: TriggerState,
             break
         edges.append(change)
     last = edges[-1]
-    is_repeated = has_run(trigger_state.histories.get(place), last.at)
+    is_repeated = has_run(trigger_state.histories.get(key), last.at)
     yield RecordFirings(spec.full_name, number, edges[0].at, last.at, len(edges), *_fate(last.kind, free))
     for name in names:
         if not is_open(trigger.window, now.wall):

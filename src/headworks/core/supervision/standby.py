@@ -66,8 +66,8 @@ def is_needed(state: State, spec: UnitSpec, extra: Instance) -> bool:
     """Whether to keep an instance that is not configured: the standby, or one that `instances:` has dropped."""
     if spec.proxy is None or not extra.up or extra.held:
         return False
-    regular = [each for each in instances_of(state, spec.full_name) if each.up and not each.held]
-    serving = [_keeps_serving(state, spec, each) for each in regular if each.status is not Status.DONE]
+    regular = [instance for instance in instances_of(state, spec.full_name) if instance.up and not instance.held]
+    serving = [_keeps_serving(state, spec, instance) for instance in regular if instance.status is not Status.DONE]
     if extra.name != spec.standby_name or is_outdated(state, extra):
         return is_serving(extra) and bool(serving) and not any(serving)
     return any(map(awaits_replacement, regular)) or (is_serving(extra) and not all(serving))

@@ -1,13 +1,13 @@
-"""Start blockers: what delays a start that a trigger requested, although its unit is idle.
+"""Determines what delays a triggered start although its unit is idle.
 
-While a unit is paused, or one of its schedules has a blackout, its triggers start nothing: neither what is due
-(core/scheduling/fire_triggers.py ensures that), nor starts that waited, nor retries of failed runs. Requested starts
-and the start of the platform are not delayed.
+While a unit is paused, or one of its schedules is in a blackout, its triggers start nothing: neither due runs
+(core/scheduling/fire_triggers.py ensures that), nor pending starts, nor retries. Requested starts and the platform
+start are not delayed.
 
-A task with `skip` starts no program for its triggers (`is_skipped`). Records and files cannot be skipped without losing
-them, so a start that has some waits.
+Triggers run no program for a task with `skip` (`is_skipped`). Skipping records or files would lose them, so a start
+with such input waits.
 
-Who calls this: core/supervision/supervise.py; the API and `hw` explain a pause with `effect_of_pause`.
+Called by core/supervision/supervise.py. The API and `hw` explain a pause with `effect_of_pause`.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ SOON_S = 1.0
 
 
 class StartBlocker(NamedTuple):
-    """Why, and when to look again (steady; None: when something happens)."""
+    """The reason for a delay, and the monotonic time of the next check (None: on the next change)."""
 
     reason: str
     until: float | None
 
 
 def start_blocker(state: State, spec: UnitSpec, start: Start, now: Now) -> StartBlocker | None:
-    """What holds this start up now; None when nothing does."""
+    """What currently delays this start, or None."""
     if spec.kind != "task" or start.request is not None or start.cause == PLATFORM_START:
         return None
     trigger_state = state.trigger_states.get(spec.full_name)
     if trigger_state is not None and trigger_state.paused_until is not None and trigger_state.paused_until > now.wall:
-        return StartBlocker("paused by an operator", None)  # the end of the pause touches it
+        return StartBlocker("paused by an operator", None)  # it is checked again when the pause ends
     if spec.skip and start.trigger_input is not None and start.trigger_input.items:
         return StartBlocker(f"`skip: true` is set; keeping {start.trigger_input} until the setting is removed", None)
     if start.nominal_at is None:
@@ -45,14 +45,14 @@ def start_blocker(state: State, spec: UnitSpec, start: Start, now: Now) -> Start
         blackout = blackout_at(trigger.blackouts, trigger.zone, now.wall) if isinstance(trigger, Cron) else None
         if blackout is None or not isinstance(trigger, Cron):
             continue
-        if instants(trigger, start.nominal_at - 1e-3, start.nominal_at, 1):  # the start is this one's
+        if instants(trigger, start.nominal_at - 1e-3, start.nominal_at, 1):  # the start came from this trigger
             left_s = blackout_end(blackout, trigger.zone, now.wall) - now.wall
             return StartBlocker(f"blackout {blackout.name}".rstrip(), now.steady + max(SOON_S, left_s))
     return None
 
 
 def is_skipped(state: State, spec: UnitSpec, start: Start) -> bool:
-    """Whether a start that nothing blocks counts as a successful run at once. What an operator asks for really runs."""
+    """Whether an unblocked start is recorded as a success without running. An operator's request always runs."""
     if not spec.skip or spec.kind != "task":
         return False
     deployment = state.deployments.get(spec.app)
@@ -61,7 +61,7 @@ def is_skipped(state: State, spec: UnitSpec, start: Start) -> bool:
 
 
 def in_skipped_circle(state: State, spec: UnitSpec) -> bool:
-    """Whether `after` triggers lead from a task back to itself through tasks with `skip` alone."""
+    """Whether a task is part of a cycle of `after` triggers in which every task has `skip`."""
     reached, todo = set[str](), [spec.full_name]
     while todo and spec.full_name not in reached:
         for name in state.index.followers.get(todo.pop(), ()):
@@ -72,7 +72,7 @@ def in_skipped_circle(state: State, spec: UnitSpec) -> bool:
 
 
 def effect_of_pause(spec: UnitSpec) -> str:
-    """What a pause means for this unit, in words; empty when it has nothing that a pause holds back."""
+    """Describe the effect of a pause on this unit; empty if it has none."""
     return ", ".join(dict.fromkeys(filter(None, map(_while_paused, spec.triggers))))
 
 
@@ -83,8 +83,8 @@ def _while_paused(trigger: Trigger) -> str:
         case Hours():
             return "service hours are ignored"
         case InputTrigger(absent_s=absent_s):
-            what = "records" if isinstance(trigger, Data) else "files"
-            return f"new {what} are queued" if absent_s is None else f"missing {what} trigger no runs"
+            noun = "records" if isinstance(trigger, Data) else "files"
+            return f"new {noun} are queued" if absent_s is None else f"missing {noun} trigger no runs"
         case StoreChange():
             return "store changes are queued"
         case After():

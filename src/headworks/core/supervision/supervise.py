@@ -1,11 +1,10 @@
-"""Supervise: what follows for one instance, from what is wanted and what is found.
+"""Reconciles the desired and actual state of one instance.
 
-Two lists of rules, one for an instance with a living run and one for an instance without; the first rule that
-answers wins. A rule returns a decision, or `CheckAgain` (nothing now, look again then), or None (the next rule is
-asked). Each run is checked against the spec that it was started with, which may be the previous one
-(core/supervision/rollout.py).
+There are two lists of rules, for instances with and without a run. A rule returns a decision, `CheckAgain`, or None to
+defer to the next rule; the first result wins. Each run is checked against the spec that it was started with, which may
+be the previous one (core/supervision/rollout.py).
 
-Who calls this: core/decide.py, for each instance that something happened to or whose time has come.
+Called by core/decide.py for each instance that has changed or whose timer has expired.
 """
 
 from __future__ import annotations
@@ -36,24 +35,24 @@ from headworks.model.actions import (
 from headworks.model.specs import UnitSpec
 from headworks.model.state import NOT_READY, Instance, Now, Run, Start, State, Status
 
-RESTARTS_PER_S = 50.0  # after failures, on the whole machine
+RESTARTS_PER_S = 50.0  # rate limit for restarts after failures, per node
 RESTARTS_BURST = 200.0
-OUTLIVES_S = 0.1  # how often a removed instance is checked that has to outlive others
+OUTLIVES_S = 0.1  # poll interval while a removed instance waits for its dependents to exit
 PREDECESSOR_POLL_S = 0.1  # while a start waits for a removed instance to exit
 HANDOVER_POLL_S = 0.5  # while an outdated instance is the only one behind the proxy
-SKIP_AGAIN_S = 1.0  # between two rounds of skipped tasks that start each other in a circle
+SKIP_AGAIN_S = 1.0  # between rounds in a cycle of skipped tasks
 AUTOMATIC_RESTART = "automatic restart"  # prefix of the cause of a start by the restart policy
 FAILED = frozenset({Status.BACKOFF, Status.RETRYING, Status.FAILED})
 
 
 class CheckAgain(Struct, frozen=True):
-    """Nothing to decide now; look again at this instant (None: when something happens)."""
+    """Nothing to decide now; check again at this time (None: on the next change)."""
 
     at: float | None = None
 
 
 class Situation(Struct, frozen=True):
-    """One instance, with what the rules need to know."""
+    """The input of a rule: one instance and its context."""
 
     state: State
     instance: Instance
@@ -65,7 +64,7 @@ Verdict = Decision | CheckAgain | None
 
 
 def supervise(state: State, instance: Instance, now: Now) -> Decision | CheckAgain:
-    """The next decision for this instance, or when to look again."""
+    """Return the next decision for this instance, or when to check again."""
     spec = state.unit(instance.unit)
     if spec is None or not spec.has_instance(instance.name):
         if spec is None or not standby.is_needed(state, spec, instance):
@@ -92,7 +91,7 @@ def _removed(state: State, instance: Instance, now: Now) -> Decision | CheckAgai
     if instance.run.stop_at is None:
         is_standby = standby.standby_of(state, instance.unit) is instance
         return StopRun(instance.name, "no longer needed" if is_standby else "removed from the configuration")
-    may_wait = instance.unit in state.index.dependents  # their ends touch only instances that are configured
+    may_wait = instance.unit in state.index.dependents  # their exits touch only configured instances
     return CheckAgain(now.steady + OUTLIVES_S if may_wait else None)
 
 
@@ -105,7 +104,7 @@ def _run(case: Situation) -> Run:
 
 
 def _is_stopping(case: Situation) -> Verdict:
-    """Boot carries out the stop; a kill that is asked for meanwhile shortens it."""
+    """Wait while boot stops the run, unless a kill is requested in the meantime."""
     if _run(case).stop_at is None:
         return None
     first = case.instance.starts[0] if case.instance.starts else None
@@ -123,10 +122,10 @@ def _not_wanted(case: Situation) -> Verdict:
 
 
 def _ends_with_others(case: Situation) -> Verdict:
-    """It starts again when what it depends on is back."""
-    if case.spec.kind != "service" or not (gone := dependencies.ended_needs(case.state, case.spec)):
+    """Stop a service along with a dependency that it follows. It starts again when the dependency recovers."""
+    if case.spec.kind != "service" or not (reason := dependencies.ended_needs(case.state, case.spec)):
         return None
-    return StopRun(case.instance.name, gone)
+    return StopRun(case.instance.name, reason)
 
 
 def _needs_standby(case: Situation) -> Verdict:
@@ -164,7 +163,7 @@ def _changed(case: Situation) -> Verdict:
     """Replace a service whose process runs with another configuration than the applied one, when its turn comes."""
     instance, digest = case.instance, _run(case).digest
     if case.spec.kind == "task" or digest == (instance.keeps or case.state.index.digests[instance.unit]):
-        return _its_turn(case) if instance.keeps else None
+        return _update_if_next(case) if instance.keeps else None
     applied = case.state.unit(instance.unit)
     if applied is not None and rollout.waits_for_restart(case.state, applied):
         return None
@@ -179,8 +178,8 @@ def _update_cause(case: Situation, replaced: Run) -> str:
     return "configuration changed"
 
 
-def _its_turn(case: Situation) -> Verdict:
-    """An instance that kept its previous configuration gets the applied one."""
+def _update_if_next(case: Situation) -> Verdict:
+    """Switch an instance from its previous configuration to the applied one when its turn comes."""
     turn = rollout.update_progress(case.state, case.instance, case.now)
     return UseAppliedConfig(case.instance.name) if turn is not None and turn.state == "next" else None
 
@@ -197,8 +196,8 @@ def _not_spawned(case: Situation) -> Verdict:
     return CheckAgain() if _run(case).pid is None else None
 
 
-def _comes_up(case: Situation) -> Verdict:
-    """`alive` and `spawned` readiness need no one but the clock; the other kinds have a deadline."""
+def _check_readiness(case: Situation) -> Verdict:
+    """`alive` and `spawned` readiness depend only on time; the other kinds have a deadline."""
     run, ready = _run(case), case.spec.ready
     if case.instance.status is not Status.STARTING or run.started_at is None:
         return None
@@ -215,19 +214,19 @@ def _comes_up(case: Situation) -> Verdict:
         return CheckAgain(_sooner(until, _deadline(case)))
     if ready.kind == "alive":
         return SetStatus(case.instance.name, Status.READY, f"stayed up for {wait_s:g} s")
-    seen = f": {run.status.removeprefix(NOT_READY)}" if run.status.startswith(NOT_READY) else ""
+    detail = f": {run.status.removeprefix(NOT_READY)}" if run.status.startswith(NOT_READY) else ""
     return StopRun(
-        case.instance.name, f"readiness check ({ready.kind}) timed out after {wait_s:g} s{seen}", kind="timeout"
+        case.instance.name, f"readiness check ({ready.kind}) timed out after {wait_s:g} s{detail}", kind="timeout"
     )
 
 
-def _says_so(case: Situation) -> Verdict:
-    """A run that reloads, or ends by itself, has as long for it as for coming up, or for a stop that was asked for."""
-    found, since_at, more_until = case.instance.status, case.instance.since_at, _run(case).more_until
-    if found is Status.RELOADING:
+def _check_notified_state(case: Situation) -> Verdict:
+    """Limit a self-reported reload to the readiness timeout, and a self-reported stop to the grace period."""
+    status, since_at, more_until = case.instance.status, case.instance.since_at, _run(case).more_until
+    if status is Status.RELOADING:
         until = max(since_at + case.spec.ready.within_s, more_until)
         late: Decision = SetStatus(case.instance.name, Status.READY, "reload was not confirmed in time")
-    elif found is Status.STOPPING:
+    elif status is Status.STOPPING:
         until = max(since_at + case.spec.stop.grace_s, more_until)
         late = StopRun(case.instance.name, "reported that it was stopping but did not exit in time", kind="timeout")
     else:
@@ -279,7 +278,7 @@ def _is_held(case: Situation) -> Verdict:
 
 
 def _is_rebuilt(case: Situation) -> Verdict:
-    """What is about to start waits until its release is built again."""
+    """Delay starts until the release has been rebuilt."""
     deployment = case.state.deployments.get(case.spec.app)
     if deployment is None or not deployment.blocked or not (case.instance.up or case.instance.starts):
         return None
@@ -287,30 +286,30 @@ def _is_rebuilt(case: Situation) -> Verdict:
     return _marked(case, Status.WAITING, reason) if reason else None
 
 
-def _asked_for(case: Situation) -> Verdict:
-    """A start that was asked for happens once its dependencies hold: the oldest, but what people ask for does not wait
-    for schedules that rest.
-    """
+def _pending_start(case: Situation) -> Verdict:
+    """Run the oldest pending start once its dependencies are met. Requested starts overtake blocked scheduled ones."""
     starts = case.instance.starts
     if not starts:
         return None
-    start, resting = starts[0], start_blocker(case.state, case.spec, starts[0], case.now)
-    if resting is not None and (asked := next((one for one in starts if one.request is not None), None)):
-        start, resting = asked, None
+    start, blocker = starts[0], start_blocker(case.state, case.spec, starts[0], case.now)
+    if blocker is not None and (
+        requested := next((pending for pending in starts if pending.request is not None), None)
+    ):
+        start, blocker = requested, None
     if start.deadline_at is not None and case.now.steady >= start.deadline_at:
         return DropStart(case.instance.name, start, f"start deadline exceeded ({case.instance.reason})")
-    verdict = _not_yet(case, start, resting)
+    verdict = _not_yet(case, start, blocker)
     if isinstance(verdict, CheckAgain) and start.deadline_at is not None:
         return CheckAgain(_sooner(start.deadline_at, verdict.at))
     return verdict or StartRun(case.instance.name, start)
 
 
-def _not_yet(case: Situation, start: Start, resting: StartBlocker | None) -> Verdict:
+def _not_yet(case: Situation, start: Start, blocker: StartBlocker | None) -> Verdict:
     if start.not_before_at is not None and case.now.steady < start.not_before_at:
         return _marked(case, Status.BACKOFF, start.cause, start.not_before_at)
-    if resting is not None:
-        verdict = _marked(case, Status.WAITING, resting.reason)
-        return CheckAgain(resting.until) if isinstance(verdict, CheckAgain) else verdict
+    if blocker is not None:
+        verdict = _marked(case, Status.WAITING, blocker.reason)
+        return CheckAgain(blocker.until) if isinstance(verdict, CheckAgain) else verdict
     unmet = dependencies.unmet(case.state, case.spec)
     if unmet is not None:
         return _marked(case, Status.SKIPPED if unmet.hopeless else Status.WAITING, unmet.reason)
@@ -326,8 +325,9 @@ def _not_yet(case: Situation, start: Start, resting: StartBlocker | None) -> Ver
 
 
 def _skipped(case: Situation, start: Start) -> Verdict:
-    """A skipped run takes no time, so a circle of them would keep one turn from ever ending. No other one waits: it
-    would be busy meanwhile, and miss runs that it is to follow.
+    """Skip a run, throttling cycles: skipped runs take no time, so a cycle would keep the turn from ending.
+
+    Other skipped tasks are not delayed, because they would be busy and miss the runs that they follow.
     """
     last, now = case.instance.last, case.now.steady
     ended_at = last.ended_at if start.after and last is not None and last.exit and last.exit.skipped else None
@@ -337,11 +337,11 @@ def _skipped(case: Situation, start: Start) -> Verdict:
 
 
 def _updated_at_rest(case: Situation) -> Verdict:
-    """An instance about to start gets the applied configuration if it is its turn, and else keeps the old one."""
-    return _its_turn(case) if case.instance.keeps and (case.instance.up or case.instance.starts) else None
+    """Give an instance that is about to start the applied configuration, if it is its turn."""
+    return _update_if_next(case) if case.instance.keeps and (case.instance.up or case.instance.starts) else None
 
 
-def _mended(case: Situation) -> Verdict:
+def _reconfigured(case: Situation) -> Verdict:
     """A failed service with a new configuration does not wait for its next retry."""
     instance, last = case.instance, case.instance.last
     if case.spec.kind != "service" or not instance.up or last is None or instance.status not in FAILED:
@@ -352,7 +352,7 @@ def _mended(case: Situation) -> Verdict:
 
 
 def _service_again(case: Situation) -> Verdict:
-    """A service that is wanted and ended by itself comes back by its restart rule."""
+    """Apply the restart policy to a service that should be up but has exited."""
     instance = case.instance
     if case.spec.kind != "service" or not instance.up:
         return None
@@ -363,60 +363,65 @@ def _service_again(case: Situation) -> Verdict:
         if cause != _update_cause(case, instance.last):
             cause = f"restart after a stop ({cause})"
         return RequestStart(instance.name, Start(cause, case.now.steady))
-    answer = restart.restart(case.spec, instance)
-    if isinstance(answer, restart.NoRestart):
-        return _marked(case, Status.FAILED if answer.failed else Status.DONE, answer.reason)
+    outcome = restart.restart(case.spec, instance)
+    if isinstance(outcome, restart.NoRestart):
+        return _marked(case, Status.FAILED if outcome.failed else Status.DONE, outcome.reason)
     now, promised = case.now.steady, instance.again_at
-    at = answer.at if promised is None else min(answer.at, promised)  # kept, whatever the clock shows meanwhile
+    at = outcome.at if promised is None else min(outcome.at, promised)  # never postponed, even if the clock changes
     if now < at:
         at = min(at, now + 2 * case.spec.restart.backoff_max_s)  # a clock that was wrong must not delay it for years
-        return _marked(case, Status.RETRYING if answer.slow else Status.BACKOFF, answer.reason, at)
+        return _marked(case, Status.RETRYING if outcome.slow else Status.BACKOFF, outcome.reason, at)
     unmet = dependencies.unmet(case.state, case.spec)
     if unmet is not None:
         return _marked(case, Status.SKIPPED if unmet.hopeless else Status.WAITING, unmet.reason)
     if goes_back(case.state, instance, case.now):
         return CheckAgain()
     start = Start(f"{AUTOMATIC_RESTART} ({instance.last.exit})", now)
-    return StartRun(instance.name, start) if instance.last.ok else _in_turn(case, answer, start)
+    return StartRun(instance.name, start) if instance.last.ok else _rate_limited_restart(case, outcome, start)
 
 
 def restart_budget(state: State, now: Now) -> float:
-    """How many failed units the machine may restart at once now; below 0, so many have a turn already."""
+    """How many failed units the node may restart now. A negative value counts the slots already reserved."""
     return min(RESTARTS_BURST, state.restart_budget + (now.steady - state.restart_budget_at) * RESTARTS_PER_S)
 
 
-def _in_turn(case: Situation, answer: restart.RestartLater, start: Start) -> Verdict:
-    """The machine restarts so many failed units a second. A unit that must wait is given a turn of its own: else a
-    thousand that failed together would all ask again each time that there is room for one.
+def _rate_limited_restart(case: Situation, later: restart.RestartLater, start: Start) -> Verdict:
+    """Apply the node's restart rate limit.
+
+    A delayed unit reserves its own slot. Otherwise, a thousand units that failed together would all compete for each
+    one.
     """
     state, now, turn_at = case.state, case.now.steady, case.instance.again_at
-    has_turn = turn_at is not None and turn_at > answer.at
+    has_turn = turn_at is not None and turn_at > later.at
     if turn_at is None or not has_turn:
         turn_at = now + max(0.0, 1 - restart_budget(state, case.now)) / RESTARTS_PER_S
     if turn_at <= now:
         return StartRun(case.instance.name, start, uses_budget=not has_turn)
-    found, reason = (
-        Status.RETRYING if answer.slow else Status.BACKOFF,
-        f"{answer.reason}; delayed by the node's restart rate limit",
+    status, reason = (
+        Status.RETRYING if later.slow else Status.BACKOFF,
+        f"{later.reason}; delayed by the node's restart rate limit",
     )
-    return _marked(case, found, reason, turn_at, uses_budget=not has_turn)
+    return _marked(case, status, reason, turn_at, uses_budget=not has_turn)
 
 
 def _task_retry(case: Situation) -> Verdict:
-    """A task's failed run is tried again."""
+    """Retry a task's failed run."""
     last = case.instance.last
     if case.instance.status is not Status.FAILED or last is None or last.exit is None:
         return None
     starts, work = case.instance.starts, (last.request, last.nominal_at, last.trigger_input)
-    waits = any(overlap.is_retry(one) and (one.request, one.nominal_at, one.trigger_input) == work for one in starts)
-    if waits or not overlap.is_retried(case.spec, last, starts):
+    is_queued = any(
+        overlap.is_retry(pending) and (pending.request, pending.nominal_at, pending.trigger_input) == work
+        for pending in starts
+    )
+    if is_queued or not overlap.is_retried(case.spec, last, starts):
         return None
-    if restart.never_began(last):  # that was no try
-        attempt, word = last.attempt, "rerun"
+    if restart.never_began(last):  # does not count as an attempt
+        attempt, label = last.attempt, "rerun"
     else:
-        attempt, word = last.attempt + 1, f"retry {last.attempt} of {case.spec.retries}"
+        attempt, label = last.attempt + 1, f"retry {last.attempt} of {case.spec.retries}"
     wait_s = restart.retry_s(case.spec, last, case.instance.failures)
-    cause = f"{word if last.exit.known else 'rerun'} ({last.exit})"
+    cause = f"{label if last.exit.known else 'rerun'} ({last.exit})"
     start = restart.repeated_start(last, cause, case.now)
     return RequestStart(
         case.instance.name, msgspec.structs.replace(start, attempt=attempt, not_before_at=case.now.steady + wait_s)
@@ -424,11 +429,11 @@ def _task_retry(case: Situation) -> Verdict:
 
 
 def _marked(
-    case: Situation, found: Status, reason: str, again_at: float | None = None, *, uses_budget: bool = False
+    case: Situation, status: Status, reason: str, again_at: float | None = None, *, uses_budget: bool = False
 ) -> Decision | CheckAgain:
-    """Say so once; after that there is nothing new to decide."""
-    same = case.instance.status is found and case.instance.reason == reason and case.instance.again_at == again_at
-    return CheckAgain(again_at) if same else SetStatus(case.instance.name, found, reason, again_at, uses_budget)
+    """Set the status, or wait if it is already set."""
+    same = case.instance.status is status and case.instance.reason == reason and case.instance.again_at == again_at
+    return CheckAgain(again_at) if same else SetStatus(case.instance.name, status, reason, again_at, uses_budget)
 
 
 Rule = Callable[[Situation], Verdict]
@@ -441,8 +446,8 @@ _ALIVE: tuple[Rule, ...] = (
     _makes_room,
     _changed,
     _unhealthy,
-    _comes_up,
-    _says_so,
+    _check_readiness,
+    _check_notified_state,
     _too_long,
 )
 _AT_REST: tuple[Rule, ...] = (
@@ -451,7 +456,7 @@ _AT_REST: tuple[Rule, ...] = (
     _updated_at_rest,
     _needs_standby,
     _task_retry,
-    _asked_for,
-    _mended,
+    _pending_start,
+    _reconfigured,
     _service_again,
 )
