@@ -1,13 +1,13 @@
-"""Changed files: a service reads its files again when they have changed (`watch:`).
+"""Reloads or restarts a service when its files change (`watch:`).
 
-`system/triggers/changed_files.py` reports how the files of a unit look once they have settled. What was reported last
-is stored, so a change while the system process is away counts too, and a repeated report changes nothing. What follows
-is an ordinary request, as for `hw reload`: with its turns, its answer and its place in the history.
+`system/triggers/changed_files.py` reports a digest of a unit's files once they have settled. The last digest is stored,
+so changes made while the system process is down are detected, and a repeated report has no effect. A change creates an
+ordinary request, like `hw reload`, with the same rolling order, result and history.
 
-A run that began after the change has read the new files. A program that writes its own files would restart without end,
-so there are at most as many restarts as `restart: {intensity: …}` allows failures.
+A run that began after the change has already read the new files. A program that writes its own files would restart
+forever, so `restart: {intensity: …}` also limits these restarts.
 
-Who calls this: core/fold.py.
+Called by core/fold.py.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from headworks.model.events import FilesChanged, Requested
 from headworks.model.specs import Watch
 from headworks.model.state import Instance, Now, Request, State
 
-BY = "watch"  # who asks
+BY = "watch"  # the requester
 NAMED_MAX = 3  # files named in a request
 
 
 def files_changed(draft: Draft, event: FilesChanged, now: Now) -> None:
-    """Ask for a reload of the instances that run with older files."""
+    """Request a reload of the instances that started before the change."""
     spec, trigger_state = draft.unit(event.unit), draft.trigger_states.get(event.unit)
     if spec is None or trigger_state is None or spec.watch != event.watch:
         return
@@ -35,24 +35,24 @@ def files_changed(draft: Draft, event: FilesChanged, now: Now) -> None:
     if before == f"{watched}:{event.digest}":
         return
     put_trigger_state(draft, msgspec.structs.replace(trigger_state, watched_files=f"{watched}:{event.digest}"))
-    if not before.startswith(f"{watched}:"):  # the first look at these files
+    if not before.startswith(f"{watched}:"):  # the first report for these files
         return
     changed_at = now.steady - (now.wall - event.at)
-    wanted = [one for one in instances_of(draft, event.unit) if one.up and not one.held]
-    # Those that are just being restarted are named too, so that the others wait for them.
-    targets = tuple(one.name for one in wanted if not _runs_since(one, changed_at))
-    if not any(is_running(one) for one in wanted if one.name in targets):
+    wanted = [instance for instance in instances_of(draft, event.unit) if instance.up and not instance.held]
+    # Include instances that are already restarting, so that the others wait for them.
+    targets = tuple(instance.name for instance in wanted if not _runs_since(instance, changed_at))
+    if not any(is_running(instance) for instance in wanted if instance.name in targets):
         return
-    if _asked_before(draft, event.unit, now.wall - spec.restart.interval_s) >= spec.restart.burst:
+    if _recent_requests(draft, event.unit, now.wall - spec.restart.interval_s) >= spec.restart.burst:
         text = (
             f"ignoring repeated changes to the watched files of {event.unit}; check whether the unit writes them itself"
         )
         record_event(draft, "FilesIgnored", event.unit, now, text)
         return
-    known, more = event.names[:NAMED_MAX], len(event.names) - NAMED_MAX
-    what = ", ".join(known) + (f" and {more} more" if more > 0 else "")
+    listed, more = event.names[:NAMED_MAX], len(event.names) - NAMED_MAX
+    files = ", ".join(listed) + (f" and {more} more" if more > 0 else "")
     id = hashlib.blake2b(f"{event.unit} {event.digest} {event.at}".encode(), digest_size=5).hexdigest()
-    request = Request(f"w-{id}", event.watch.action, targets, f"{BY}: {what or 'its files'} changed", now.wall)
+    request = Request(f"w-{id}", event.watch.action, targets, f"{BY}: {files or 'its files'} changed", now.wall)
     operator_requests.requested(draft, Requested(request), now)
 
 
@@ -63,7 +63,7 @@ def is_known(state: State, unit: str, watch: Watch) -> bool:
 
 
 def _watched(watch: Watch) -> str:
-    """Names the patterns: for others the looks are not comparable."""
+    """A hash of the patterns. Digests for different patterns are not comparable."""
     return hashlib.blake2b(msgspec.json.encode(watch.files), digest_size=8).hexdigest()
 
 
@@ -71,8 +71,11 @@ def _runs_since(instance: Instance, at: float) -> bool:
     return instance.run is not None and instance.run.stop_at is None and instance.run.intended_at >= at
 
 
-def _asked_before(draft: Draft, unit: str, since: float) -> int:
-    asked = (one for one in draft.requests.values() if one.by.startswith(f"{BY}: ") and one.at > since)
+def _recent_requests(draft: Draft, unit: str, since: float) -> int:
+    requests = (
+        request for request in draft.requests.values() if request.by.startswith(f"{BY}: ") and request.at > since
+    )
     return sum(
-        any(name in draft.instances and draft.instances[name].unit == unit for name in one.targets[:1]) for one in asked
+        any(name in draft.instances and draft.instances[name].unit == unit for name in request.targets[:1])
+        for request in requests
     )

@@ -20,7 +20,7 @@ from headworks.model.state import Instance, Now, RunHistory, Start
 from headworks.model.triggers import Hours
 from headworks.schedules.windows import next_change
 
-LATE_S_MAX = 30.0  # later than this, an instant counts as missed
+LATE_S_MAX = 30.0  # any later, and a scheduled time counts as missed
 REWIND_S_MIN = 60.0  # a schedule waits out a smaller step back
 RANGES_MAX, FORMER_CURSORS_MAX = 8, 4
 ASSUMED_S = 400 * 86_400.0  # of runs before the cursor, for a trigger that was stored without a history
@@ -28,12 +28,12 @@ EPSILON_S = 1e-3
 
 
 def history_or_assumed(history: RunHistory | None, cursor: float) -> RunHistory:
-    """Earlier versions stored only the cursor."""
+    """The stored history, or an assumed one for earlier versions, which stored only the cursor."""
     return history if history is not None else RunHistory(((cursor - ASSUMED_S, cursor),))
 
 
 def corrected_cursor(cursor: float, history: RunHistory | None, wall: float) -> float:
-    """Where a trigger continues at this reading of the clock. Usually that is its cursor."""
+    """The position from which a trigger continues at this wall-clock time; usually its cursor."""
     history = history_or_assumed(history, cursor)
     if cursor - wall > REWIND_S_MIN or cursor < CLOCK_UNSET_BEFORE < wall - ASSUMED_S:
         cursor = max((at for at in history.former_cursors if cursor < at <= wall), default=wall)
@@ -47,7 +47,7 @@ def corrected_cursor(cursor: float, history: RunHistory | None, wall: float) -> 
 
 
 def has_run(history: RunHistory | None, at: float | None) -> bool:
-    """Whether an instant was started or queued before."""
+    """Whether a scheduled time was already started or queued."""
     return history is not None and at is not None and any(first <= at <= last for first, last in history.ranges)
 
 
@@ -60,7 +60,7 @@ def with_cursor_moved(history: RunHistory, old: float, new: float) -> RunHistory
 
 
 def with_run(history: RunHistory, trigger: Repeating | Hours, at: float) -> RunHistory:
-    """The history with one more instant. Beyond RANGES_MAX, close neighbours among the older ranges are merged."""
+    """Add a scheduled time to the history. Beyond RANGES_MAX, the closest of the older ranges are merged."""
     ranges = list(history.ranges)
     index = sum(first <= at for first, _ in ranges)
     if index and _following(trigger, ranges[index - 1][1]) >= at:
@@ -68,7 +68,7 @@ def with_run(history: RunHistory, trigger: Repeating | Hours, at: float) -> RunH
     else:
         ranges.insert(index, (at, at))
     while len(ranges) > RANGES_MAX:
-        # The gaps around the new instant stay: the clock may yet return into the one, and is entering the other.
+        # Keep the gaps around the new time: the clock may yet return into one, and is entering the other.
         gaps = [gap for gap in range(1, len(ranges)) if not index - 2 <= gap <= index + 1]
         gap = min(gaps, key=lambda gap: ranges[gap][0] - ranges[gap - 1][1])
         ranges[gap - 1 : gap + 1] = [(ranges[gap - 1][0], ranges[gap][1])]
@@ -83,7 +83,7 @@ def _following(trigger: Repeating | Hours, after: float) -> float:
 
 
 def without_runs(history: RunHistory, first: float, last: float) -> RunHistory:
-    """The history without queued instants that were dropped, so that they run when their time comes."""
+    """Remove dropped starts from the history, so that they run when their time comes."""
     parts = [
         part
         for start, end in history.ranges
@@ -110,7 +110,7 @@ def premature_starts(instances: Iterable[Instance], now: Now) -> dict[str, tuple
 
 
 def awaits_clock(at: float, now: Now) -> bool:
-    """Whether an instant has passed only by a jump of the clock that may yet be undone."""
+    """Whether a time has passed only because of a clock step that may yet be undone."""
     return now.steady < now.settles_at and at < now.wall - LATE_S_MAX
 
 

@@ -1,15 +1,15 @@
-"""Data triggers: which records or files start a run, and which run gets them.
+"""Decides which records or files start a run, and which run receives them.
 
-The watcher of a topic or a folder reports what matched (`DataArrived`), together with the position up to which it has
-read. Both are stored in one entry, so after a crash the watcher continues from exactly there. An item is in one place
-only: pending here, or with the run that got it. It moves from one to the other in a single commit.
+The watcher of a topic or directory reports its matches (`DataArrived`) together with its read position. Both are stored
+in one entry, so after a crash the watcher resumes exactly there. An item is either pending here or owned by a run, and
+moves between the two in a single commit.
 
-It moves only when the run can begin in the same turn: its unit is idle, not held, paused or skipped, and its
-dependencies are met. Until then the items stay pending, so a start that is dropped loses none. Overlap rules do not
-apply, for the same reason. Only a slot of a pool is waited for with the items, since a place in its queue needs a
-start; if that one is dropped, they are pending again (`draft.drop_starts`).
+It moves only if the run can begin in the same turn: its unit is idle, not held, paused or skipped, and its dependencies
+are met. Until then the items stay pending, so a dropped start loses none. For the same reason, overlap policies do not
+apply. The exception is waiting for a pool slot, because only a start can queue; if that start is dropped, its items
+become pending again (`draft.drop_starts`).
 
-Who calls this: core/fold.py (`data_arrived`), core/scheduling/fire_triggers.py (`fire`, `next_due`).
+Called by core/fold.py (`data_arrived`) and core/scheduling/fire_triggers.py (`fire`, `next_due`).
 """
 
 from __future__ import annotations
@@ -29,36 +29,37 @@ from headworks.model.state import Instance, Now, Start, State, TriggerState
 from headworks.model.trigger_input import EVENTS_TOPIC, INPUT_ITEMS_MAX, InputItem, TriggerInput, WatchedInput, mark
 from headworks.model.triggers import Data, File, InputTrigger, OnStart, Trigger
 
-# --- what is looked for
+# --- event filtering
 
 
 def event_tasks(units: Mapping[str, UnitSpec]) -> frozenset[str]:
-    """Units and instances whose events start nothing: the tasks that events of the platform start, and what starts
-    after those alone. So a task that reports failures cannot start itself by failing, nor can two start each other.
+    """Units and instances whose events trigger nothing: tasks triggered by platform events, and their sole followers.
+
+    This keeps a task that reports failures from triggering itself, and two such tasks from triggering each other.
     """
-    found = {name for name, spec in units.items() if any(_is_for_events(trigger) for trigger in spec.triggers)}
-    if not found:
+    names = {name for name, spec in units.items() if any(_is_for_events(trigger) for trigger in spec.triggers)}
+    if not names:
         return frozenset()
     others = {name: _without_on_start(spec) for name, spec in units.items()}
-    found |= dependencies.started_after(others, found)
-    return frozenset(found | {instance for name in found for instance in units[name].instance_names()})
+    names |= dependencies.started_after(others, names)
+    return frozenset(names | {instance for name in names for instance in units[name].instance_names()})
 
 
 def _without_on_start(spec: UnitSpec) -> UnitSpec:
     if OnStart() not in spec.triggers:
         return spec
-    return msgspec.structs.replace(spec, triggers=tuple(one for one in spec.triggers if one != OnStart()))
+    return msgspec.structs.replace(spec, triggers=tuple(trigger for trigger in spec.triggers if trigger != OnStart()))
 
 
 def _is_for_events(trigger: Trigger) -> bool:
     return isinstance(trigger, Data) and trigger.topic == EVENTS_TOPIC
 
 
-# --- what was found
+# --- arrivals
 
 
 def data_arrived(draft: Draft, event: DataArrived, now: Now) -> None:
-    """Keep the new items. A repeated report, or one for an older version of the trigger, changes nothing."""
+    """Store the new items. A repeated report, or one for an older version of the trigger, has no effect."""
     spec, trigger_state = draft.unit(event.unit), draft.trigger_states.get(event.unit)
     if spec is None or trigger_state is None or event.trigger not in spec.triggers:
         return
@@ -68,85 +69,89 @@ def data_arrived(draft: Draft, event: DataArrived, now: Now) -> None:
 
 
 def updated_input(event: DataArrived, watched: WatchedInput, now: Now) -> WatchedInput:
-    """What the trigger remembers after the event."""
+    """The trigger's state after the event."""
     trigger = event.trigger
-    places = {place: at for place, at in watched.places.items() if place not in event.gone}
-    pending = tuple(one for one in watched.pending if _place(trigger, one) not in event.gone)
+    positions = {key: at for key, at in watched.places.items() if key not in event.gone}
+    pending = tuple(item for item in watched.pending if _place(trigger, item) not in event.gone)
     if event.cut:
-        places |= event.cut
-        pending = tuple(one for one in pending if one.number < event.cut.get(one.place, one.number + 1))
+        positions |= event.cut
+        pending = tuple(item for item in pending if item.number < event.cut.get(item.place, item.number + 1))
     if isinstance(trigger, Data):
-        joined = {place: end for place, (start, end) in event.places.items() if start <= places.get(place, -1) <= end}
-        fresh = tuple(one for one in event.found if one.place in joined and one.number >= places[one.place])
-        places = {place: end for place, (_, end) in event.places.items()} | places | joined
+        joined = {key: end for key, (start, end) in event.places.items() if start <= positions.get(key, -1) <= end}
+        fresh = tuple(item for item in event.found if item.place in joined and item.number >= positions[item.place])
+        positions = {key: end for key, (_, end) in event.places.items()} | positions | joined
     else:
-        fresh = tuple(one for one in event.found if mark(one.number) not in places)
-        watched, places = _put_away(event, watched, places)
-        places |= {mark(one.number): 0 for one in fresh}
-        written_again = {one.place for one in fresh}
-        pending = tuple(one for one in pending if one.place not in written_again)
+        fresh = tuple(item for item in event.found if mark(item.number) not in positions)
+        watched, positions = _put_away(event, watched, positions)
+        positions |= {mark(item.number): 0 for item in fresh}
+        written_again = {item.place for item in fresh}
+        pending = tuple(item for item in pending if item.place not in written_again)
     if trigger.absent_s is None:
         pending = without_expired(trigger, (*pending, *fresh))
     if fresh:
-        return WatchedInput(places, pending, now.steady, older=watched.older)
-    return msgspec.structs.replace(watched, places=places, pending=pending)
+        return WatchedInput(positions, pending, now.steady, older=watched.older)
+    return msgspec.structs.replace(watched, places=positions, pending=pending)
 
 
-def _put_away(event: DataArrived, watched: WatchedInput, places: dict[str, int]) -> tuple[WatchedInput, dict[str, int]]:
-    """Forget the marks that were moved to a file, unless that file was made from another one than ours."""
-    away = event.put_away
-    if away is None or away.old != watched.older:
-        return watched, places
-    moved = set(away.marks)
-    places = {place: at for place, at in places.items() if place not in moved}
-    return msgspec.structs.replace(watched, older=away.new), places
+def _put_away(
+    event: DataArrived, watched: WatchedInput, positions: dict[str, int]
+) -> tuple[WatchedInput, dict[str, int]]:
+    """Drop the marks that were moved to a file, unless that file is based on a different one than ours."""
+    spill = event.put_away
+    if spill is None or spill.old != watched.older:
+        return watched, positions
+    moved = set(spill.marks)
+    positions = {key: at for key, at in positions.items() if key not in moved}
+    return msgspec.structs.replace(watched, older=spill.new), positions
 
 
-def _place(trigger: Data | File, one: InputItem) -> str:
-    return one.place if isinstance(trigger, Data) else mark(one.number)
+def _place(trigger: Data | File, item: InputItem) -> str:
+    return item.place if isinstance(trigger, Data) else mark(item.number)
 
 
 def without_expired(trigger: InputTrigger, pending: tuple[InputItem, ...]) -> tuple[InputItem, ...]:
-    """Without what is too old to be one of `count` within `within_s`, whatever still comes."""
+    """Drop the items that are too old to ever be among `count` items within `within_s`."""
     if trigger.within_s is None or trigger.count == 1 or trigger.mode == "batch" or not pending:
         return pending
-    pending = tuple(sorted(pending, key=lambda one: one.at))
+    pending = tuple(sorted(pending, key=lambda item: item.at))
     kept: list[InputItem] = []
-    at = 0
-    while at < len(pending):
-        together = _together(trigger, pending, at)
-        if together or pending[-1].at - pending[at].at <= trigger.within_s:
-            kept += pending[at : at + max(1, together)]
-        at += max(1, together)
+    index = 0
+    while index < len(pending):
+        size = _group_size(trigger, pending, index)
+        if size or pending[-1].at - pending[index].at <= trigger.within_s:
+            kept += pending[index : index + max(1, size)]
+        index += max(1, size)
     return tuple(kept)
 
 
-def _together(trigger: InputTrigger, pending: tuple[InputItem, ...], at: int) -> int:
-    """`count`, if so many from place `at` on make the input of a run; else 0."""
-    last = at + trigger.count - 1
-    if last >= len(pending) or (trigger.within_s is not None and pending[last].at - pending[at].at > trigger.within_s):
+def _group_size(trigger: InputTrigger, pending: tuple[InputItem, ...], index: int) -> int:
+    """Return `count` if that many items from `index` on form the input of a run, otherwise 0."""
+    last = index + trigger.count - 1
+    if last >= len(pending) or (
+        trigger.within_s is not None and pending[last].at - pending[index].at > trigger.within_s
+    ):
         return 0
     return trigger.count
 
 
 def next_items(trigger: InputTrigger, pending: tuple[InputItem, ...], wall: float) -> tuple[InputItem, ...]:
-    """What the next run gets; empty when there is not enough yet."""
+    """The input for the next run; empty if there is not enough yet."""
     if trigger.mode == "batch":
         full = len(pending) >= trigger.count
         late = bool(pending) and trigger.within_s is not None and wall >= _waits_until(trigger, pending)
         return pending[: trigger.count] if full or late else ()
-    for at in range(len(pending)):
-        if _together(trigger, pending, at):
-            return pending[:INPUT_ITEMS_MAX] if trigger.mode == "coalesce" else pending[at : at + trigger.count]
+    for index in range(len(pending)):
+        if _group_size(trigger, pending, index):
+            return pending[:INPUT_ITEMS_MAX] if trigger.mode == "coalesce" else pending[index : index + trigger.count]
     return ()
 
 
 def _waits_until(trigger: InputTrigger, pending: tuple[InputItem, ...]) -> float:
     assert trigger.within_s is not None
-    return min(one.at for one in pending) + trigger.within_s
+    return min(item.at for item in pending) + trigger.within_s
 
 
-# --- what follows
+# --- decisions
 
 
 def fire(state: State, spec: UnitSpec, number: int, trigger_state: TriggerState, now: Now) -> Iterator[Decision]:
@@ -171,7 +176,11 @@ def _absent(state: State, spec: UnitSpec, number: int, watched: WatchedInput, no
     trigger = spec.triggers[number]
     assert isinstance(trigger, Data | File) and trigger.absent_s is not None
     instances = [state.instances[name] for name in spec.instance_names()]
-    if watched.silent or now.steady < watched.last_at + trigger.absent_s or all(one.held for one in instances):
+    if (
+        watched.silent
+        or now.steady < watched.last_at + trigger.absent_s
+        or all(instance.held for instance in instances)
+    ):
         return
     trigger_input = TriggerInput(trigger.source)
     cause = f"no input from {trigger.source} for {trigger.absent_s:g} s"
@@ -180,25 +189,23 @@ def _absent(state: State, spec: UnitSpec, number: int, watched: WatchedInput, no
 
 
 def idle_instances(state: State, spec: UnitSpec, now: Now) -> list[str]:
-    """The instances that an input would start at this moment: one that is free of `concurrency`, or all of them
-    together; none when that is not possible.
-    """
+    """The instances that input would start now: one idle instance with `concurrency`, otherwise all or none."""
     if dependencies.unmet(state, spec) is not None:
         return []
-    usable = [one for name in spec.instance_names() if not (one := state.instances[name]).held]
-    idle = [one.name for one in usable if _is_idle(state, one, now)]
+    usable = [instance for name in spec.instance_names() if not (instance := state.instances[name]).held]
+    idle = [instance.name for instance in usable if _is_idle(state, instance, now)]
     if spec.concurrency is not None:
         return idle[:1]
     return idle if len(idle) == len(usable) else []
 
 
 def _is_idle(state: State, instance: Instance, now: Now) -> bool:
-    """Nothing runs or waits, and nothing else is about to follow for it, such as another try."""
+    """Whether nothing is running or pending, and no other decision, such as a retry, is due."""
     return not is_busy(instance) and isinstance(supervise(state, instance, now), CheckAgain)
 
 
 def next_due(state: State, spec: UnitSpec, number: int, trigger_state: TriggerState, now: Now) -> float | None:
-    """When time alone will start something, on the wall clock."""
+    """The wall-clock time at which the trigger fires without further input."""
     trigger, watched = spec.triggers[number], trigger_state.watched.get(str(number))
     assert isinstance(trigger, Data | File)
     if watched is None or trigger_state.paused_until is not None:
@@ -208,25 +215,23 @@ def next_due(state: State, spec: UnitSpec, number: int, trigger_state: TriggerSt
         return None if watched.silent or held else now.wall + (watched.last_at + trigger.absent_s - now.steady)
     if trigger.mode == "batch" and trigger.within_s is not None and watched.pending:
         due_at = _waits_until(trigger, watched.pending)
-        return due_at if due_at > now.wall else None  # else it waits for its unit
+        return due_at if due_at > now.wall else None  # otherwise it is waiting for its unit
     return None
 
 
 def carried_over(
     watched: dict[str, WatchedInput], old: tuple[object, ...], new: tuple[object, ...]
 ) -> dict[str, WatchedInput]:
-    """What triggers remember under another configuration: one that judges the same source differently continues from
-    where its predecessor was.
-    """
-    found = {}
+    """Carry trigger state over to a new configuration. A changed trigger on the same source keeps its position."""
+    carried = {}
     for number, trigger in enumerate(new):
         if not isinstance(trigger, Data | File):
             continue
-        before = [place for place, other in enumerate(old) if other == trigger]
-        before += [place for place, other in enumerate(old) if other not in new and _succeeds(trigger, other)]
-        if before and str(before[0]) in watched:
-            found[str(number)] = watched[str(before[0])]
-    return found
+        predecessors = [index for index, other in enumerate(old) if other == trigger]
+        predecessors += [index for index, other in enumerate(old) if other not in new and _succeeds(trigger, other)]
+        if predecessors and str(predecessors[0]) in watched:
+            carried[str(number)] = watched[str(predecessors[0])]
+    return carried
 
 
 def _succeeds(trigger: Data | File, other: object) -> bool:
@@ -238,13 +243,14 @@ def _succeeds(trigger: Data | File, other: object) -> bool:
 
 
 def platform_started(draft: Draft, now: Now) -> None:
-    """While the platform was down no data could arrive: waiting for them starts again. Absence that was told stays
-    told until there are data again.
+    """Restart the absence timers, since no data could arrive while the platform was down.
+
+    An absence that has already fired does not fire again until data arrives.
     """
     for trigger_state in list(draft.trigger_states.values()):
         if trigger_state.watched:
             watched = {
-                number: msgspec.structs.replace(one, last_at=now.steady)
-                for number, one in trigger_state.watched.items()
+                number: msgspec.structs.replace(entry, last_at=now.steady)
+                for number, entry in trigger_state.watched.items()
             }
             put_trigger_state(draft, msgspec.structs.replace(trigger_state, watched=watched))

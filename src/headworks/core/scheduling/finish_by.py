@@ -1,11 +1,11 @@
-"""Finish by: whether a task has finished by the time that its `finish_by:` names.
+"""Checks whether a task has met its `finish_by:` deadline.
 
-Each such time is judged once, in one commit with its event, also when it passed while the system process was away. The
-last planned start before it counts: of the task's own schedules, or of those that begin the chain of its `after`
-triggers. Where these plan nothing, such as on a holiday, nothing is due. A task without any schedule is due each time.
+Each deadline is evaluated once and committed with its event, even if it passed while the system process was down. It
+applies to the last scheduled start before it, from the task's own schedules or those at the head of its `after` chain.
+If they schedule nothing, as on a holiday, nothing is due. A task without any schedule is due at every deadline.
 
-A task that was late stays so until a run ends well. Times are wall clock, as those of schedules: see
-core/scheduling/fire_triggers.py for a clock that is set back. Who calls this: core/decide.py; the API shows `why_late`.
+A late task stays late until a run succeeds. Deadlines use the wall clock, like schedules; see
+core/scheduling/fire_triggers.py for clock steps. Called by core/decide.py.
 """
 
 from __future__ import annotations
@@ -21,25 +21,25 @@ from headworks.model.state import Instance, Now, Run, State, TriggerState
 from headworks.model.triggers import After
 from headworks.schedules.zones import zone_info
 
-CLOCK_BACK_S_MAX = 3 * 3600.0  # after a smaller step back, no finish time is judged again
-LOOK_BACK_S = 32 * 86_400.0  # for the finish time before
-INSTANTS_MAX = 100_000  # of a schedule with a calendar, in that time
+CLOCK_BACK_S_MAX = 3 * 3600.0  # after a smaller step back, no deadline is evaluated again
+LOOK_BACK_S = 32 * 86_400.0  # when searching for the previous deadline
+INSTANTS_MAX = 100_000  # within that period, for a schedule with a calendar
 
 
 def judge(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now) -> tuple[JudgeFinish, ...]:
-    """The verdict on the finish times that have passed, if it is still to come."""
+    """Evaluate the deadlines that have passed since the last check."""
     name, due, judged_until = spec.full_name, spec.finish_by, trigger_state.judged_until
     if due is None:
         return (JudgeFinish(name, None),) if judged_until is not None else ()
     if judged_until is None or judged_until - now.wall > CLOCK_BACK_S_MAX:
         return (JudgeFinish(name, now.wall),)
     passed = instants(due.at, judged_until, now.wall, INSTANTS_MAX)
-    if any(one.run is not None and one.run.is_over for one in instances_of(state, name)):
-        return ()  # boot tells next when it ended
+    if any(instance.run is not None and instance.run.is_over for instance in instances_of(state, name)):
+        return ()  # boot is about to report the exit time
     if not passed:
         since = trigger_state.late_since
-        made_up = trigger_state.late and not why_unfinished(state, spec, (since, now.wall), now)
-        return (JudgeFinish(name, judged_until, since),) if made_up else ()
+        has_caught_up = trigger_state.late and not why_unfinished(state, spec, (since, now.wall), now)
+        return (JudgeFinish(name, judged_until, since),) if has_caught_up else ()
     earliest = passed[-1] - LOOK_BACK_S
     since = _last_instant(due.at, earliest, passed[-1]) or earliest
     planned_at = _last_planned(state, spec, (since, passed[-1]), set())
@@ -50,46 +50,46 @@ def judge(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now) -
 
 
 def next_at(spec: UnitSpec, trigger_state: TriggerState) -> float | None:
-    """The next finish time (wall clock)."""
+    """The next deadline (wall clock)."""
     if spec.finish_by is None or trigger_state.judged_until is None:
         return None
     return next_instant(spec.finish_by.at, trigger_state.judged_until)
 
 
 def _last_planned(state: State, spec: UnitSpec, between: tuple[float, float], seen: set[str]) -> float | None:
-    """The last start in a time that schedules have planned: 0 when there is none, None without any schedule."""
+    """The last scheduled start in a period: 0 if there is none, None if there is no schedule."""
     seen.add(spec.full_name)
-    found: list[float | None] = []
+    times: list[float | None] = []
     for trigger in spec.triggers:
         if isinstance(trigger, Repeating) and not is_resting(trigger):
-            found.append(_last_instant(trigger, *between))
+            times.append(_last_instant(trigger, *between))
         elif isinstance(trigger, After):
-            above = [unit for name in trigger.units if name not in seen and (unit := state.unit(name)) is not None]
-            found += [_last_planned(state, unit, between, seen) for unit in above]
-    return max((at for at in found if at is not None), default=None)
+            upstream = [unit for name in trigger.units if name not in seen and (unit := state.unit(name)) is not None]
+            times += [_last_planned(state, unit, between, seen) for unit in upstream]
+    return max((at for at in times if at is not None), default=None)
 
 
 def _last_instant(trigger: Repeating, after: float, until: float) -> float:
-    """The last instant between the two; 0 when there is none."""
+    """The last scheduled time between `after` and `until`; 0 if there is none."""
     if is_plain(trigger):
         at = last_instant(trigger, until - 1e-3)
         return at if at is not None and at > after else 0.0
-    for look_back_s in (3600.0, 86_400.0, LOOK_BACK_S):  # a calendar may leave few of very many
-        if found := instants(trigger, max(after, until - look_back_s), until - 1e-3, INSTANTS_MAX):
-            return found[-1]
+    for look_back_s in (3600.0, 86_400.0, LOOK_BACK_S):  # a calendar may suppress most times
+        if times := instants(trigger, max(after, until - look_back_s), until - 1e-3, INSTANTS_MAX):
+            return times[-1]
     return 0.0
 
 
 def why_unfinished(state: State, spec: UnitSpec, between: tuple[float, float], now: Now) -> str:
-    """Why a task has not finished within a time; empty when it has. With `concurrency` one good run is enough."""
+    """Why a task has not finished within a period; empty if it has. With `concurrency`, one success is enough."""
     trigger_state = state.trigger_states.get(spec.full_name)
     is_paused = trigger_state is not None and trigger_state.paused_until is not None
     idle = "the task is paused" if is_paused else "the task has not started"
-    reasons = [_why_unfinished(one, between, now, idle) for one in instances_of(state, spec.full_name)]
+    reasons = [_why_unfinished(instance, between, now, idle) for instance in instances_of(state, spec.full_name)]
     busy = [
         reason
-        for one, reason in zip(instances_of(state, spec.full_name), reasons, strict=True)
-        if one.run or one.starts
+        for instance, reason in zip(instances_of(state, spec.full_name), reasons, strict=True)
+        if instance.run or instance.starts
     ]
     if spec.concurrency is not None and not any(busy) and "" in reasons:
         return ""
@@ -97,7 +97,7 @@ def why_unfinished(state: State, spec: UnitSpec, between: tuple[float, float], n
 
 
 def _why_unfinished(instance: Instance, between: tuple[float, float], now: Now, idle: str) -> str:
-    """`idle`: why it has not begun."""
+    """Why one instance has not finished. `idle` is the reason to give if it has not started."""
     run, last, shift_s = instance.run, instance.last, now.wall - now.steady
     if run is not None and run.intended_at + shift_s <= between[1]:
         return f"{run.id} is still running" if run.pid is not None else f"{run.id} is about to start"
@@ -112,11 +112,11 @@ def _why_unfinished(instance: Instance, between: tuple[float, float], now: Now, 
 
 
 def _ended_at(run: Run) -> float:
-    """When an ended run did so, also when that was heard later."""
-    heard_at = run.ended_at or 0.0
-    return heard_at if run.started_at is None or run.ran_s is None else min(heard_at, run.started_at + run.ran_s)
+    """The actual exit time of a run, even if it was reported later."""
+    reported_at = run.ended_at or 0.0
+    return reported_at if run.started_at is None or run.ran_s is None else min(reported_at, run.started_at + run.ran_s)
 
 
 def clock_text(due: FinishBy, at: float) -> str:
-    """A finish time as the clock of its zone showed it."""
+    """Format a deadline in its own time zone."""
     return f"{datetime.fromtimestamp(at, zone_info(due.at.zone)):%Y-%m-%d %H:%M}"

@@ -1,11 +1,10 @@
-"""Fire times: the nominal instants of a time trigger, and which of them a calendar suppresses.
+"""The nominal times of a time trigger, and which of them a calendar suppresses.
 
-One interface for both kinds of time triggers, so that core/scheduling/fire_triggers.py need not distinguish them. A
-cron trigger's instants come from schedules/cron_times.py, under the day rule and the blackouts of its calendar
-(schedules/day_rules.py); those of `every` are whole multiples of its period since the epoch. `spread` moves all of them
-by the same seconds.
+This gives core/scheduling/fire_triggers.py one interface for both kinds of time trigger. Cron times come from
+schedules/cron_times.py, subject to the calendar's day rule and blackouts (schedules/day_rules.py). `every` fires at
+multiples of its period since the epoch. `spread` shifts all times by the same offset.
 
-Ranges are `(after, until]`, so the end of one is the beginning of the next: a schedule's cursor.
+Ranges are `(after, until]`, so the end of one, the schedule's cursor, is the start of the next.
 """
 
 from __future__ import annotations
@@ -31,36 +30,34 @@ def _schedule(trigger: Cron) -> Schedule:
 
 
 def _periods(trigger: Every, at: float) -> int:
-    """Whole periods between the epoch and `at`, in microseconds: a float of today still tells those apart."""
+    """Complete periods between the epoch and `at`, computed in microseconds, which a float timestamp still resolves."""
     return round(at * 1e6) // round(trigger.every_s * 1e6)
 
 
 def is_plain(trigger: Repeating) -> bool:
-    """Whether no calendar takes any instant away."""
+    """Whether the trigger has no calendar that could suppress a time."""
     return isinstance(trigger, Every) or (trigger.days is None and not trigger.blackouts)
 
 
 def all_fire(trigger: Repeating, after: float, until: float) -> bool:
-    """Whether every nominal instant in the range really fires: neither a calendar nor a change of the clock takes one
-    away.
-    """
+    """Whether every nominal time in the range fires, with none lost to a calendar or a time zone transition."""
     if isinstance(trigger, Every):
         return True
     if trigger.days is not None or trigger.blackouts:
         return False
     low, high = after - trigger.offset_s, until - trigger.offset_s
     if high < no_transition_until(trigger.zone, int(low // DAY_S)):
-        return True  # as nearly always
+        return True  # the common case
     return next(cron_times.lost_times(_schedule(trigger).table, trigger.zone, low, high, trigger.clock), None) is None
 
 
 def is_resting(trigger: Repeating) -> bool:
-    """Whether it follows its last run and not the clock, so that it has no instants of its own."""
+    """Whether the trigger is relative to the last run, and so has no scheduled times."""
     return isinstance(trigger, Every) and trigger.pause
 
 
 def next_instant(trigger: Repeating, after: float) -> float | None:
-    """The first instant later than `after` at which the trigger really fires; None when there is none."""
+    """The first time after `after` at which the trigger fires, or None."""
     shifted = after - trigger.offset_s
     if isinstance(trigger, Every):
         return (_periods(trigger, shifted) + 1) * trigger.every_s + trigger.offset_s
@@ -71,19 +68,19 @@ def next_instant(trigger: Repeating, after: float) -> float | None:
 
 
 def _moved_into(trigger: Cron, at: float) -> str:
-    """The blackout into which the spread has moved an instant, in words; empty when there is none."""
+    """Describe the blackout into which `spread` has shifted a time; empty if there is none."""
     blackout = blackout_at(trigger.blackouts, trigger.zone, at) if trigger.offset_s and trigger.blackouts else None
     return f"blackout {blackout.name}".rstrip() if blackout else ""
 
 
 @lru_cache(maxsize=20_000)
 def _next_at(trigger: Cron, after: float) -> float | None:
-    """Known from the last look, as a rule: a schedule's cursor stands still until its next instant has come."""
+    """Usually a cache hit, because a schedule's cursor does not move until its next time."""
     return _schedule(trigger).next_at(after)
 
 
 def last_instant(trigger: Repeating, until: float) -> float | None:
-    """The last instant of a plain trigger up to and including `until`; None when there was none."""
+    """The last time of a plain trigger at or before `until`, or None."""
     assert is_plain(trigger)
     shifted = until - trigger.offset_s
     if isinstance(trigger, Every):
@@ -94,7 +91,7 @@ def last_instant(trigger: Repeating, until: float) -> float | None:
 
 
 def count(trigger: Repeating, after: float, until: float) -> int:
-    """How many instants of a plain trigger lie in the range, without walking through them."""
+    """Count the times of a plain trigger in the range, without enumerating them."""
     assert is_plain(trigger)
     low, high = after - trigger.offset_s, until - trigger.offset_s
     if high <= low:
@@ -106,7 +103,7 @@ def count(trigger: Repeating, after: float, until: float) -> int:
 
 
 def firings(trigger: Repeating, after: float, until: float) -> Iterator[Firing]:
-    """Everything nominal in the range, in order: what fires, and what a calendar suppresses, with its reason."""
+    """Yield all nominal times in the range in order, including suppressed ones with their reason."""
     low, high = after - trigger.offset_s, until - trigger.offset_s
     if isinstance(trigger, Every):
         first, last = _periods(trigger, low) + 1, _periods(trigger, high)
@@ -119,5 +116,5 @@ def firings(trigger: Repeating, after: float, until: float) -> Iterator[Firing]:
 
 
 def instants(trigger: Repeating, after: float, until: float, limit: int) -> tuple[float, ...]:
-    """The instants in the range that really fire, oldest first, at most `limit`."""
+    """Up to `limit` times in the range that fire, oldest first."""
     return tuple(islice((firing.at for firing in firings(trigger, after, until) if not firing.suppressed), limit))

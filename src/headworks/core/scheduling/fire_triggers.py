@@ -1,15 +1,15 @@
-"""Fire triggers: which starts the triggers of a unit request now.
+"""Decides which starts a unit's triggers request.
 
-A cursor per time trigger says up to where every nominal instant is on record. A look takes the instants between the
-cursor and now, and decides for each: a start, or a reason why not. Cursor and starts are written in one commit, so no
-instant is lost or used twice, however often the system process crashes. Instants that came while the system process was
-away are *missed*, and the trigger says what becomes of those; neighbours with the same fate share one record.
+Each time trigger has a cursor, up to which every nominal time has been recorded. A check takes the times between the
+cursor and now, and either starts or skips each. Cursor and starts are committed together, so crashes neither lose nor
+repeat a time. Times that passed while the system process was down are *missed*, and the trigger's policy applies to
+them. Consecutive times with the same outcome share one record.
 
-An instant is wall clock. When the clock is set back, the cursor follows it, but passes over instants that have run
+Schedules use the wall clock. When it is set back, the cursor follows, but skips times that have already run
 (core/scheduling/clock_steps.py).
 
-Which instants there are: core/scheduling/fire_times.py. Busy units: core/scheduling/overlap.py. Windows of services:
-core/supervision/service_hours.py. Data and files: core/scheduling/data_triggers.py. Who calls this: core/decide.py.
+Called by core/decide.py. Read next: core/scheduling/fire_times.py (scheduled times), core/scheduling/overlap.py (busy
+units), core/supervision/service_hours.py (windows), core/scheduling/data_triggers.py (records and files).
 """
 
 from __future__ import annotations
@@ -49,8 +49,8 @@ from headworks.model.state import PLATFORM_START, Now, Start, State, TriggerStat
 from headworks.model.triggers import After, Cron, Data, Every, File, Hours, OnStart, Overlap, StoreChange
 from headworks.schedules.day_rules import Firing
 
-INSTANTS_MAX = 1000  # enumerated in one look; the rest is covered by the next
-RECORD_AFTER_S = 60.0  # so late the record of what a calendar suppressed may come
+INSTANTS_MAX = 1000  # per check; the next check covers the rest
+RECORD_AFTER_S = 60.0  # maximum delay in recording a suppressed time
 LATER_ONE = "missed while Headworks was down; only the latest is run (missed: latest)"
 ALREADY_RUN = "already run before the clock was set back"
 FALSE_GAP = "the clock was set ahead of the synchronised time"
@@ -59,10 +59,10 @@ APPLIED = "configuration applied"  # the cause of a start by `on-apply`
 
 
 def fire(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now) -> Iterator[Decision]:
-    """What the triggers of one unit ask for now.
+    """Yield the decisions of one unit's triggers.
 
-    When several want to start it, one of them does: the last in time. The others are asked again right after, and find
-    the unit busy.
+    If several triggers would start the unit, the latest wins. The others are checked right afterwards, and find it
+    busy.
     """
     for request, at in trigger_state.booked.items():
         if at <= now.wall and not awaits_clock(at, now):
@@ -71,17 +71,17 @@ def fire(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now) ->
         yield ResumeTriggers(spec.full_name)
     if corrections := list(_correct_cursors(state, spec, trigger_state, now)):
         yield from corrections
-        return  # the others are asked right after
+        return  # the rest is checked in the next pass
     started, waiting = False, []
     for number, trigger in enumerate(spec.triggers):
         if isinstance(trigger, Repeating) and _is_quiet(trigger, trigger_state.cursors.get(str(number)), now):
-            continue  # as most are on most looks
-        found = list(_of_trigger(state, spec, number, trigger_state, now))
-        requests = [one for one in found if isinstance(one, RequestStart)]
+            continue  # the common case
+        decisions = list(_of_trigger(state, spec, number, trigger_state, now))
+        requests = [decision for decision in decisions if isinstance(decision, RequestStart)]
         if requests and isinstance(trigger, After | StoreChange | Repeating):
-            waiting.append((requests[-1].start.nominal_at or 0.0, -number, found))
+            waiting.append((requests[-1].start.nominal_at or 0.0, -number, decisions))
         else:
-            yield from found
+            yield from decisions
             started = started or bool(requests)
     if waiting and not started:
         yield from max(waiting)[2]
@@ -97,7 +97,7 @@ def schedules_of(spec: UnitSpec) -> dict[int, Repeating]:
 
 
 def _correct_cursors(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now) -> Iterator[Decision]:
-    """Give new triggers a cursor, and follow a clock that was set."""
+    """Initialize the cursors of new triggers, and correct the others after a clock step."""
     schedules, cursors = schedules_of(spec), trigger_state.cursors
     if new := tuple(number for number in schedules if str(number) not in cursors):
         yield SetCursor(spec.full_name, new, now.wall)
@@ -116,9 +116,7 @@ def _correct_cursors(state: State, spec: UnitSpec, trigger_state: TriggerState, 
 
 
 def quiet_until(spec: UnitSpec, trigger_state: TriggerState, now: Now) -> float | None:
-    """When the first trigger of a unit that has only plain ones is due (wall clock): what a look at most units needs to
-    know. None when that takes a closer look.
-    """
+    """Fast path for plain triggers: the next due time (wall clock), or None if a full check is needed."""
     if trigger_state.paused_until is not None or trigger_state.booked:
         return None
     first = math.inf
@@ -137,7 +135,7 @@ def quiet_until(spec: UnitSpec, trigger_state: TriggerState, now: Now) -> float 
 
 
 def _is_quiet(trigger: Repeating, cursor: float | None, now: Now) -> bool:
-    """Whether nothing is due since a cursor, as far as that can be told at once."""
+    """Whether a quick check shows that nothing is due since the cursor."""
     if cursor is None or not all_fire(trigger, cursor, now.wall):
         return False
     at = next_instant(trigger, cursor)
@@ -153,12 +151,10 @@ def _of_trigger(state: State, spec: UnitSpec, number: int, trigger_state: Trigge
             start = Start(APPLIED if spec.on_apply else PLATFORM_START, now.steady)
             if spec.kind == "task":
                 yield from _requests(state, spec, "buffer_one" if spec.on_apply else "buffer_all", start)
-            elif (
-                trigger_state.platform_start == 0
-            ):  # later starts respect the operator's requests (adopt.restart_platform)
-                yield from (
-                    RequestStart(name, start) for name in spec.instance_names()
-                )  # held ones start after the hold
+            elif trigger_state.platform_start == 0:
+                # Later platform starts respect the operator's requests (apply_config.restart_platform).
+                # Held ones start after the hold.
+                yield from (RequestStart(name, start) for name in spec.instance_names())
     elif isinstance(trigger, Hours) and trigger_state.paused_until is None:
         yield from service_hours.fire(state, spec, number, trigger_state, now)
     elif isinstance(trigger, After) and trigger_state.paused_until is None:
@@ -172,27 +168,29 @@ def _of_trigger(state: State, spec: UnitSpec, number: int, trigger_state: Trigge
 
 
 def next_due(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now) -> float | None:
-    """When to look at this unit's triggers again, on the steady clock."""
+    """The monotonic time at which to check this unit's triggers again."""
     settles_at = now.wall + now.settles_at - now.steady
-    coming: list[float | None] = [
+    candidates: list[float | None] = [
         settles_at if at is not None and awaits_clock(at, now) else at
         for at in (trigger_state.paused_until, *trigger_state.booked.values())
     ]
     for number, trigger in enumerate(spec.triggers):
         cursor = trigger_state.cursors.get(str(number), now.wall)
         if isinstance(trigger, Every) and trigger.pause:
-            coming.append(None if trigger_state.paused_until is not None else after_pause(state, spec, trigger, now))
+            candidates.append(
+                None if trigger_state.paused_until is not None else after_pause(state, spec, trigger, now)
+            )
         elif isinstance(trigger, Repeating):
             is_deferred = clock_steps.defers_catch_up(trigger, cursor, now) or awaits_clock(
                 _pause_end(trigger_state), now
             )
-            coming.append(settles_at if is_deferred else _look_at(trigger, cursor))
+            candidates.append(settles_at if is_deferred else _look_at(trigger, cursor))
         elif isinstance(trigger, Hours) and trigger_state.paused_until is None:
-            coming.append(service_hours.next_change_at(trigger, cursor))
+            candidates.append(service_hours.next_change_at(trigger, cursor))
         elif isinstance(trigger, Data | File):
-            coming.append(data_triggers.next_due(state, spec, number, trigger_state, now))
-    known = [at for at in coming if at is not None]
-    return now.steady + (min(known) - now.wall) if known else None
+            candidates.append(data_triggers.next_due(state, spec, number, trigger_state, now))
+    times = [at for at in candidates if at is not None]
+    return now.steady + (min(times) - now.wall) if times else None
 
 
 def _pause_end(trigger_state: TriggerState) -> float:
@@ -200,7 +198,7 @@ def _pause_end(trigger_state: TriggerState) -> float:
 
 
 def _look_at(trigger: Repeating, cursor: float) -> float | None:
-    """When the next instant is due. One that will not fire wants a record too, though not on the second."""
+    """The time of the next check. Suppressed times must be recorded too, but may be recorded late."""
     at = next_instant(trigger, cursor)
     until = cursor + LOOK_AHEAD_S if at is None else at
     if all_fire(trigger, cursor, until):
@@ -222,9 +220,9 @@ def _after(state: State, spec: UnitSpec, number: int, trigger_state: TriggerStat
         if (run := trigger_state.seen.get(f"{number}:{name}")) and _fresh(state, name, trigger, now)
     }
     for name, reached in others.items():
-        one = remote_dependencies.unanswered_run(state, spec, trigger_state, reached)
-        if one is not None and (trigger.within_s is None or now.wall - one.at <= trigger.within_s):
-            seen[name] = one.run
+        remote_run = remote_dependencies.unanswered_run(state, spec, trigger_state, reached)
+        if remote_run is not None and (trigger.within_s is None or now.wall - remote_run.at <= trigger.within_s):
+            seen[name] = remote_run.run
     if not seen or (not trigger.any and len(seen) < len({*needed, *others})) or _all_held(state, spec):
         return
     yield ResetTrigger(spec.full_name, number)
@@ -234,7 +232,7 @@ def _after(state: State, spec: UnitSpec, number: int, trigger_state: TriggerStat
 
 
 def _fresh(state: State, name: str, trigger: After, now: Now) -> bool:
-    """Whether what was seen of an instance is young enough to count."""
+    """Whether an instance's last exit is recent enough for the trigger."""
     last = state.instances[name].last
     if trigger.within_s is None or last is None or last.ended_at is None:
         return True
@@ -256,7 +254,7 @@ def _change(state: State, spec: UnitSpec, number: int, trigger_state: TriggerSta
 
 
 def _all_held(state: State, spec: UnitSpec) -> bool:
-    """Whether a start would be lost: its trigger fires only once, so it waits until the unit is free."""
+    """Whether a start would be lost to a hold. One-off triggers then wait until the hold is released."""
     return all(state.instances[name].held for name in spec.instance_names())
 
 
@@ -266,9 +264,11 @@ def _requests(state: State, spec: UnitSpec, rule: str, start: Start) -> Iterator
 
 
 def after_pause(state: State, spec: UnitSpec, trigger: Every, now: Now) -> float | None:
-    """`every` with a pause: so long after the last run ended; at once when there was none. None while it is busy."""
+    """The due time of `every` with a pause: one interval after the last exit, now if it never ran, None while busy."""
     instances = [state.instances[name] for name in spec.instance_names()]
-    if any(one.held or (is_busy(one) and not is_replaced(one, trigger.overlap)) for one in instances):
+    if any(
+        instance.held or (is_busy(instance) and not is_replaced(instance, trigger.overlap)) for instance in instances
+    ):
         return None
     ended = [instance.last.ended_at for instance in instances if instance.last and instance.last.ended_at]
     return now.wall + (max(ended) + trigger.every_s - now.steady) if ended else now.wall
@@ -294,47 +294,43 @@ def _timed(state: State, spec: UnitSpec, number: int, trigger_state: TriggerStat
         timely = tuple(islice(firings(trigger, edge, now.wall), INSTANTS_MAX))
         late = _late_starts(trigger, cursor, edge, any(not firing.suppressed for firing in timely), now)
         yield from _missed(spec, number, cursor, edge, late)
-        more = len(late) == INSTANTS_MAX  # the next look continues from the last of these
+        more = len(late) == INSTANTS_MAX  # the next check continues after the last of these
         yield from _start(state, spec, number, (late, () if more else timely), now)
 
 
 def _start(
-    state: State, spec: UnitSpec, number: int, coming: tuple[tuple[float, ...], tuple[Firing, ...]], now: Now
+    state: State, spec: UnitSpec, number: int, due: tuple[tuple[float, ...], tuple[Firing, ...]], now: Now
 ) -> Iterator[Decision]:
-    """One record and its requests for each instant: first the late ones, then those in time. Neighbours that a calendar
-    suppressed share one.
-    """
-    late, timely = coming
+    """Yield a record and start requests for each time, late ones first. Consecutive suppressed times share a record."""
+    late, timely = due
     trigger = spec.triggers[number]
     assert isinstance(trigger, Repeating)
     instances = [state.instances[name] for name in spec.instance_names()]
     deadline_at = None if trigger.start_within_s is None else now.steady + trigger.start_within_s
     rule: Overlap = "buffer_all" if trigger.missed == "all" and late else trigger.overlap
-    passed = _passed_over(trigger, timely)
+    superseded = _superseded(trigger, timely)
     for suppressed, group in groupby((*(Firing(at) for at in late), *timely), lambda firing: firing.suppressed):
         if suppressed:
             yield _range(spec, number, list(group), "")
             continue
         for at in (firing.at for firing in group):
             start = Start(describe(trigger), now.steady, nominal_at=at, deadline_at=deadline_at)
-            requests = [] if at in passed else list(overlap(spec, instances, rule, start))
+            requests = [] if at in superseded else list(overlap(spec, instances, rule, start))
             fate, reason = outcome_of(instances, requests, "late" if at in late else "on time")
-            yield RecordFirings(spec.full_name, number, at, at, 1, fate, LATER_ONE if at in passed else reason)
+            yield RecordFirings(spec.full_name, number, at, at, 1, fate, LATER_ONE if at in superseded else reason)
             yield from requests
             instances = with_requested_starts(instances, requests)
 
 
-def _passed_over(trigger: Repeating, timely: tuple[Firing, ...]) -> frozenset[float]:
-    """Several instants came at once, because the system process was away for a moment, and only one can start: it is
-    the latest.
-    """
+def _superseded(trigger: Repeating, timely: tuple[Firing, ...]) -> frozenset[float]:
+    """The times to skip if several became due during a brief outage and only the latest can start."""
     if trigger.missed != "latest" or trigger.overlap != "skip":
         return frozenset()
     return frozenset([firing.at for firing in timely if not firing.suppressed][:-1])
 
 
 def _late_starts(trigger: Repeating, after: float, until: float, newer: bool, now: Now) -> tuple[float, ...]:
-    """The missed instants in (after, until] that are started all the same."""
+    """The missed times in (after, until] that are still started."""
     low = after if trigger.missed_within_s is None else max(after, now.wall - trigger.missed_within_s)
     if trigger.missed == "skip" or (trigger.missed == "latest" and newer) or low >= until:
         return ()
@@ -351,7 +347,7 @@ def _late_starts(trigger: Repeating, after: float, until: float, newer: bool, no
 def _missed(
     spec: UnitSpec, number: int, after: float, until: float, kept: tuple[float, ...]
 ) -> Iterator[RecordFirings]:
-    """Records for the missed instants of (after, until] that are not started: the stretches between those that are."""
+    """Yield records for the missed times in (after, until] that are not started: the gaps between those in `kept`."""
     trigger = spec.triggers[number]
     assert isinstance(trigger, Repeating)
     reason = f"missed while Headworks was down (missed: {trigger.missed})"
@@ -364,34 +360,34 @@ def _missed(
 
 
 def skipped(spec: UnitSpec, number: int, after: float, until: float, reason: str) -> Iterator[RecordFirings]:
-    """One record for all instants of a range; one for each reason where a calendar has its own."""
+    """Record a range as skipped: in one record, or one for each stretch with the same calendar reason."""
     trigger = spec.triggers[number]
     assert isinstance(trigger, Repeating)
     if all_fire(trigger, after, until):
-        many = count(trigger, after, until)
-        if many:
+        total = count(trigger, after, until)
+        if total:
             first, last = next_instant(trigger, after), last_instant(trigger, until)
             assert first is not None and last is not None
-            yield RecordFirings(spec.full_name, number, first, last, many, "skipped", reason)
+            yield RecordFirings(spec.full_name, number, first, last, total, "skipped", reason)
         return
-    run: list[Firing] = []
+    group: list[Firing] = []
     for firing in firings(trigger, after, until):
-        if run and firing.suppressed != run[0].suppressed:
-            yield _range(spec, number, run, reason)
-            run = []
-        run.append(firing)
-    if run:
-        yield _range(spec, number, run, reason)
+        if group and firing.suppressed != group[0].suppressed:
+            yield _range(spec, number, group, reason)
+            group = []
+        group.append(firing)
+    if group:
+        yield _range(spec, number, group, reason)
 
 
-def _range(spec: UnitSpec, number: int, run: list[Firing], reason: str) -> RecordFirings:
+def _range(spec: UnitSpec, number: int, group: list[Firing], reason: str) -> RecordFirings:
     return RecordFirings(
-        spec.full_name, number, run[0].at, run[-1].at, len(run), "skipped", run[0].suppressed or reason
+        spec.full_name, number, group[0].at, group[-1].at, len(group), "skipped", group[0].suppressed or reason
     )
 
 
 def describe(trigger: Repeating) -> str:
-    """A trigger in a few words, for causes of runs."""
+    """A short description of a trigger, used as the cause of its runs."""
     if isinstance(trigger, Cron):
         return f"cron {trigger.expression}"
     length = f"{trigger.every_s:g} s" if trigger.every_s < 60 else duration_text(trigger.every_s)

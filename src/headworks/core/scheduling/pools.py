@@ -1,14 +1,14 @@
-"""Pools: one limit for the runs of several tasks. Pure.
+"""Pools: a concurrency limit shared by several tasks. Pure.
 
-A run has a slot from the decision to start it until all its processes have ended. A start that waits for nothing else
-queues for a slot, and the instance that has waited longest gets the next one. A start that waits for a dependency, a
-retry or the end of a pause is not in the queue, so it keeps no other from starting.
+A run holds a slot from the decision to start it until all its processes have exited. Otherwise unblocked starts queue
+for a slot in FIFO order. A start that waits for a dependency, a retry or the end of a pause is not in the queue, so it
+blocks no other.
 
-Both follow from the stored instances: `State.pools` only spares a turn from looking at all of them. A change of one
-instance touches at most one other, the one whose turn has come.
+Slots and queue are derived from the stored instances; `State.pools` is only an index that avoids scanning them. A
+change to one instance touches at most one other, the next in the queue.
 
-Who calls this: core/supervision/supervise.py (`has_turn`), core/draft.py for each changed instance (`note_change`),
-core/apply_config.py (`counted`); `system/api/pools.py` explains it.
+Called by core/supervision/supervise.py (`has_turn`), core/draft.py (`note_change`) and core/apply_config.py
+(`counted`). `system/api/pools.py` reports the state.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ from typing import NamedTuple
 from headworks.model.pools import Place, PoolUse
 from headworks.model.state import Instance, State, Status
 
-UNDECLARED_SLOTS = 1  # of a pool that a deployed app names, and the platform.yaml of this node does not
+UNDECLARED_SLOTS = 1  # for a pool that a deployed app uses but this node's platform.yaml does not declare
 
 
 class _Claim(NamedTuple):
-    """The pools in which an instance has a slot, and the one in which it waits, with its place."""
+    """The pools in which an instance holds a slot, and the one in which it is queued, with its sort key."""
 
     slots: frozenset[str] = frozenset()
     queue: tuple[str, Place] | None = None
 
 
 def waiting_reason(pool: str) -> str:
-    """The reason of an instance that is in the queue. It names no place, or each start would change all that wait."""
+    """The reason for a queued instance. It omits the position, or each start would update the whole queue."""
     return f"no slot of the pool {pool} is free"
 
 
@@ -40,7 +40,7 @@ def is_queued(instance: Instance, pool: str) -> bool:
 
 
 def ahead_of(state: State, instance: Instance, pool: str) -> int:
-    """How many others get a slot first: all that wait, unless this one is in the queue already."""
+    """The number of instances ahead of this one; the whole queue if it is not queued yet."""
     waiting = state.pools[pool].waiting
     return bisect_left(waiting, (instance.since_at, instance.name)) if is_queued(instance, pool) else len(waiting)
 
@@ -51,13 +51,13 @@ def has_turn(state: State, instance: Instance, pool: str) -> bool:
 
 
 def pool_of(state: State, instance: Instance) -> str:
-    """The pool that the applied configuration names for an instance; empty: none."""
+    """An instance's pool in the applied configuration, or an empty string."""
     spec = state.spec.units.get(instance.unit) if state.spec is not None else None
     return spec.pool if spec is not None else ""
 
 
 def _claim(state: State, instance: Instance | None) -> _Claim:
-    """A run counts in the pool that it was started in, and in the one that its task has got meanwhile."""
+    """A run counts in both the pool that it started in and its task's current pool."""
     if instance is None:
         return _Claim()
     pool = pool_of(state, instance)
@@ -67,36 +67,37 @@ def _claim(state: State, instance: Instance | None) -> _Claim:
 
 
 def counted(state: State) -> dict[str, PoolUse]:
-    """All pools that are declared or named, from the instances: for a new configuration, and a new system process."""
+    """Rebuild all declared or referenced pools from the instances, after a configuration change or a restart."""
     if state.spec is None:
         return {}
     named = {unit.pool: UNDECLARED_SLOTS for unit in state.spec.units.values() if unit.pool}
-    found = {name: PoolUse(slots) for name, slots in (named | state.spec.pools).items()}
-    known = State(state.spec, pools=found)
-    for instance in state.instances.values() if found else ():
-        claim = _claim(known, instance)
+    pools = {name: PoolUse(slots) for name, slots in (named | state.spec.pools).items()}
+    pool_state = State(state.spec, pools=pools)
+    for instance in state.instances.values() if pools else ():
+        claim = _claim(pool_state, instance)
         for pool in claim.slots:
-            found[pool].running.add(instance.name)
+            pools[pool].running.add(instance.name)
         if claim.queue is not None:
-            found[claim.queue[0]].waiting.append(claim.queue[1])
-    for use in found.values():
+            pools[claim.queue[0]].waiting.append(claim.queue[1])
+    for use in pools.values():
         use.waiting.sort()
-    return found
+    return pools
 
 
 def with_turn(state: State) -> list[str]:
-    """The instances that wait although a slot is free for them."""
+    """The queued instances for which a slot is free."""
     return [name for use in state.pools.values() for _, name in use.waiting[: use.free]]
 
 
 def note_change(state: State, copied: set[str], old: Instance | None, new: Instance) -> list[str]:
-    """Bring `state.pools` up to date with a changed instance. `copied`: the pools that this turn has copied already.
-    Returns the instances whose turn may have come by that.
+    """Update `state.pools` for a changed instance, and return the instances that may now have a slot.
+
+    `copied` holds the pools that this turn has already copied.
     """
     before, after = _claim(state, old), _claim(state, new)
     if before == after:
         return []
-    changed = {*before.slots, *after.slots, *(one.queue[0] for one in (before, after) if one.queue is not None)}
+    changed = {*before.slots, *after.slots, *(claim.queue[0] for claim in (before, after) if claim.queue is not None)}
     for pool in changed - copied:
         state.pools[pool] = state.pools[pool].copy()
         copied.add(pool)
@@ -109,5 +110,5 @@ def note_change(state: State, copied: set[str], old: Instance | None, new: Insta
         del waiting[bisect_left(waiting, before.queue[1])]
     if after.queue is not None:
         insort(state.pools[after.queue[0]].waiting, after.queue[1])
-    uses = (state.pools[pool] for pool in changed)  # the instances before that one had their turn already
+    uses = (state.pools[pool] for pool in changed)  # instances further ahead were already touched
     return [use.waiting[use.free - 1][1] for use in uses if 0 < use.free <= len(use.waiting)]
