@@ -1,6 +1,6 @@
-"""Apply the decisions about upgrades: mix the units of two releases, and record what users will read about it.
+"""Applies upgrade decisions: mixes the units of two releases and records the events.
 
-Who calls this: `apply_decision.py`. Who decides: `upgrades.py`.
+Called by `apply_decision.py`; `upgrades.py` makes the decisions.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ from headworks.model.releases import Deployment, Rollout, release_id
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import Now, Status
 
-NAMED_MAX = 10  # units in a text
+NAMED_MAX = 10  # units listed in a message
 
 
 def enter_wave(draft: Draft, decision: a.EnterWave, now: Now) -> None:
-    """The next units get the other release."""
-    deployment, rollout = _under_way(draft, decision.app)
+    """Switch the units of the next wave to the target release."""
+    deployment, rollout = _active_rollout(draft, decision.app)
     returning = rollout.wave if rollout.is_back else decision.wave
     units = units_of_wave(draft, deployment, returning)
     if rollout.is_back:  # also wait for the units that the new release had removed
@@ -60,14 +60,13 @@ def enter_wave(draft: Draft, decision: a.EnterWave, now: Now) -> None:
     use_release(draft, decision.app, now)
     if not rollout.is_back:
         start_tasks(draft, rollout, now)
-    changed = [
-        name for name in units if not rollout.is_back or _is_service(draft, name)
-    ]  # no task runs on the way back
+    # No task runs during a rollback.
+    changed = [name for name in units if not rollout.is_back or _is_service(draft, name)]
     if changed:
-        gets = name_of(draft, decision.app, rollout.old if rollout.is_back else rollout.new)
+        target = name_of(draft, decision.app, rollout.old if rollout.is_back else rollout.new)
         named = ", ".join(sorted(changed)[:NAMED_MAX])
         named += f" and {len(changed) - NAMED_MAX} more" if len(changed) > NAMED_MAX else ""
-        record_event(draft, "UpgradeWave", decision.app, now, f"updating {named} to {decision.app} {gets}")
+        record_event(draft, "UpgradeWave", decision.app, now, f"updating {named} to {decision.app} {target}")
 
 
 def _is_service(draft: Draft, name: str) -> bool:
@@ -76,28 +75,28 @@ def _is_service(draft: Draft, name: str) -> bool:
 
 
 def roll_back(draft: Draft, decision: a.RollBack, now: Now) -> None:
-    """The old release returns, first to the units that had the new one last."""
-    deployment, rollout = _under_way(draft, decision.app)
-    for each in [one for unit in rollout.units for one in instances_of(draft, unit)]:
-        spec = draft.unit(each.unit)
-        if spec is None or each.name not in run_once(spec):
+    """Begin a rollback, starting with the most recently updated units."""
+    deployment, rollout = _active_rollout(draft, decision.app)
+    for updated in [instance for unit in rollout.units for instance in instances_of(draft, unit)]:
+        spec = draft.unit(updated.unit)
+        if spec is None or updated.name not in run_once(spec):
             continue
-        mine = tuple(start for start in each.starts if start.request == rollout.request)
-        instance = drop_starts(draft, each, mine, "the release is being rolled back", now)
+        release_starts = tuple(start for start in updated.starts if start.request == rollout.request)
+        instance = drop_starts(draft, updated, release_starts, "the release is being rolled back", now)
         if instance.run is not None and instance.run.stop_at is None and instance.run.request == rollout.request:
             stop(draft, instance, "the release is being rolled back", now)
         elif instance.status is Status.FAILED:  # the failure belongs to the rejected release
             change_status(draft, instance, "rest", "the release was rolled back", now, failures=0, recent=())
-    failed, had = (name_of(draft, decision.app, number) for number in (rollout.new, rollout.old))
-    text = f"rolling back {decision.app} from {failed} to {had}: {decision.reason}"
+    failed, previous = (name_of(draft, decision.app, number) for number in (rollout.new, rollout.old))
+    text = f"rolling back {decision.app} from {failed} to {previous}: {decision.reason}"
     record_event(draft, "UpgradeFailed", decision.app, now, text, release=failed, reason=decision.reason)
     _change(draft, deployment, is_back=True, reason=decision.reason, paused="")
     enter_wave(draft, a.EnterWave(decision.app, max(-1, rollout.wave - 1)), now)
 
 
 def pause_upgrade(draft: Draft, decision: a.PauseUpgrade, now: Now) -> None:
-    """`on_failure: pause`: an operator decides."""
-    deployment, rollout = _under_way(draft, decision.app)
+    """Pause a failed upgrade until an operator decides (`on_failure: pause`)."""
+    deployment, rollout = _active_rollout(draft, decision.app)
     _change(draft, deployment, paused=decision.reason)
     failed = name_of(draft, decision.app, rollout.new)
     text = f"deployment of {decision.app} {failed} is paused: {decision.reason}"
@@ -105,15 +104,15 @@ def pause_upgrade(draft: Draft, decision: a.PauseUpgrade, now: Now) -> None:
 
 
 def note_progress(draft: Draft, decision: a.NoteProgress, now: Now) -> None:
-    """Remember what the wave has had until now."""
-    deployment, _ = _under_way(draft, decision.app)
+    """Store the wave's elapsed time and completed tasks."""
+    deployment, _ = _active_rollout(draft, decision.app)
     _change(draft, deployment, spent_s=decision.spent_s, tasks_done=decision.tasks_done, counted_at=now.steady)
 
 
 def end_upgrade(draft: Draft, decision: a.EndUpgrade, now: Now) -> None:
-    """All units have the same release again."""
+    """Finish a rollout or rollback, once all units are on the same release."""
     app = decision.app
-    deployment, rollout = _under_way(draft, app)
+    deployment, rollout = _active_rollout(draft, app)
     current, files = rollout.old if rollout.is_back else rollout.new, _files(draft, app)
     active = release_history.local_history(draft, app).active
     active = release_history.activated(active, current, is_rollback=rollout.is_back)
@@ -127,7 +126,7 @@ def end_upgrade(draft: Draft, decision: a.EndUpgrade, now: Now) -> None:
         put_release(draft, msgspec.structs.replace(new, outcome=outcome, reason=reason, ended_at=now.wall))
     if rollout.is_back and (old := release_of(draft, app, current)) is not None and old.outcome != "released":
         put_release(draft, msgspec.structs.replace(old, outcome="released", reason="", ended_at=now.wall))
-    if not current:  # its first release has failed: nothing of the app is wanted
+    if not current:  # the first deployment failed, or the app was removed
         del draft.deployments[app]
         draft.writes.add(deployment_key(app))
     text = _result_text(draft, app, rollout, current)
@@ -166,14 +165,14 @@ def _result_text(draft: Draft, app: str, rollout: Rollout, current: int) -> str:
     return f"the first deployment of {app} failed: {rollout.reason}"
 
 
-def _under_way(draft: Draft, app: str) -> tuple[Deployment, Rollout]:
+def _active_rollout(draft: Draft, app: str) -> tuple[Deployment, Rollout]:
     deployment = draft.deployments[app]
     assert deployment.rollout is not None
     return deployment, deployment.rollout
 
 
 def _change(draft: Draft, deployment: Deployment, **changes: Any) -> Rollout:
-    """Write the new value of an upgrade. `deployment` may be older than the draft."""
+    """Update the rollout. `deployment` may be older than the draft."""
     current = draft.deployments[deployment.app]
     assert current.rollout is not None
     rollout = msgspec.structs.replace(current.rollout, **changes)
@@ -182,26 +181,30 @@ def _change(draft: Draft, deployment: Deployment, **changes: Any) -> Rollout:
 
 
 def use_release(draft: Draft, app: str, now: Now) -> None:
-    """Apply the units that an app has now; during an upgrade, those of both releases that belong to this wave."""
+    """Apply an app's current units; during an upgrade, this wave's mixture of both releases."""
     files, deployment = _files(draft, app), draft.deployments[app]
     units, rollout = units_of(draft, app, deployment.current), deployment.rollout
     if rollout is not None:
         old_units, new_units = (units_of(draft, app, number) for number in (rollout.old, rollout.new))
         units = units_in_wave(old_units, new_units, rollout.wave, is_back=rollout.is_back)
-    had, was_stopped = set(draft.instances), is_stopped(draft, app)
+    existing, was_stopped = set(draft.instances), is_stopped(draft, app)
     use_spec(draft, with_deployed(draft, files, {app: units}), now)
-    if was_stopped:  # new units do not start, either
-        for one in [each for each in draft.instances.values() if each.unit in units and each.name not in had]:
-            put_instance(draft, one, held=True)
+    if was_stopped:  # hold the new units too
+        for added in [
+            instance
+            for instance in draft.instances.values()
+            if instance.unit in units and instance.name not in existing
+        ]:
+            put_instance(draft, added, held=True)
 
 
 def _files(draft: Draft, app: str) -> PlatformSpec:
-    """What platform.yaml says; on a platform that has none, the releases name it."""
-    return from_files(draft) or PlatformSpec(next((one.spec.name for one in releases_of(draft, app)), ""), {})
+    """The configuration from platform.yaml, or else an empty one with the platform name from the releases."""
+    return from_files(draft) or PlatformSpec(next((release.spec.name for release in releases_of(draft, app)), ""), {})
 
 
 def _close(draft: Draft, rollout: Rollout, text: str, now: Now, *, is_complete: bool) -> None:
-    """The request is over; that of an upgrade that was rolled back has failed."""
+    """Close the rollout's request. It fails if the upgrade was rolled back."""
     request = draft.requests.get(rollout.request)
     if request is None or request.status != "open":
         return

@@ -1,10 +1,10 @@
-"""Deployed apps beside the apps of platform.yaml: each app has one source, and `State.spec` holds the units of both.
+"""Merges deployed apps with those of platform.yaml. Each app has one source, and `State.spec` holds the units of both.
 
-Applying a file replaces only what came from files. The platform does this itself, because a client sends the whole
-configuration of its files and may know nothing of deployed apps. What comes from where follows from
-`State.deployments`, so it needs no mark in the units.
+Applying a file replaces only the units that came from files. The merge happens here because a client sends its whole
+file configuration and may be unaware of deployed apps. `State.deployments` identifies the source, so units need no
+marker.
 
-Who calls this: `apply_config.py` for each applied file, `upgrades.py` for each wave; `system/api/config.py`.
+Called by `apply_config.py` for each applied file, `apply_upgrade.py` for each wave, and `system/api/config.py`.
 """
 
 from __future__ import annotations
@@ -27,11 +27,13 @@ def release_of(state: State, app: str, number: int) -> Release | None:
 
 def releases_of(state: State, app: str) -> list[Release]:
     """The releases of an app, the newest last."""
-    return sorted((one for one in state.releases.values() if one.app == app), key=lambda one: one.number)
+    return sorted(
+        (release for release in state.releases.values() if release.app == app), key=lambda release: release.number
+    )
 
 
 def folders_in_use(state: State, app: str) -> Iterator[str]:
-    """The names of releases whose folders a unit, a run or an upgrade needs."""
+    """The names of the releases whose directories a unit, run or upgrade needs."""
     if (deployment := state.deployments.get(app)) is not None:
         rollout = deployment.rollout
         numbers = [deployment.current, *((rollout.old, rollout.new) if rollout is not None else ())]
@@ -39,7 +41,7 @@ def folders_in_use(state: State, app: str) -> Iterator[str]:
         yield from (release.name for number in numbers if (release := release_of(state, app, number)) is not None)
     yield from (unit.version for unit in state.spec.units.values() if unit.app == app) if state.spec is not None else ()
     for name, specs in state.previous.items():
-        yield from (one.unit.version for one in specs.values() if name.startswith(f"{app}/"))
+        yield from (previous.unit.version for previous in specs.values() if name.startswith(f"{app}/"))
     for instance in state.instances.values():
         if instance.unit.startswith(f"{app}/") and instance.run is not None:
             yield instance.run.version
@@ -52,7 +54,7 @@ def units_of(state: State, app: str, number: int) -> Mapping[str, UnitSpec]:
 
 
 def topics_of(state: State, deployment: Deployment) -> dict[str, TopicSpec]:
-    """The topics of a deployed app; during an upgrade those of both releases, as the new one wants them."""
+    """The topics of a deployed app. During an upgrade, those of both releases; the target release takes precedence."""
     rollout = deployment.rollout
     numbers = (deployment.current,) if rollout is None else (rollout.old, rollout.new)
     if rollout is not None and rollout.is_back:
@@ -62,7 +64,7 @@ def topics_of(state: State, deployment: Deployment) -> dict[str, TopicSpec]:
 
 
 def topics_by_release(state: State, app: str, version: str) -> tuple[dict[str, TopicSpec], dict[str, TopicSpec]]:
-    """While an app is upgraded: its topics as a run of this version must read them, and as the other release does."""
+    """During an upgrade, return the topics of the release `version` and those of the other release."""
     rollout = state.deployments[app].rollout if app in state.deployments else None
     if rollout is None:
         return {}, {}
@@ -97,20 +99,22 @@ def with_deployed(
     remote_clients: Sequence[Client] | None = None,
     replicas: Mapping[str, UnitSpec] | None = None,
 ) -> PlatformSpec:
-    """The configuration of files with all deployed apps as they are now; `changed`: the units that some apps get."""
+    """Merge the file configuration with the deployed apps. `changed` overrides the units of some apps."""
     provisions = bindings.provisions_of(files.units)
     replicas = _replicas(state) if replicas is None else replicas
     if not state.deployments and not provisions and not replicas:
         return files
     units = {name: unit for name, unit in files.units.items() if unit.app not in state.deployments}
-    now = state.spec.units if state.spec is not None else {}
-    streams = files.engines.get("streams", "embedded")  # where the platform has its topics
+    current_units = state.spec.units if state.spec is not None else {}
+    streams = files.engines.get("streams", "embedded")  # the platform's topic engine
     for app in state.deployments:
-        theirs = (changed or {}).get(app)
-        if theirs is None:
-            theirs = {name: unit for name, unit in now.items() if unit.app == app}
-        units |= {name: bindings.bound(_moved(unit, streams), provisions) for name, unit in theirs.items()}
-    topics = {name: topic for each in state.deployments.values() for name, topic in topics_of(state, each).items()}
+        app_units = (changed or {}).get(app)
+        if app_units is None:
+            app_units = {name: unit for name, unit in current_units.items() if unit.app == app}
+        units |= {name: bindings.bound(_moved(unit, streams), provisions) for name, unit in app_units.items()}
+    topics = {
+        name: topic for deployment in state.deployments.values() for name, topic in topics_of(state, deployment).items()
+    }
     if provisions:
         if remote_clients is None:
             remote_clients = bindings.remote_clients(state.spec.units) if state.spec is not None else ()
@@ -137,17 +141,17 @@ def _moved(unit: UnitSpec, streams: str) -> UnitSpec:
 
 
 def two_sources(state: State, files: PlatformSpec) -> Iterator[str]:
-    """Apps and topics of a file that were deployed, too: a sentence for each, with both places."""
-    told = set[str]()
+    """Yield an error, with both locations, for each app or topic that is both declared in a file and deployed."""
+    reported = set[str]()
     for unit in files.units.values():
-        if unit.app in state.deployments and unit.app not in told:
-            told.add(unit.app)
-            place, source = _place(unit.origin), _source(state, unit.app)
-            yield f"app `{unit.app}` is declared in {place} but is already deployed ({source})"
+        if unit.app in state.deployments and unit.app not in reported:
+            reported.add(unit.app)
+            location, source = _place(unit.origin), _source(state, unit.app)
+            yield f"app `{unit.app}` is declared in {location} but is already deployed ({source})"
     for app, deployment in state.deployments.items():
         for name in sorted(topics_of(state, deployment).keys() & files.topics):
-            place = _place(files.topics[name].origin)
-            yield f"topic `{name}` is declared both in {place} and by a deployed app ({_source(state, app)})"
+            location = _place(files.topics[name].origin)
+            yield f"topic `{name}` is declared both in {location} and by a deployed app ({_source(state, app)})"
 
 
 def _place(origin: str) -> str:
@@ -155,8 +159,9 @@ def _place(origin: str) -> str:
 
 
 def repaired(state: State) -> Iterator[Deployment]:
-    """What is left of deployed apps whose entries were damaged in the store. An upgrade whose releases are not both
-    known cannot continue; another deployment completes it.
+    """Reconstruct the deployments whose store entries were corrupt.
+
+    An upgrade cannot continue unless both its releases are known; another deployment completes it.
     """
     deployed = {unit.app for unit in state.spec.units.values()} if state.spec is not None else set()
     for app in sorted({release.app for release in state.releases.values()} & deployed - {OF_FILES}):
@@ -170,26 +175,30 @@ def repaired(state: State) -> Iterator[Deployment]:
 
 
 def newest_release(state: State, app: str) -> Release | None:
-    """The release that a deployed app has, or gets."""
+    """The release that an app runs, or is being upgraded to."""
     deployment = state.deployments[app]
     rollout = deployment.rollout
     return release_of(state, app, deployment.current if rollout is None or rollout.is_back else rollout.new)
 
 
 def release_name(state: State, app: str) -> str:
-    """Its name; empty when nothing is known of it."""
+    """The name of `newest_release`; empty if it is unknown."""
     release = newest_release(state, app)
     return release.name if release is not None else ""
 
 
 def failed_release(state: State, app: str) -> Release | None:
-    """A newer release than the current one that was rolled back, if there is one; the newest of them."""
+    """The newest rolled-back release that is newer than the current one, if any."""
     current = state.deployments[app].current
-    found = [one for one in state.releases.values() if one.app == app and one.number > current]
-    return max((one for one in found if one.outcome == "rolled back"), key=lambda one: one.number, default=None)
+    newer = [release for release in state.releases.values() if release.app == app and release.number > current]
+    return max(
+        (release for release in newer if release.outcome == "rolled back"),
+        key=lambda release: release.number,
+        default=None,
+    )
 
 
 def _source(state: State, app: str) -> str:
-    """`shop 1.4, from the folder /srv/shop`."""
+    """Describe the release of a deployed app and its source."""
     release = newest_release(state, app)
     return app if release is None else f"{app} {release.name}, from {source_label(release.source) or 'a deployment'}"

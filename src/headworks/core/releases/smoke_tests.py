@@ -1,11 +1,10 @@
-"""Smoke tests: which new runs still have to pass the `upgrade: {smoke}` of their unit.
+"""Determines which new runs must still pass their unit's `upgrade: {smoke}` tests.
 
-Each run of a new release is tested as soon as it is ready, before the next instance is replaced. So a release that
-starts well and gives wrong answers reaches one instance only. The result stays with the run, also when the system
-process is restarted.
+Each run of a new release is tested as soon as it is ready, before the next instance is replaced. A release that starts
+but returns wrong responses therefore reaches only one instance. The result is stored with the run, and survives a
+restart of the system process.
 
-Who calls this: `core/supervision/rollout.py` and `upgrade_gate.py` wait for the result; `system/runs/smoke_tests.py`
-runs the tests.
+`core/supervision/rollout.py` and `upgrade_gate.py` wait for the result; `system/runs/smoke_tests.py` runs the tests.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ TESTED = frozenset({Status.READY, Status.DEGRADED, Status.RELOADING})
 
 
 def due(state: State, instance: Instance) -> tuple[Probe, ...]:
-    """The tests that the living run of an instance still has to pass; none for a run of the old release."""
+    """The tests that an instance's current run must still pass; none for a run of the old release."""
     run, spec = instance.run, state.unit(instance.unit)
     if run is not None and run.route is not None:  # behind the proxy, every run is tested before it gets traffic
         spec, is_due = state.spec_of(instance), run.route.checked and run.stop_at is None and run.smoke_ok is None

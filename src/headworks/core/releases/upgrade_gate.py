@@ -1,10 +1,10 @@
-"""Upgrade gate: whether a wave of an upgrade has passed, still needs time, or has failed.
+"""The health gate of an upgrade: whether a wave has passed, is pending or has failed.
 
-All instances that are due to run must have been healthy on the new release for `healthy_for`, and have passed the smoke
-tests; the wave's tasks must have succeeded. Stopped and held services, and those outside their hours, only get the new
-configuration. What has failed for good ends the wait early; otherwise the release has time until its `deadline`.
+All instances that should run must have been healthy on the new release for `healthy_for` and passed the smoke tests,
+and the wave's tasks must have succeeded. Services that are stopped, held or outside their hours only get the new
+configuration. A permanent failure ends the wait early; otherwise the release has until its `deadline`.
 
-Who calls this: `upgrades.py`; `system/api/apps.py` shows the reason of a wait.
+Called by `upgrades.py`; `system/api/apps.py` shows the reason for a wait.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ from headworks.model.specs import UnitSpec, Upgrade
 from headworks.model.state import Instance, Now, State, Status
 from headworks.names import app_of
 
-NOT_STOPPED = "not_stopped"  # in the request of an upgrade: the holds on this node are those of single instances
-FAILURES_MAX = 3  # in a row: with more, the release does not get the rest of its time …
-FAILING_S = 10.0  # … unless the wave is younger than this: what a program needs may come up with it
+NOT_STOPPED = "not_stopped"  # upgrade request argument: this node's holds apply to instances, not to the app
+FAILURES_MAX = 3  # consecutive failures that fail the wave before its deadline …
+FAILING_S = 10.0  # … unless the wave is younger than this: dependencies may still be starting
 SLACK_S = 60.0  # for spawning and smoke tests, when a slow start extends the default deadline
-BACK_S = 60.0  # on the way back, so long a wave may delay the others, unless its units are starting or stopping
+BACK_S = 60.0  # how long a rollback wave may delay the next, unless its units are starting or stopping
 
 
 class Gate(NamedTuple):
-    """What a wave has come to. `at`: when to check again; `awaits`: an instance without which it cannot pass."""
+    """The status of a wave. `at` is the time of the next check, and `awaits` an instance that blocks the wave."""
 
     state: Literal["passed", "pending", "failed"]
     reason: str = ""
@@ -45,7 +45,7 @@ PASSED = Gate("passed")
 
 
 def spent_s(rollout: Rollout, now: Now) -> float:
-    """How much time the wave has had while the platform ran."""
+    """The wave's elapsed time, excluding platform downtime."""
     return rollout.spent_s + max(0.0, now.steady - rollout.counted_at)
 
 
@@ -87,15 +87,18 @@ def _stopping_for_removal(state: State, app: str, rollout: Rollout) -> str:
 
 
 def _likely_last(gate: Gate) -> tuple[float, int]:
-    """The greatest of some gates may pass last. Of those that wait for no instant it is any: so, however thousands of
-    instances come up, few of them are the awaited one.
+    """Sort key for the gate that is likely to pass last.
+
+    Ties are broken pseudo-randomly, so few of thousands of instances become the awaited one, whatever their start
+    order.
     """
     return gate.at or 1e18, zlib.crc32(gate.awaits.encode())
 
 
 def may_matter(state: State, deployment: Deployment, names: Iterable[str], now: Now) -> bool:
-    """Whether what happened to these instances can end the wait of a wave: one of them is awaited, has failed, or is a
-    task that runs once. Without this, each of thousands of units that come up would have all others checked.
+    """Whether a change to these instances can end a wave's wait: one is awaited, has failed, or is a release task.
+
+    Without this filter, each of thousands of starting units would cause a check of all the others.
     """
     rollout, awaited = deployment.rollout, state.awaited.get(deployment.app, "")
     assert rollout is not None
@@ -182,12 +185,12 @@ def _units(state: State, rollout: Rollout) -> Iterator[UnitSpec]:
 
 
 def pauses(state: State, rollout: Rollout) -> bool:
-    """Whether an operator decides if this wave fails."""
+    """Whether a failure of this wave pauses the upgrade instead of rolling it back."""
     return any(upgrade_of(unit).on_failure == "pause" for unit in _units(state, rollout))
 
 
 def goes_back(state: State, instance: Instance, now: Now) -> bool:
-    """Whether an instance has ended the upgrade of its app: another run of the new release would only be in the way."""
+    """Whether an instance's failure is about to cause a rollback, so that restarting it would only interfere."""
     unit = state.unit(instance.unit)
     deployment = state.deployments.get(unit.app) if unit is not None else None
     rollout = deployment.rollout if deployment is not None else None
@@ -235,28 +238,29 @@ def unready_services(state: State, app: str) -> Iterator[tuple[Instance, str]]:
 
 
 def is_stopped(state: State, app: str) -> bool:
-    """Whether an app is held as a whole: `hw app stop`. A node may hold all of its part, while the app runs on."""
+    """Whether the whole app is held by `hw app stop`, as opposed to all its instances on this node being held."""
     deployment = state.deployments.get(app)
     rollout = deployment.rollout if deployment is not None else None
     request = state.requests.get(rollout.request) if rollout is not None else None
     if request is not None and request.args.get(NOT_STOPPED):
         return False
-    held = [one.held for one in state.instances.values() if one.unit.startswith(f"{app}/")]
+    held = [instance.held for instance in state.instances.values() if instance.unit.startswith(f"{app}/")]
     return bool(held) and all(held)
 
 
 def runs_though_held(state: State, instance: Instance) -> bool:
-    """Whether this task runs for an upgrade of an app that is stopped: people stop an app for a migration that its
-    programs must not see. A task that is held alone does not run.
+    """Whether this task runs for the upgrade of a stopped app, which is how users run offline migrations.
+
+    A task that is held individually does not run.
     """
     deployment = state.deployments.get(app_of(instance.unit))
     rollout = deployment.rollout if deployment is not None else None
     if deployment is None or rollout is None or rollout.is_back or instance.unit not in rollout.units:
         return False
-    failed = instance.last if instance.last is not None and not instance.last.ok else None  # it may be tried again
-    asked = {start.request for start in instance.starts}
-    asked |= {run.request for run in (instance.run, failed) if run is not None}
-    return rollout.request in asked and is_stopped(state, deployment.app)
+    failed = instance.last if instance.last is not None and not instance.last.ok else None  # it may be retried
+    requests = {start.request for start in instance.starts}
+    requests |= {run.request for run in (instance.run, failed) if run is not None}
+    return rollout.request in requests and is_stopped(state, deployment.app)
 
 
 def _task(state: State, instance: Instance, rollout: Rollout) -> Gate:
@@ -277,7 +281,7 @@ def _task(state: State, instance: Instance, rollout: Rollout) -> Gate:
 
 
 def tasks_done(state: State, rollout: Rollout) -> frozenset[str]:
-    """The tasks of this wave that have succeeded: a later run may fail, and does not count."""
+    """The tasks of this wave that have succeeded. The failure of a later run does not count."""
     names = [name for unit in _units(state, rollout) for name in run_once(unit)]
     return frozenset(name for name in names if _task(state, state.instances[name], rollout) is PASSED)
 
@@ -286,35 +290,36 @@ def _service(state: State, unit: UnitSpec, instance: Instance, rollout: Rollout,
     name, run = instance.name, instance.run
     if instance.held or not instance.up or instance.status is Status.DONE:
         return PASSED
-    told = f"{name} {instance.status.phrase}: {instance.reason}"
+    reason = f"{name} {instance.status.phrase}: {instance.reason}"
     if name == unit.standby_name and standby.is_outdated(state, instance):
-        return Gate("pending", told)
+        return Gate("pending", reason)
     if instance.keeps:
         progress = instance_rollout.update_progress(state, instance, now)
         at = progress.at if progress is not None else None
-        return Gate("pending", progress.reason if progress is not None and progress.reason else told, at)
+        return Gate("pending", progress.reason if progress is not None and progress.reason else reason, at)
     last, applied = instance.last, state.index.digests[unit.full_name]
     if instance.status is Status.FAILED:  # a failure of the previous release is followed by a new start
         is_stale = last is not None and last.digest != applied and not rollout.is_back
-        return Gate("pending" if is_stale else "failed", told)
+        return Gate("pending" if is_stale else "failed", reason)
     is_healthy = instance.status in instance_rollout.HEALTHY
     end = last.exit if last is not None and last.digest == applied else None
     if end is not None and end.cause == "timeout" and not is_healthy and not rollout.is_back:
-        return Gate("failed", f"{name} failed: {end}")  # `ready: {within: …}` says how long it may take
+        return Gate("failed", f"{name} failed: {end}")  # `ready: {within: …}` has expired
     if not is_healthy and instance.failures >= FAILURES_MAX and spent_s(rollout, now) >= FAILING_S:
         return Gate("failed", f"{name} failed {instance.failures} times: {end or instance.reason}")
     if run is None or run.stop_at is not None or run.digest != applied:
-        return Gate("pending", told)
+        return Gate("pending", reason)
     if not is_healthy:
-        return Gate("pending", told)
+        return Gate("pending", reason)
     if rollout.is_back:
         return PASSED
     return _tested(state, unit, instance, now, now.steady - spent_s(rollout, now))
 
 
 def _tested(state: State, unit: UnitSpec, instance: Instance, now: Now, began: float) -> Gate:
-    """Whether a run of the new release has been healthy for long enough, and has passed its smoke tests. A process that
-    runs on with another health check counts since the wave `began`.
+    """Whether a run of the new release has been healthy for long enough and has passed its smoke tests.
+
+    For a process that keeps running with a new health check, the time counts from when the wave `began`.
     """
     assert instance.run is not None
     upgrade, run = upgrade_of(unit), instance.run

@@ -1,11 +1,11 @@
-"""Upgrade waves: which units of an app have which release while it is upgraded. Pure functions of two specifications.
+"""Determines the release of each unit during an upgrade. Pure functions of two specs.
 
 A wave is the set of units with the same `upgrade: {sequence}`, lower numbers first. `units_in_wave(old, new, wave)`
-mixes both releases: the units up to this wave are those of the new release, all others those of the old one. The result
-is applied like any configuration (`apply_config.py`), and `core/supervision/rollout.py` replaces the instances of each
-unit one by one. So an upgrade, and the way back, have no rules of their own for starting and stopping programs.
+mixes both releases: units up to this wave come from the new release, all others from the old one. The result is applied
+like any configuration (`apply_config.py`), and `core/supervision/rollout.py` replaces each unit's instances one by one.
+Upgrades and rollbacks therefore need no rules of their own for starting and stopping programs.
 
-Who calls this: `upgrades.py`; `system/requests/validate_release.py` checks every mixture before the first wave.
+Called by `upgrades.py`; `system/requests/validate_release.py` checks every mixture before the first wave.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ def waves(old: Units, new: Units) -> tuple[int, ...]:
 
 
 def units_in_wave(old: Units, new: Units, wave: int, *, is_back: bool = False) -> dict[str, UnitSpec]:
-    """The units that are wanted during a wave. -1: those of the old release; the number of waves: of the new one."""
+    """The desired units during a wave. Wave -1 gives the old release, and a wave past the last gives the new one."""
     order, numbers = waves(old, new), sequences(old, new)
     if wave >= len(order):
         return dict(new)
@@ -126,19 +126,19 @@ def _with_surge(unit: UnitSpec, before: UnitSpec | None) -> UnitSpec:
 
 
 def _still_needed(old: Units, superseded: Set[str], mixed: Units) -> dict[str, UnitSpec]:
-    """Units that the new release does not have any more, but that some units still need which wait for their turn."""
+    """The removed units that units awaiting their wave still need."""
     kept: dict[str, UnitSpec] = {}
-    left = [unit for name, unit in mixed.items() if unit is old.get(name)]
-    while left:
-        for name in needs(left.pop()):
+    queue = [unit for name, unit in mixed.items() if unit is old.get(name)]
+    while queue:
+        for name in needs(queue.pop()):
             if name in old and name not in superseded and name not in mixed and name not in kept:
                 kept[name] = old[name]
-                left.append(old[name])
+                queue.append(old[name])
     return kept
 
 
 def needs(unit: UnitSpec) -> Iterator[str]:
-    """The units without which this one is no valid configuration."""
+    """The units that this one references, and without which the configuration is invalid."""
     yield from unit.depends_on
     for trigger in unit.triggers:
         if isinstance(trigger, After):
@@ -146,30 +146,30 @@ def needs(unit: UnitSpec) -> Iterator[str]:
 
 
 def awaited_for(units: Units) -> dict[str, tuple[str, ...]]:
-    """`UnitSpec.awaited` of the units that have any. A unit that runs on every node is waited for on each of them."""
-    found: dict[str, set[str]] = {}
+    """Compute `UnitSpec.awaited` where it is not empty. A unit that runs on every node is awaited locally."""
+    awaited: dict[str, set[str]] = {}
     for unit in units.values():
         after = [pair for trigger in unit.triggers if isinstance(trigger, After) for pair in trigger.units.items()]
-        for name, what in (*((name, DEPENDS) for name in unit.depends_on), *after):
+        for name, condition in (*((name, DEPENDS) for name in unit.depends_on), *after):
             other = units.get(name)
             if (
                 other is not None
                 and not same_placement(unit.node, other.node)
                 and not (other.node and other.node.every)
             ):
-                found.setdefault(name, set()).add(what)
-    return {name: tuple(sorted(some)) for name, some in found.items()}
+                awaited.setdefault(name, set()).add(condition)
+    return {name: tuple(sorted(conditions)) for name, conditions in awaited.items()}
 
 
 def changed_units(old: Units, new: Units, wave: int) -> frozenset[str]:
-    """The units of the new release that a wave concerns: new ones, and those whose programs or files have changed."""
+    """The units of the new release that a wave affects: added ones, and those whose programs or files have changed."""
     order, numbers = waves(old, new), sequences(old, new)
-    here = (name for name in new if 0 <= wave < len(order) and numbers[name] == order[wave])
-    return frozenset(name for name in here if name not in old or _is_concerned(old[name], new[name]))
+    in_wave = (name for name in new if 0 <= wave < len(order) and numbers[name] == order[wave])
+    return frozenset(name for name in in_wave if name not in old or _is_affected(old[name], new[name]))
 
 
-def _is_concerned(before: UnitSpec, unit: UnitSpec) -> bool:
-    """Whether its processes are replaced, or judged in another way: then they must be healthy, too."""
+def _is_affected(before: UnitSpec, unit: UnitSpec) -> bool:
+    """Whether a unit must pass the gate, because its processes are replaced or checked differently."""
     if is_release_task(unit) and not is_release_task(before):
         return True
     return before.health != unit.health or (_is_replaced(before, unit) and restarts(unit))

@@ -1,15 +1,15 @@
-"""Upgrades: a release reaches its app wave by wave, or the old one returns.
+"""Deploys a release wave by wave, and rolls back if a wave fails.
 
-    requested ─► wave 0 ─► wave 1 ─► … ─► all units have the new release
+    requested ─► wave 0 ─► wave 1 ─► … ─► all units run the new release
                     │         │
-                    └─ a gate fails ─► back: last wave first ─► all units have the old release
+                    └─ a gate fails ─► rollback, last wave first ─► all units run the old release
 
-An upgrade is a value in the state (`Deployment.rollout`), so it survives the end of any process, and each step is one
-commit. A step applies another mixture of both releases; `core/supervision/rollout.py` then replaces the instances of
-each unit one by one. On the way back no tasks run: the old release must be able to work with what a migration has done.
+An upgrade is stored in the state (`Deployment.rollout`), so it survives any crash, and each step is one commit. A step
+applies another mixture of both releases; `core/supervision/rollout.py` then replaces each unit's instances one by one.
+A rollback runs no tasks, so the old release must be compatible with the result of a migration.
 
-The fold calls `requested`, `controlled`, `smoke_tested` and `platform_seen`; `decide.py` asks `next_step`, and
-`apply_upgrade.py` carries it out. When a wave has passed: `upgrade_gate.py`.
+`fold.py` calls `requested`, `controlled`, `smoke_tested` and `platform_seen`. `decide.py` calls `next_steps`, and
+`apply_upgrade.py` applies them. `upgrade_gate.py` decides when a wave has passed.
 """
 
 from __future__ import annotations
@@ -38,20 +38,20 @@ from headworks.model.releases import ASKED_BACK, CANCELLED, Deployment, Rollout
 from headworks.model.state import Instance, Now, Request, Start, State, Status
 from headworks.names import app_of, instance_of
 
-NOTE_S = 10.0  # the time that a wave has had is noted this often, for the case that the machine loses power
+NOTE_S = 10.0  # interval for storing a wave's elapsed time, in case of power loss
 DRAIN_STEP_S = 1.0  # the deadline restarts at most this often, since each restart is a write
 
 
 def rollout_name(app: str) -> str:
-    """The name under which the upgrade of an app is looked at."""
+    """The name that stands for an app's upgrade in `touched` and the timers."""
     return f"+{app}"
 
 
-# --- what was asked for
+# --- events
 
 
 def requested(draft: Draft, event: UpgradeRequested, now: Now) -> None:
-    """A release is to reach its app, or an earlier one is to return. The API has checked that this is possible."""
+    """Begin or queue a deployment or rollback. The API has already validated it."""
     app, request = event.app, event.request
     if request.id in draft.requests:
         return
@@ -83,24 +83,30 @@ def _begin(draft: Draft, deployment: Deployment, rollout: Rollout, now: Now) -> 
     app, request = deployment.app, draft.requests.get(rollout.request)
     put_deployment(draft, msgspec.structs.replace(deployment, rollout=rollout, queued=None))
     numbers = (rollout.new, rollout.old) if rollout.is_back else (rollout.old, rollout.new)
-    had, gets = (name_of(draft, app, number) for number in numbers)
+    source, target = (name_of(draft, app, number) for number in numbers)
     by = request.by if request is not None else "system"
     record_event(
-        draft, "UpgradeStarted", app, now, f"{app}: {had} → {gets}, requested by {by}", to=gets, **{"from": had}
+        draft,
+        "UpgradeStarted",
+        app,
+        now,
+        f"{app}: {source} → {target}, requested by {by}",
+        to=target,
+        **{"from": source},
     )
     draft.touched.add(rollout_name(app))
 
 
 def _queue(draft: Draft, deployment: Deployment, event: UpgradeRequested, now: Now) -> None:
-    """The release follows the upgrade that is on its way. Only the newest one waits."""
+    """Queue a release behind the upgrade in progress, replacing any other queued release."""
     if deployment.queued is not None:
-        gets = name_of(draft, event.app, event.number)
-        drop_queued(draft, deployment, f"superseded by the deployment of {event.app} {gets}", now)
+        target = name_of(draft, event.app, event.number)
+        drop_queued(draft, deployment, f"superseded by the deployment of {event.app} {target}", now)
     put_deployment(draft, msgspec.structs.replace(deployment, queued=(event.number, event.request.id)))
 
 
 def drop_queued(draft: Draft, deployment: Deployment, reason: str, now: Now) -> None:
-    """The release that waits does not get its turn."""
+    """Discard the queued release and fail its request."""
     if deployment.queued is not None:
         put_deployment(draft, msgspec.structs.replace(deployment, queued=None))
         if (request := draft.requests.get(deployment.queued[1])) is not None:
@@ -108,7 +114,7 @@ def drop_queued(draft: Draft, deployment: Deployment, reason: str, now: Now) -> 
 
 
 def begin_queued(draft: Draft, app: str, queued: tuple[int, str], now: Now) -> None:
-    """An upgrade has ended, with whatever release: the one that waits is next."""
+    """Begin the queued deployment once the previous one has ended, whatever its outcome."""
     deployment = draft.deployments.get(app, Deployment(app))
     _begin(draft, deployment, Rollout(deployment.current, *queued, counted_at=now.steady), now)
 
@@ -119,13 +125,13 @@ def _refuse(draft: Draft, request: Request, reason: str, now: Now) -> None:
 
 
 def name_of(state: State, app: str, number: int) -> str:
-    """The name of a release, for people."""
+    """The display name of a release."""
     release = release_of(state, app, number)
     return release.name if release is not None else "nothing"
 
 
 def controlled(draft: Draft, event: UpgradeControlled, now: Now) -> None:
-    """An operator pauses, continues or cancels an upgrade."""
+    """Pause, resume or cancel an upgrade on an operator's request."""
     deployment = draft.deployments.get(event.app)
     rollout = deployment.rollout if deployment is not None else None
     if deployment is None or rollout is None or rollout.is_back:
@@ -149,12 +155,12 @@ def controlled(draft: Draft, event: UpgradeControlled, now: Now) -> None:
 
 
 def _try_again(draft: Draft, rollout: Rollout, now: Now) -> None:
-    """What has failed in this wave gets another try: smoke tests, tasks, and services that were given up."""
+    """Retry this wave's failed smoke tests, tasks and services."""
     start_tasks(draft, rollout, now)
     for unit in rollout.units:
         if (extra := standby.standby_of(draft, unit)) is not None and standby.failure_of(extra):
             put_instance(draft, extra, up=False)  # a fresh one replaces it
-    for instance in [one for unit in rollout.units for one in instances_of(draft, unit)]:
+    for instance in [instance for unit in rollout.units for instance in instances_of(draft, unit)]:
         if instance.run is not None and instance.run.smoke_ok is False:
             put_instance(draft, instance, run=msgspec.structs.replace(instance.run, smoke_ok=None, smoke=""))
         elif instance.up and instance.status is Status.FAILED and not instance.starts:
@@ -166,11 +172,11 @@ def start_tasks(draft: Draft, rollout: Rollout, now: Now) -> None:
     """Run the tasks of a wave that have not succeeded yet."""
     for name in sorted(rollout.units):
         unit = draft.unit(name)
-        for each in run_once(unit) if unit is not None else ():
-            instance = draft.instances[each]
-            waits = any(start.request == rollout.request for start in instance.starts)
-            runs = instance.run is not None and instance.run.request == rollout.request
-            if each not in rollout.tasks_done and not waits and not runs:
+        for instance_name in run_once(unit) if unit is not None else ():
+            instance = draft.instances[instance_name]
+            is_queued = any(start.request == rollout.request for start in instance.starts)
+            is_running = instance.run is not None and instance.run.request == rollout.request
+            if instance_name not in rollout.tasks_done and not is_queued and not is_running:
                 start = Start("new release deployed", now.steady, request=rollout.request, one_off=True)
                 put_instance(draft, instance, starts=(*instance.starts, start), failures=0, recent=())
 
@@ -191,7 +197,7 @@ def run_ending(draft: Draft, instance: Instance, now: Now) -> None:
 
 
 def smoke_tested(draft: Draft, event: SmokeTested, now: Now) -> None:
-    """The result stays with the run."""
+    """Store a smoke test result with its run."""
     instance = draft.instances.get(instance_of(event.run))
     if instance is None or instance.run is None or instance.run.id != event.run or instance.run.smoke_ok is not None:
         return
@@ -203,17 +209,19 @@ def smoke_tested(draft: Draft, event: SmokeTested, now: Now) -> None:
 
 
 def marked(draft: Draft, event: ReleaseMarked, now: Now) -> None:
-    """The mark stays with the release."""
+    """Store a release's `kept` mark."""
     if (release := release_of(draft, event.app, event.number)) is not None:
         put_release(draft, msgspec.structs.replace(release, kept=event.kept))
 
 
 def rebuilt(draft: Draft, event: ReleasesRebuilt, now: Now) -> None:
-    """The units of an app wait until its releases are built, or need not wait any more."""
+    """Block an app's units while its releases are rebuilt, or unblock them."""
     if (deployment := draft.deployments.get(event.app)) is not None and deployment.blocked != event.blocked:
         put_deployment(draft, msgspec.structs.replace(deployment, blocked=event.blocked))
         record_event(draft, "ReleasesRebuilt", event.app, now, event.text)
-        draft.touched.update(one.name for one in draft.instances.values() if one.unit.startswith(f"{event.app}/"))
+        draft.touched.update(
+            instance.name for instance in draft.instances.values() if instance.unit.startswith(f"{event.app}/")
+        )
 
 
 def platform_seen(draft: Draft, now: Now, *, is_new_start: bool) -> None:
@@ -226,31 +234,31 @@ def platform_seen(draft: Draft, now: Now, *, is_new_start: bool) -> None:
             draft.touched.add(rollout_name(deployment.app))
 
 
-# --- what follows
+# --- decisions
 
 
 def next_steps(draft: Draft, names: set[str], now: Now) -> Iterator[Decision]:
-    """The next step of each upgrade, if one of these names concerns it."""
+    """Yield the next step of each upgrade that these names affect."""
     for deployment in list(draft.deployments.values()):
         if deployment.rollout is None or draft.shutting_down:
             continue
-        name, below = rollout_name(deployment.app), f"{deployment.app}/"
-        mine = [one for one in names if one.startswith(below)]
-        if name not in names and not upgrade_gate.may_matter(draft, deployment, mine, now):
+        name, prefix = rollout_name(deployment.app), f"{deployment.app}/"
+        app_names = [touched for touched in names if touched.startswith(prefix)]
+        if name not in names and not upgrade_gate.may_matter(draft, deployment, app_names, now):
             continue
-        follows = _next_step(draft, deployment, now)
-        if isinstance(follows, upgrade_gate.Gate):
-            draft.awaited[deployment.app] = follows.awaits
-            if follows.at is not None:
-                draft.timers.put(name, follows.at)
+        step = _next_step(draft, deployment, now)
+        if isinstance(step, upgrade_gate.Gate):
+            draft.awaited[deployment.app] = step.awaits
+            if step.at is not None:
+                draft.timers.put(name, step.at)
         else:
             draft.awaited.pop(deployment.app, None)
             draft.touched.add(name)
-            yield follows
+            yield step
 
 
 def _next_step(state: State, deployment: Deployment, now: Now) -> Decision | upgrade_gate.Gate:
-    """What follows for an upgrade now, or what it waits for."""
+    """The next decision for an upgrade, or the gate that it is waiting for."""
     app, rollout = deployment.app, deployment.rollout
     assert rollout is not None
     if rollout.paused:
