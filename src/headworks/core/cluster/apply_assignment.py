@@ -1,10 +1,10 @@
-"""Apply a share: this node runs other instances of an app that several nodes have.
+"""Applies an assignment, which changes the instances of a cluster app that this node runs.
 
-A share changes nothing about the release, so it needs no steps and no tests: instances that are new here start, others
-end, and those that stay run on. A release is kept whole: `Release.spec` has the units as this node runs them, and
-`Release.elsewhere` those that it does not run.
+An assignment does not change the release, so it needs no waves or tests: added instances start, removed ones stop, and
+the rest keep running. The whole release is stored: `Release.spec` has the units as this node runs them, and
+`Release.elsewhere` has the others.
 
-Who calls this: `fold.py`. Who reports these events: `system/nodes/assignment.py`.
+Called by `fold.py`; `system/nodes/assignment.py` reports the events.
 """
 
 from __future__ import annotations
@@ -28,21 +28,23 @@ from headworks.model.state import Now, State, TriggerState
 from headworks.model.triggers import OnStart
 from headworks.schedules.windows import is_open
 
-NAMED_MAX = 10  # instances in a text
+NAMED_MAX = 10  # instances listed in a message
 
 
 def whole(release: Release) -> dict[str, UnitSpec]:
-    """The units of a release as all nodes together run them."""
+    """All units of a release, regardless of placement."""
     own = {name: replace(unit, here=None) for name, unit in release.spec.units.items()}
     return dict(sorted({**own, **release.elsewhere}.items()))
 
 
 def restricted(release: Release, units: Mapping[str, Here]) -> Release:
-    """The release as a node has it that runs these instances, by the names of the units in the app."""
-    known = whole(release)
+    """The release restricted to the given instances. `units` is keyed by the names within the app."""
+    all_units = whole(release)
     named = {f"{release.app}/{name}": here for name, here in units.items()}
-    own = assignment_of(Assignments({"": {name: here for name, here in named.items() if name in known}}), "", known)
-    elsewhere = {name: unit for name, unit in known.items() if name not in named}
+    own = assignment_of(
+        Assignments({"": {name: here for name, here in named.items() if name in all_units}}), "", all_units
+    )
+    elsewhere = {name: unit for name, unit in all_units.items() if name not in named}
     return replace(release, spec=replace(release.spec, units=own), elsewhere=elsewhere)
 
 
@@ -73,7 +75,7 @@ def _keep_rolled_back(draft: Draft, deployment: Deployment, rollout: Rollout, aw
 
 
 def release_prepared(draft: Draft, event: ReleasePrepared, now: Now) -> None:
-    """The release is known from now on. One that runs already stays as it is."""
+    """Store a prepared release, unless it is already in use."""
     deployment, new = draft.deployments.get(event.release.app), event.release
     rollout = deployment.rollout if deployment is not None else None
     used = {deployment.current} if deployment is not None else set()
@@ -83,7 +85,7 @@ def release_prepared(draft: Draft, event: ReleasePrepared, now: Now) -> None:
 
 
 def assignment_applied(draft: Draft, event: AssignmentApplied, now: Now) -> None:
-    """The instances of the app are others from now on."""
+    """Replace the app's instances on this node with the assigned ones."""
     app = event.app
     deployment = draft.deployments.get(app)
     if deployment is None:
@@ -100,16 +102,16 @@ def assignment_applied(draft: Draft, event: AssignmentApplied, now: Now) -> None
             put_release(draft, reassigned(draft, release, event.number, event.units))
     if rollout is not None and rollout.is_back:
         _keep_rolled_back(draft, deployment, rollout, awaiting)
-    had = set(draft.instances)
+    existing = set(draft.instances)
     use_release(draft, app, now)
     held = {f"{app}/{name}" for name in event.came_held}
-    for name in sorted(draft.instances.keys() - had):  # holds of the other instances here do not count
+    for name in sorted(draft.instances.keys() - existing):  # holds on other local instances are not inherited
         put_instance(draft, draft.instances[name], held=event.held or name in held)
-    stopped = {f"{app}/{name}" for name in event.came_stopped} - had
+    stopped = {f"{app}/{name}" for name in event.came_stopped} - existing
     for unit in [draft.unit(f"{app}/{name}") for name in event.units]:
         if unit is not None and takes_stop_along(unit):
-            _wanted_as_before(draft, unit, had, stopped, now)
-    for name in sorted(({f"{app}/{name}" for name in event.came_started} & draft.instances.keys()) - had):
+            _inherit_desired_state(draft, unit, existing, stopped, now)
+    for name in sorted(({f"{app}/{name}" for name in event.came_started} & draft.instances.keys()) - existing):
         put_instance(draft, draft.instances[name], up=True)
     named = sorted(_instances(event.units))
     text = ", ".join(named[:NAMED_MAX]) + (f" and {len(named) - NAMED_MAX} more" if len(named) > NAMED_MAX else "")
@@ -117,18 +119,18 @@ def assignment_applied(draft: Draft, event: AssignmentApplied, now: Now) -> None
 
 
 def takes_stop_along(unit: UnitSpec) -> bool:
-    """Whether a unit may move, and runs unless an operator has stopped it: always, or within its hours."""
+    """Whether this is a movable service that runs, always or within its hours, unless an operator has stopped it."""
     runs = unit.triggers == (OnStart(),) or hours_of(unit) is not None
     return unit.kind == "service" and may_move(unit.node) and runs
 
 
 def takes_start_along(unit: UnitSpec) -> bool:
-    """Whether a service may move, and runs only once an operator or an event has started it."""
+    """Whether this is a movable service that runs only after an operator or an event has started it."""
     return unit.kind == "service" and may_move(unit.node) and not takes_stop_along(unit)
 
 
-def _wanted_as_before(draft: Draft, unit: UnitSpec, had: Set[str], stopped: Set[str], now: Now) -> None:
-    """Each instance that is new here runs or rests as on its last node, whatever the others here do."""
+def _inherit_desired_state(draft: Draft, unit: UnitSpec, existing: Set[str], stopped: Set[str], now: Now) -> None:
+    """Give each new instance the desired state from its previous node, regardless of the other local instances."""
     names, trigger_state = unit.instance_names(), draft.trigger_states.get(unit.full_name, TriggerState(unit.full_name))
     if (hours := hours_of(unit)) is None:
         is_due, has_fired = True, bool(trigger_state.platform_start)
@@ -137,9 +139,9 @@ def _wanted_as_before(draft: Draft, unit: UnitSpec, had: Set[str], stopped: Set[
         is_due, has_fired = is_open(hours.window, now.wall), hours.place in trigger_state.cursors
         fired = replace(trigger_state, cursors={**trigger_state.cursors, hours.place: now.wall})
     if has_fired:
-        names = tuple(name for name in names if name not in had)
+        names = tuple(name for name in names if name not in existing)
     elif stopped.isdisjoint(names):
-        return  # its trigger decides for all
+        return  # the trigger handles all instances
     else:
         put_trigger_state(draft, fired)
     for name in names:
@@ -150,5 +152,7 @@ def _wanted_as_before(draft: Draft, unit: UnitSpec, had: Set[str], stopped: Set[
 
 def _instances(units: Mapping[str, Here]) -> list[str]:
     return [
-        f"{name}.{one}" if one else name for name, here in units.items() for one in ((0,) if here is None else here)
+        f"{name}.{number}" if number else name
+        for name, here in units.items()
+        for number in ((0,) if here is None else here)
     ]

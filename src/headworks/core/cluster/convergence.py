@@ -1,7 +1,7 @@
-"""Convergence: compares the desired state of each shared app with the state that the nodes report. Pure.
+"""Compares the desired state of each cluster app with the state that the nodes report. Pure.
 
-An assignment proves nothing: an instance counts only if a live node reports it. Whether a reported instance is ready
-is part of that node's own status. The differences become faults (`model/conditions.py`):
+An assignment proves nothing: an instance counts only if a live node reports it. Whether a reported instance is ready is
+part of that node's own status. The differences become faults (`model/conditions.py`):
 
     missing:APP[:NODE]    no live node has an instance; NODE is the node that it is assigned to
     outdated:APP:NODE     a node runs a release other than the intended one
@@ -205,4 +205,4 @@ def _host(by_node: Mapping[str, Here], number: int) -> str:
 
 def _release_name(cluster: Cluster, app: str, number: int) -> str:
     release = cluster.release(app, number)
-    return release.name if release is not None else f"#{number}"  # the shared store keeps only recent releases
+    return release.name if release is not None else f"#{number}"  # the cluster store keeps only recent releases

@@ -23,9 +23,9 @@ _PLAIN_NAME = re.compile(r"[\w./-]+", re.ASCII)  # no unresolved variable, and n
 def grant_of(node: Node, cluster: Cluster, access: Mapping[tuple[str, int], ReleaseAccess]) -> EdgeGrant:
     """The permissions of an edge node. `access` is indexed by app and release number."""
     releases, units, declared = set[tuple[str, str]](), set[str](), list[UnitAccess]()
-    for app, known in cluster.releases.items():
+    for app, app_releases in cluster.releases.items():
         in_use = set(_in_use(cluster, app))
-        for number, release in known.items():
+        for number, release in app_releases.items():
             for name, unit in release.units.items():
                 if unit.node is None or release.alone or not matches(unit.node, node):
                     continue

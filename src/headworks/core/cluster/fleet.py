@@ -65,7 +65,7 @@ def unconfirmed_canary(cluster: Cluster, app: str, rollout: NodeRollout | None) 
 def with_pending(cluster: Cluster, name: str, app: ClusterApp, targets: Collection[str]) -> ClusterApp:
     """Record in the newest result of an app which offline edge nodes have not applied it."""
     ended, pending = app.ended[-1], []
-    for node in sorted(node for node, known in cluster.nodes.items() if known.edge and not cluster.lives(node)):
+    for node in sorted(node for node, member in cluster.nodes.items() if member.edge and not cluster.lives(node)):
         report = cluster.report(node, name)
         if app.hold is not None and app.hold.request == ended.request:
             is_applied = cluster.share(node, name) is None or report.held == app.hold.held

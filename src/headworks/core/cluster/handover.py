@@ -1,11 +1,11 @@
-"""Handover: from what the nodes run now to what they are to run, without a gap.
+"""Moves the nodes from their current assignments to the target placement without downtime.
 
-`placement.py` says where each instance belongs. An instance that moves is started there first, and leaves its old node
-once it has been ready on the new one. An exclusive unit leaves first, and its lease tells the new node when it may
-start. While a release goes from node to node, each node changes to its new share in its turn; until then it keeps what
-it has, and only steps in for nodes that are gone.
+`placement.py` decides where each instance belongs. A moving instance starts on its new node first, and leaves the old
+one once it has been ready. A singleton leaves first, and its lease determines when the new node may start it. During a
+rollout, each node switches to its new assignment in turn; until then it keeps its instances, and only takes over those
+of failed nodes.
 
-Who calls this: `leader.py`.
+Called by `leader.py`.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from headworks.model.assignments import AppAssignment, AppReport, ClusterApp, No
 from headworks.model.placement import Here, is_placed_singly
 from headworks.names import split_app
 
-WHOLE = frozenset({0})  # all of a unit, where its instances are not placed one by one
-Placed = Mapping[str, Units]  # what each node is to run, by the full names of the units
+WHOLE = frozenset({0})  # stands for a whole unit whose instances are not placed individually
+Placed = Mapping[str, Units]  # the target units of each node, by full name
 
 
 class _Mark(NamedTuple):
-    """What an operator has done to instances, and what moves with them: where reports and shares name them."""
+    """Accessors for an operator-set state (held, stopped or started) that moves with an instance."""
 
     in_report: Callable[[AppReport, float], tuple[str, ...]]
     in_share: Callable[[AppAssignment], tuple[str, ...]]
@@ -38,7 +38,7 @@ STARTED = _Mark(lambda report, _: report.started, lambda share: share.came_start
 
 
 class _Turn(NamedTuple):
-    """The release that a node has now, as `AppAssignment` says it. `has_goal`: it is the one that all are to have."""
+    """A node's current release, as in `AppAssignment`. `has_goal` is true if it is the app's target release."""
 
     release: int
     request: str
@@ -62,7 +62,7 @@ def _turn(app: ClusterApp, node: str, share: AppAssignment | None) -> _Turn:
 
 
 class Handover:
-    """Makes the shares of nodes. `apps`: as they are from now on. `now`: wall clock."""
+    """Builds the assignments of nodes. `apps` is the new state of the apps, and `now` the wall-clock time."""
 
     def __init__(self, cluster: Cluster, apps: Mapping[str, ClusterApp], placed: Placed, now: float) -> None:
         self.cluster, self.apps, self.placed, self.now = cluster, apps, placed, now
@@ -70,54 +70,67 @@ class Handover:
         self._marked: dict[tuple[_Mark, str], set[str]] = {}  # for each app
 
     def brings(self, node: str) -> bool:
-        """Whether a node runs an app that no share names yet."""
+        """Whether a node runs an app that is not in any assignment yet."""
         return node in self._brought
 
     def share(self, node: str) -> NodeAssignment:
-        """What a node runs now."""
+        """Compute a node's current assignment."""
         targets: dict[str, dict[str, Here]] = {}
         for full, here in self.placed.get(node, {}).items():
             app, unit = split_app(full)
             targets.setdefault(app, {})[unit] = here
-        found, before = {}, self.cluster.shares.get(node, NodeAssignment())
+        assignments, before = {}, self.cluster.shares.get(node, NodeAssignment())
         for name in sorted({*before.apps, *targets, *self._brought.get(node, ())} & self.apps.keys()):
             state = self.apps[name]
             turn = _turn(state, node, before.apps.get(name))
             target = targets.get(name, {})
-            units = {one: here for one, here in self._units(name, node, turn, target) if here != ()}
-            leaving = {one: here for one in units if (here := _without(units[one], target.get(one, ()))) != ()}
+            units = {unit_name: here for unit_name, here in self._units(name, node, turn, target) if here != ()}
+            leaving = {
+                unit_name: here
+                for unit_name in units
+                if (here := _without(units[unit_name], target.get(unit_name, ()))) != ()
+            }
             if units:
                 is_held = state.hold is not None and state.hold.held
-                made = AppAssignment(turn.release, units, turn.request, turn.is_new, turn.is_back, is_held, leaving)
-                held, stopped, started = (self._came(mark, node, name, made) for mark in (HELD, STOPPED, STARTED))
+                assignment = AppAssignment(
+                    turn.release, units, turn.request, turn.is_new, turn.is_back, is_held, leaving
+                )
+                held, stopped, started = (
+                    self._inherited(mark, node, name, assignment) for mark in (HELD, STOPPED, STARTED)
+                )
                 if turn.is_back and (is_held or held or stopped or started):
-                    made = replace(made, is_new=False)  # only a plain assignment carries these over
-                found[name] = replace(made, came_held=held, came_stopped=stopped, came_started=started)
-        return replace(before, apps=found, draining=self.cluster.nodes[node].draining)
+                    assignment = replace(assignment, is_new=False)  # only a plain assignment carries these over
+                assignments[name] = replace(assignment, came_held=held, came_stopped=stopped, came_started=started)
+        return replace(before, apps=assignments, draining=self.cluster.nodes[node].draining)
 
-    def _came(self, mark: _Mark, node: str, app: str, share: AppAssignment) -> tuple[str, ...]:
-        """The instances that were held, stopped or started before they came to this node: they stay so. Once it has
-        them, its report counts: an operator may change that.
+    def _inherited(self, mark: _Mark, node: str, app: str, share: AppAssignment) -> tuple[str, ...]:
+        """The instances that were held, stopped or started before they moved to this node, and that keep that state.
+
+        Once the node has them, its report takes precedence, because an operator may change the state.
         """
         before = self.cluster.share(node, app)
-        had, found = (before.instances(), mark.in_share(before)) if before is not None else ([], ())
+        assigned, inherited = (before.instances(), mark.in_share(before)) if before is not None else ([], ())
         if self.cluster.has_assignment(node) and self.cluster.report(node, app).release == share.release:
-            found = ()
+            inherited = ()
         if (mark, app) not in self._marked:
-            self._marked[mark, app] = {name for one in self.cluster.nodes for name in self._marked_on(one, mark, app)}
-        return tuple(one for one in share.instances() if one in (found if one in had else self._marked[mark, app]))
+            self._marked[mark, app] = {
+                name for other in self.cluster.nodes for name in self._marked_on(other, mark, app)
+            }
+        return tuple(
+            name for name in share.instances() if name in (inherited if name in assigned else self._marked[mark, app])
+        )
 
     def _marked_on(self, node: str, mark: _Mark, app: str) -> set[str]:
-        """What has this mark on a node, or is going to."""
+        """The instances that have this mark on a node, or are about to get it."""
         if (share := self.cluster.share(node, app)) is None:
             return set()
-        coming = () if self.cluster.has_assignment(node) else mark.in_share(share)
-        found = {*mark.in_report(self.cluster.report(node, app), self.now), *coming}
-        return found.intersection(share.instances()) if found else found
+        incoming = () if self.cluster.has_assignment(node) else mark.in_share(share)
+        marked = {*mark.in_report(self.cluster.report(node, app), self.now), *incoming}
+        return marked.intersection(share.instances()) if marked else marked
 
     def _units(self, app: str, node: str, turn: _Turn, target: Units) -> Iterator[tuple[str, Here]]:
-        """The units of its release that a node runs, with its instances of them."""
-        release, goal = (self.cluster.release(app, one) for one in (turn.release, self.apps[app].goal))
+        """Yield the units of a node's release, each with the instances that it runs."""
+        release, goal = (self.cluster.release(app, number) for number in (turn.release, self.apps[app].goal))
         if release is not None and release.alone and release.home != node:
             return  # no other node can fetch it, and one may have an unrelated app of that name
         share = self.cluster.share(node, app)
@@ -127,23 +140,27 @@ class Handover:
             new = goal.units.get(name) if goal is not None else None
             if unit is None:
                 continue
-            has = _numbers(unit, own.get(name, ()))
+            current = _numbers(unit, own.get(name, ()))
             if not turn.has_goal and (new is None or not all_numbers(new) & all_numbers(unit)):
-                yield name, _here(unit, has)  # the other release has no such instances
+                yield name, _here(unit, current)  # the other release has no such instances
                 continue
             wanted = _numbers(unit, target.get(name, ()))
             if self.cluster.lives(node):
                 can_stay = turn.release in self.cluster.reports.get(node, NOTHING).has.get(app, ())
                 can_stay = can_stay or (release is not None and release.alone and release.home == node)
-                can_stay = can_stay and not unit.exclusive  # its lease tells the other node when it has ended here
-                staying = {one for one in has - wanted if can_stay and self._comes_elsewhere(app, name, one)}
+                can_stay = can_stay and not unit.exclusive  # its lease signals its exit to the other node
+                staying = {
+                    number for number in current - wanted if can_stay and self._is_starting_elsewhere(app, name, number)
+                }
                 if not turn.has_goal:
-                    wanted = frozenset(one for one in wanted if one in has or not self._lives(app, name, one))
+                    wanted = frozenset(
+                        number for number in wanted if number in current or not self._lives(app, name, number)
+                    )
                 wanted |= staying
             yield name, _here(unit, wanted)
 
-    def _comes_elsewhere(self, app: str, unit: str, number: int) -> bool:
-        """Whether an instance belongs to another node, and was not ready there yet."""
+    def _is_starting_elsewhere(self, app: str, unit: str, number: int) -> bool:
+        """Whether an instance is placed on another node, and has not been ready there yet."""
         full = f"{app}/{unit}"
         for node, units in self.placed.items():
             if full in units and _includes(units[full], number) and self.cluster.lives(node):
@@ -151,30 +168,30 @@ class Handover:
         return False
 
     def _is_ready(self, node: str, app: str, unit: str, number: int) -> bool:
-        """Whether a node has got this instance, and it has been ready there."""
+        """Whether a node has applied this instance's assignment, and the instance has been ready there."""
         share, report = self.cluster.share(node, app), self.cluster.report(node, app)
         if share is None or report.release != share.release or not self.cluster.has_assignment(node):
             return False
         return _includes(share.units.get(unit, ()), number) and not _includes(report.coming.get(unit, ()), number)
 
     def _lives(self, app: str, unit: str, number: int) -> bool:
-        """Whether a living node has this instance."""
+        """Whether this instance is assigned to a live node."""
         shares = (self.cluster.share(node, app) for node in self.cluster.nodes if self.cluster.lives(node))
         return any(share is not None and _includes(share.units.get(unit, ()), number) for share in shares)
 
 
 def _brought(cluster: Cluster, apps: Mapping[str, ClusterApp]) -> dict[str, dict[str, Units]]:
-    """What nodes run without any share, by node and app: all of an app that is just coming from them to the others."""
-    found: dict[str, dict[str, Units]] = {}
+    """The units that run without an assignment, by node and app: single-node apps that are becoming cluster apps."""
+    by_node: dict[str, dict[str, Units]] = {}
     for name, app in apps.items():
         release = cluster.release(name, app.current)
         if app.rollout is not None and release is not None and release.alone and not cluster.holders(name):
-            found.setdefault(release.home, {})[name] = dict.fromkeys(release.units)
-    return found
+            by_node.setdefault(release.home, {})[name] = dict.fromkeys(release.units)
+    return by_node
 
 
 def _without(here: Here, other: Here) -> Here:
-    """The instances of a unit that are not among others."""
+    """The instances in `here` that are not in `other`."""
     if here is None or other is None:
         return None if other == () else ()
     return tuple(number for number in here if number not in other)
@@ -185,13 +202,13 @@ def _includes(here: Here, number: int) -> bool:
 
 
 def all_numbers(unit: PlacedUnit) -> frozenset[int]:
-    """The instances that are placed one by one, as `core/cluster/placement.py` numbers them."""
+    """The numbers of a unit's individually placed instances, as in `core/cluster/placement.py`."""
     is_singly = is_placed_singly(unit.node, unit.instances, unit.concurrency)
     return frozenset(range(1, (unit.instances or 0) + 1)) if is_singly else WHOLE
 
 
 def _numbers(unit: PlacedUnit, here: Here) -> frozenset[int]:
-    """Those of them that are meant, also if the unit had no numbers when `here` was written, or has none now."""
+    """The instance numbers that `here` refers to, even if the unit has gained or lost its numbering since."""
     every = all_numbers(unit)
     if here is None or (here and every == WHOLE):
         return every

@@ -1,11 +1,11 @@
-"""What the leader of several nodes decides: which release each app has, and what each node runs of it. Pure.
+"""The leader's decisions: the release of each app, and the assignment of each node. Pure.
 
-    members, reports, what was asked for ─► releases.py ─► placement.py ─► handover.py ─► the shares of all nodes
+    members, reports, requests ─► releases.py ─► placement.py ─► handover.py ─► assignments
 
-`decide` is called after each change, and again at `Plan.again_at`. It compares what is wanted with what the nodes
-report, so a leader that takes over needs only what the shared store has, and a lost message costs time, never more.
+`decide` runs after each change, and again at `Plan.again_at`. It compares the desired state with the nodes' reports, so
+a new leader needs only the cluster store, and a lost message causes only a delay.
 
-Who calls this: `system/nodes/leader.py`. What a node makes of its share: `own_assignment.py`.
+Called by `system/nodes/leader.py`. Read next: `own_assignment.py`, where a node applies its assignment.
 """
 
 from __future__ import annotations
@@ -26,17 +26,15 @@ from headworks.model.specs import UnitSpec
 from headworks.model.state import Now
 from headworks.names import app_of, split_app, split_instance
 
-STEPS_MAX = 100  # that may follow from one change; more is a bug of ours
-REASONS_MAX = 100  # of one app
+STEPS_MAX = 100  # per change; more indicates a bug
+REASONS_MAX = 100  # per app
 
 Specs = Mapping[tuple[str, int], dict[str, UnitSpec]]  # units as placement sees them, by app and release
-Rest = tuple[Units, NodeAssignment]  # what a node is to run, and the share that says so
+Rest = tuple[Units, NodeAssignment]  # a node's target units, and the matching assignment
 
 
 class Plan(Struct, frozen=True):
-    """What is to be written: all apps, and the shares of all nodes. The next call gets the last plan, and looks only at
-    nodes that are not `at_rest`.
-    """
+    """The app states and assignments to write. The next call receives this plan, and skips nodes that are `at_rest`."""
 
     apps: Mapping[str, ClusterApp] = {}
     shares: Mapping[str, NodeAssignment] = {}
@@ -46,27 +44,32 @@ class Plan(Struct, frozen=True):
 
     @property
     def again_at(self) -> float | None:
-        """When to decide again if nothing happens before (steady)."""
+        """The monotonic time at which to decide again if nothing changes."""
         return self.placed.again_at if self.placed is not None else None
 
 
 def decide(cluster: Cluster, before: Plan, now: Now) -> Plan:
-    """What follows from all that is known."""
+    """Compute the next plan from the cluster state and the previous plan."""
     placed, specs = before.placed or Assignments(_written(cluster)), before.specs
     goals = {name: app.goal for name, app in before.apps.items()}
     apps = {name: begin(cluster, name) for name in sorted(cluster.apps.keys() | cluster.wanted.keys())}
     for _ in range(STEPS_MAX):
         specs = {(name, app.goal): _specs(cluster, specs, name, app.goal) for name, app in apps.items()}
-        units = {full: one for some in specs.values() for full, one in some.items()}
+        units = {full: spec for app_specs in specs.values() for full, spec in app_specs.items()}
         changed = {name: app for name, app in apps.items() if goals.get(name) != app.goal}
-        if kept := {name for name, app in changed.items() if name in goals and not _gets_other(app)}:
+        if kept := {name for name, app in changed.items() if name in goals and not _is_switching_release(app)}:
             placed = _with_old_places(cluster, placed, kept)
-        replaced = {full for name, app in changed.items() if _gets_other(app) for full in _replaced(cluster, name, app)}
+        replaced = {
+            full
+            for name, app in changed.items()
+            if _is_switching_release(app)
+            for full in _replaced(cluster, name, app)
+        }
         goals = {name: app.goal for name, app in apps.items()}
         placed = place(units, _with_readiness(cluster, apps), placed, now.steady, replaced)
         targets = _targets(placed, {name for name, app in apps.items() if app.rollout is not None})
         reasons = _explain_misplaced(placed)
-        views = [AppView(*one, cluster, targets.get(one[0], {}), reasons.get(one[0], {})) for one in apps.items()]
+        views = [AppView(*item, cluster, targets.get(item[0], {}), reasons.get(item[0], {})) for item in apps.items()]
         after = {view.name: _step(view, now.wall) for view in views}
         if after == apps:
             break
@@ -89,7 +92,7 @@ def _with_readiness(cluster: Cluster, apps: Mapping[str, ClusterApp]) -> dict[st
     """The nodes, with the apps that they cannot start. Apps in a rollout are exempt: the rollout waits for every target
     to prepare the release, and the first node to finish must not get all instances.
     """
-    current = {name: app.current for name, app in apps.items() if app.current and not _gets_other(app)}
+    current = {name: app.current for name, app in apps.items() if app.current and not _is_switching_release(app)}
     nodes = {}
     for name, node in cluster.nodes.items():
         unready = frozenset(
@@ -105,7 +108,7 @@ def _with_readiness(cluster: Cluster, apps: Mapping[str, ClusterApp]) -> dict[st
 def _shares(
     cluster: Cluster, apps: Mapping[str, ClusterApp], placed: Assignments, before: Plan, now: Now
 ) -> tuple[dict[str, NodeAssignment], dict[str, Rest]]:
-    """The shares of all nodes, and which nodes are at rest. A share that stays as it was is the same object."""
+    """Return all assignments, and the nodes that are at rest. An unchanged assignment keeps its identity."""
     moving = {name for name, app in apps.items() if app.rollout is not None or app != before.apps.get(name)}
     handover = Handover(cluster, apps, placed.by_node, now.wall)
     shares, at_rest = dict[str, NodeAssignment](), dict[str, Rest]()
@@ -117,8 +120,11 @@ def _shares(
         if rest is None or not moving.isdisjoint(rest[1].apps) or handover.brings(name):
             new = handover.share(name)
             share = written if written is not None and written == new else new
-            is_coming = any(one.came_held or one.came_stopped or one.came_started for one in share.apps.values())
-            rest = (target, share) if _runs(share) == target and not is_coming else None
+            has_inherited = any(
+                assignment.came_held or assignment.came_stopped or assignment.came_started
+                for assignment in share.apps.values()
+            )
+            rest = (target, share) if _runs(share) == target and not has_inherited else None
             shares[name] = share
         else:
             shares[name] = rest[1]
@@ -127,43 +133,41 @@ def _shares(
     return shares, at_rest
 
 
-def _gets_other(app: ClusterApp) -> bool:
-    """Whether an app is on its way to another release, and has not given that up."""
+def _is_switching_release(app: ClusterApp) -> bool:
+    """Whether an app is switching to another release, and has not abandoned the attempt."""
     return app.rollout is not None and (not app.rollout.is_back or app.rollout.is_asked_back)
 
 
 def _replaced(cluster: Cluster, name: str, app: ClusterApp) -> set[str]:
-    """The units whose processes a release is going to replace; none once a node has it."""
+    """The units whose processes a release will replace, except held or stopped ones; none once a node has it."""
     old, new = cluster.release(name, app.current), cluster.release(name, app.goal)
     shares = (cluster.share(node, name) for node in cluster.nodes)
     if old is None or new is None or any(share is not None and share.release == app.goal for share in shares):
         return set()
     reports = (cluster.report(node, name) for node in cluster.nodes)
-    held = {split_instance(one)[0] for report in reports for one in (*report.on_hold, *report.stopped)}  # these stay
+    held = {split_instance(instance)[0] for report in reports for instance in (*report.on_hold, *report.stopped)}
     held |= {unit for unit, placed in new.units.items() if placed.migration is not None}  # a move would delay it
-    units = {unit: one.run for unit, one in new.units.items() if one.run and unit in old.units and unit not in held}
+    units = {unit: spec.run for unit, spec in new.units.items() if spec.run and unit in old.units and unit not in held}
     return {f"{name}/{unit}" for unit, run in units.items() if run != old.units[unit].run}
 
 
 def _with_old_places(cluster: Cluster, placed: Assignments, names: Set[str]) -> Assignments:
-    """Places for the release that these apps keep: its instances belong where they are, and not where those of the
-    other release would have come.
-    """
-    leaving: dict[str, set[int]] = {}  # they are on two nodes, and stay on the old one
+    """Reset the placement of apps that keep their release: instances stay put, and moves for the other are undone."""
+    leaving: dict[str, set[int]] = {}  # on two nodes; they stay on the old one
     for share in cluster.shares.values():
         for app in names & share.apps.keys():
             for unit, here in share.apps[app].leaving.items():
                 leaving.setdefault(f"{app}/{unit}", set()).update(_numbers(here))
-    found = {}
+    by_node = {}
     for node, units in placed.by_node.items():
-        found[node] = {full: here for full, here in units.items() if app_of(full) not in names}
+        by_node[node] = {full: here for full, here in units.items() if app_of(full) not in names}
         share = cluster.shares.get(node, NodeAssignment())
         for app in sorted(names & share.apps.keys()):
             for unit, here in share.apps[app].units.items():
-                comes = leaving.get(f"{app}/{unit}", set()) - _numbers(share.apps[app].leaving.get(unit, ()))
-                if numbers := _numbers(here) - comes:
-                    found[node][f"{app}/{unit}"] = None if here is None else tuple(sorted(numbers))
-    return Assignments(found)
+                incoming = leaving.get(f"{app}/{unit}", set()) - _numbers(share.apps[app].leaving.get(unit, ()))
+                if numbers := _numbers(here) - incoming:
+                    by_node[node][f"{app}/{unit}"] = None if here is None else tuple(sorted(numbers))
+    return Assignments(by_node)
 
 
 def _numbers(here: Here) -> set[int]:
@@ -171,52 +175,54 @@ def _numbers(here: Here) -> set[int]:
 
 
 def _written(cluster: Cluster) -> dict[str, dict[str, Here]]:
-    """Where instances belong, for a leader that has just taken over."""
-    found = {}
+    """Reconstruct the placement from the stored assignments, for a new leader."""
+    by_node = {}
     for node, share in cluster.shares.items():
         units = _runs(share)
         for name, leaving in (
-            (f"{app}/{unit}", here) for app, one in share.apps.items() for unit, here in one.leaving.items()
+            (f"{app}/{unit}", here)
+            for app, assignment in share.apps.items()
+            for unit, here in assignment.leaving.items()
         ):
             here = () if leaving is None else tuple(number for number in units[name] or () if number not in leaving)
             units = {**units, name: here}
-        found[node] = {name: here for name, here in units.items() if here != ()}
-    return found
+        by_node[node] = {name: here for name, here in units.items() if here != ()}
+    return by_node
 
 
 def _runs(share: NodeAssignment) -> dict[str, Here]:
-    """The units of a share by their full names."""
-    return {f"{app}/{unit}": here for app, one in share.apps.items() for unit, here in one.units.items()}
+    """The units of an assignment, by full name."""
+    return {f"{app}/{unit}": here for app, assignment in share.apps.items() for unit, here in assignment.units.items()}
 
 
-def _specs(cluster: Cluster, known: Specs, name: str, number: int) -> dict[str, UnitSpec]:
-    """The units of a release. They stay the same objects, so that placement looks only at new ones."""
-    if (found := known.get((name, number))) is not None:
-        return found
+def _specs(cluster: Cluster, cache: Specs, name: str, number: int) -> dict[str, UnitSpec]:
+    """The units of a release. The objects are cached, so that placement examines only new ones."""
+    if (cached := cache.get((name, number))) is not None:
+        return cached
     if (release := cluster.release(name, number)) is None:
         return {}
     units = release.units.items()
     if release.alone:
-        return {f"{name}/{unit}": replace(one, node=None).spec(name, unit, release.home) for unit, one in units}
-    return {f"{name}/{unit}": one.spec(name, unit, release.home) for unit, one in units}
+        return {f"{name}/{unit}": replace(placed, node=None).spec(name, unit, release.home) for unit, placed in units}
+    return {f"{name}/{unit}": placed.spec(name, unit, release.home) for unit, placed in units}
 
 
 def _targets(placed: Assignments, names: Set[str]) -> dict[str, dict[str, dict[str, Here]]]:
-    """What each node is to run of these apps, by app and node."""
-    found: dict[str, dict[str, dict[str, Here]]] = {name: {} for name in names}
+    """The target units of these apps, by app and node."""
+    targets: dict[str, dict[str, dict[str, Here]]] = {name: {} for name in names}
     for node, share in placed.by_node.items() if names else ():
         for full, here in share.items():
             app, unit = split_app(full)
-            if app in found:
-                found[app].setdefault(node, {})[unit] = here
-    return found
+            if app in targets:
+                targets[app].setdefault(node, {})[unit] = here
+    return targets
 
 
 def _explain_misplaced(placed: Assignments) -> dict[str, dict[str, str]]:
     """Why instances are not where they should be, by app and instance."""
-    found: dict[str, dict[str, str]] = {}
+    reasons: dict[str, dict[str, str]] = {}
     for full, reason in sorted(placed.reasons.items()):
         app, instance = split_app(full)
-        if len(some := found.setdefault(app, {})) < REASONS_MAX:
-            some[instance] = reason
-    return found
+        if len(app_reasons := reasons.setdefault(app, {})) < REASONS_MAX:
+            app_reasons[instance] = reason
+    return reasons

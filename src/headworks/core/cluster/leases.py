@@ -1,10 +1,10 @@
-"""Leases: what a node does about units that only one node at a time may start. Pure.
+"""Handles the leases of units that only one node at a time may start. Pure.
 
-Such a unit has a lease in the shared store. The node that holds it starts the unit as any other. Without it nothing is
-started (`dependencies.unmet`), and the reason says who has it, or that the store is away. When the lease of a living
-run is over, boot ends that by itself (`hwboot/leases.py`), so nothing here has to be in time.
+Such a unit has a lease in the cluster store, and the node that holds it starts the unit like any other. Without the
+lease nothing starts (`dependencies.unmet`), and the reason identifies the holder or reports that the store is
+unavailable. Boot itself kills a run whose lease expires (`hwboot/leases.py`), so nothing here is time-critical.
 
-Who calls this: `fold.py`. Who reports the events: `system/nodes/unit_leases.py`. Which units: `placement.needs_lease`.
+Called by `fold.py`; `system/nodes/unit_leases.py` reports the events, and `placement.needs_lease` selects the units.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from headworks.names import instance_of
 
 
 def unit_leased(draft: Draft, event: UnitLeased, now: Now) -> Iterator[RunEnded]:
-    """The unit may start here. The results are ends of runs on another node, which the loop has to fold next."""
+    """Allow the unit to start here. Yields the exits of runs on its previous node, which must be folded next."""
     spec = draft.unit(event.unit)
     if spec is None:
         return
@@ -44,7 +44,7 @@ def unit_leased(draft: Draft, event: UnitLeased, now: Now) -> Iterator[RunEnded]
 
 
 def lease_lost(draft: Draft, event: LeaseLost, now: Now) -> None:
-    """The unit must not start here."""
+    """Prevent the unit from starting on this node."""
     before = draft.leases.get(event.unit, UnitLease())
     draft.leases[event.unit] = UnitLease(0, event.reason, event.is_elsewhere)
     if before.token:
@@ -53,13 +53,13 @@ def lease_lost(draft: Draft, event: LeaseLost, now: Now) -> None:
 
 
 def why_over(draft: Draft, unit: str) -> str:
-    """Why boot has ended a run."""
+    """The stop cause for a run that boot killed because its lease expired."""
     reason = draft.leases.get(unit, UnitLease()).reason
     return f"lease expired ({reason or 'the node could not renew it'})"
 
 
 def start_withheld(draft: Draft, event: StartWithheld, now: Now) -> None:
-    """The run becomes a start that waits."""
+    """Turn a run that was not allowed to spawn back into a pending start."""
     instance = draft.instances.get(instance_of(event.run))
     if instance is None or instance.run is None or instance.run.id != event.run or instance.run.pid is not None:
         return
@@ -73,7 +73,7 @@ def start_withheld(draft: Draft, event: StartWithheld, now: Now) -> None:
 
 
 def _touch(draft: Draft, unit: str) -> None:
-    """Look at the unit again. Its entry is written as it was, so that all readers get this state."""
+    """Check the unit again. Rewriting its unchanged entry forces a commit, which publishes this state to readers."""
     draft.touched.add(trigger_name(unit))
     if unit in draft.trigger_states:
         draft.writes.add(trigger_state_key(unit))

@@ -1,9 +1,9 @@
-"""Own share: what a node makes of the share that the leader gives it, and what it reports about that. Pure.
+"""Reconciles a node with the assignment from the leader, and builds its report. Pure.
 
-A node compares its share with what it has, and changes one thing at a time, until both agree. It takes no share of
-another history than the one that it knows (`refusal`): what runs must not stop because a store was lost or restored.
+A node makes one change at a time until its state matches the assignment. It rejects assignments from a different store
+history (`refusal`), so that losing or restoring the store never stops running units.
 
-Who calls this: `system/nodes/assignment.py`.
+Called by `system/nodes/assignment.py`.
 """
 
 from __future__ import annotations
@@ -34,8 +34,10 @@ ENDING_MAX = 100  # instances in a report
 
 
 class KnownAssignment(Struct, frozen=True):
-    """The share that a node has, with its place in the history of the shared store. `seen`: the newest revision of this
-    store that the node knows. `leaving`: apps that it still has to end; `freed`: those whose hold it still has to end.
+    """A node's assignment, with its position in the history of the cluster store.
+
+    `seen` is the newest store revision that the node has seen. `leaving` lists the apps that it must still remove, and
+    `freed` those whose hold it must still release.
     """
 
     store: str = ""
@@ -48,12 +50,12 @@ class KnownAssignment(Struct, frozen=True):
 
 
 def refusal(known: KnownAssignment, found: KnownAssignment) -> str:
-    """Why a node does not take the share that it has found; empty when it does."""
+    """Why a node rejects the assignment that it has read; empty if it accepts it."""
     if not known.store or found.share.apps == known.share.apps:
         return ""
     if found.store != known.store:
         return "the store was replaced"
-    if found.epoch != known.epoch:  # as after a failover: if the store had this node's share, nothing of it was lost
+    if found.epoch != known.epoch:  # as after a failover; nothing was lost if the store had this node's assignment
         return "" if known.share.mark(known.revision) in found.share.earlier else "the store was restored from a backup"
     if found.revision < known.revision or found.seen < known.seen:
         return "the store is older than the last state this node saw"
@@ -61,37 +63,43 @@ def refusal(known: KnownAssignment, found: KnownAssignment) -> str:
 
 
 def follows(known: KnownAssignment, found: KnownAssignment) -> KnownAssignment:
-    """What a node has to remember when it takes a new share."""
-    before, now = known.share.apps, found.share.apps
-    leaving = {*before, *known.leaving} - now.keys()
-    freed = {*known.freed, *(name for name, one in before.items() if one.held)}
-    freed = {name for name in freed if name in now and not now[name].held}
+    """The state to store when a node accepts a new assignment."""
+    before, after = known.share.apps, found.share.apps
+    leaving = {*before, *known.leaving} - after.keys()
+    freed = {*known.freed, *(name for name, assignment in before.items() if assignment.held)}
+    freed = {name for name in freed if name in after and not after[name].held}
     return replace(found, leaving=tuple(sorted(leaving)), freed=tuple(sorted(freed)))
 
 
 def hold_event(state: State, app: str, *, held: bool, node: str, now: Now) -> Requested | None:
-    """What holds all units of an app, or frees them; None when that is done."""
-    mine = [one for one in state.instances.values() if one.unit.startswith(f"{app}/") and one.held != held]
-    if not mine:
+    """The request that holds or unholds all units of an app; None if there is nothing to do."""
+    instances = [
+        instance
+        for instance in state.instances.values()
+        if instance.unit.startswith(f"{app}/") and instance.held != held
+    ]
+    if not instances:
         return None
     name = request_id(node, f"r-{now.wall * 1000:.0f}")
-    return Requested(Request(name, "hold" if held else "unhold", tuple(one.name for one in mine), BY, now.wall))
+    return Requested(
+        Request(name, "hold" if held else "unhold", tuple(instance.name for instance in instances), BY, now.wall)
+    )
 
 
 def request_id(node: str, request: str) -> str:
-    """The part of a request for all nodes that is about this one."""
+    """The ID of this node's part of a cluster-wide request."""
     return f"{request}.{node}"[:REQUEST_CHARS_MAX]
 
 
 def next_event(
     state: State, app: str, share: AppAssignment | None, node: str, now: Now
 ) -> UpgradeRequested | AssignmentApplied | UpgradeControlled | None:
-    """What brings an app closer to its share; None when it has come to rest, or an upgrade is on its way."""
+    """The next event that moves an app towards its assignment; None if it has converged or must wait for an upgrade."""
     deployment = state.deployments.get(app)
     if share is None:
         if deployment is None:
             return None
-        if (rollout := deployment.rollout) is not None:  # a first release may wait for what has failed elsewhere
+        if (rollout := deployment.rollout) is not None:  # a first release may await a unit that failed elsewhere
             is_first = not rollout.old and not rollout.is_back and not rollout.reason
             return UpgradeControlled(app, "cancel", BY) if is_first else None
         name = request_id(node, f"r-{now.wall * 1000:.0f}")
@@ -108,7 +116,7 @@ def next_event(
     name = request_id(node, share.request)
     if _has_failed(release, name):
         return None
-    if name in state.requests:  # it had this release before, and another one since
+    if name in state.requests:  # the node is returning to a release that it ran before
         name = request_id(f"{node}.{now.wall * 1000:.0f}", share.request)
     args: dict[str, object] = {"app": app, "release": release.name}
     if not share.held and is_stopped(state, app):
@@ -118,8 +126,8 @@ def next_event(
 
 
 def _applied(app: str, share: AppAssignment) -> AssignmentApplied:
-    came = share.came_held, share.came_stopped, share.came_started
-    return AssignmentApplied(app, share.release, share.units, share.held, *came)
+    inherited = share.came_held, share.came_stopped, share.came_started
+    return AssignmentApplied(app, share.release, share.units, share.held, *inherited)
 
 
 def _during_upgrade(
@@ -129,36 +137,36 @@ def _during_upgrade(
     assert rollout is not None
     if not rollout.is_back and not rollout.reason and share.release == rollout.old:
         return UpgradeControlled(app, "cancel", BY)
-    used = [one for number in (rollout.old, rollout.new) if (one := release_of(state, app, number)) is not None]
+    used = [stored for number in (rollout.old, rollout.new) if (stored := release_of(state, app, number)) is not None]
     if all(reassigned(state, release, share.release, share.units) == release for release in used):
         return None
     return _applied(app, share)
 
 
 def report_of(state: State, app: str, share: AppAssignment | None, node: str) -> AppReport:
-    """What this node has of an app."""
+    """Build this node's report for an app."""
     deployment = state.deployments.get(app)
     release = deployment.current if deployment is not None else 0
     is_busy = deployment is not None and deployment.rollout is not None
-    found = AppReport(
+    report = AppReport(
         release, "upgrading" if is_busy else "runs", coming=_starting_services(state, app), held=_is_held(state, app)
     )
     stopped = dict(_stopped(state, app))
     until = {name: at for name, at in stopped.items() if at is not None}
-    found = replace(found, stopped=tuple(sorted(stopped)), stopped_until=until, started=_started(state, app))
+    report = replace(report, stopped=tuple(sorted(stopped)), stopped_until=until, started=_started(state, app))
     units = state.spec.units.values() if state.spec is not None else ()
-    found = replace(found, units={unit.name: unit.here for unit in units if unit.app == app and unit.here != ()})
+    report = replace(report, units={unit.name: unit.here for unit in units if unit.app == app and unit.here != ()})
     if share is not None and not share.held:
-        found = replace(found, on_hold=_on_hold(state, app))
+        report = replace(report, on_hold=_on_hold(state, app))
     if is_busy:
-        found = replace(found, waits_for=waits_for(state, app))
+        report = replace(report, waits_for=waits_for(state, app))
     elif share is not None and share.is_back:
-        found = _with_unready(found, state, app)
+        report = _with_unready(report, state, app)
     wanted = release_of(state, app, share.release) if share is not None else None
     if share is None or wanted is None or not wanted.request.startswith(request_id(node, share.request)):
-        return found
+        return report
     has_failed = not is_busy and release != share.release and _has_failed(wanted, request_id(node, share.request))
-    return replace(found, tried=share.request, failed=wanted.reason if has_failed else "")
+    return replace(report, tried=share.request, failed=wanted.reason if has_failed else "")
 
 
 def _with_unready(report: AppReport, state: State, app: str) -> AppReport:
@@ -172,50 +180,54 @@ def _with_unready(report: AppReport, state: State, app: str) -> AppReport:
 
 
 def _has_failed(release: Release, request: str) -> bool:
-    """Whether this request has brought a release that was rolled back by itself: then it does not come again."""
+    """Whether this request deployed the release and it was rolled back automatically. It is then not retried."""
     is_asked = release.reason.startswith(ASKED_BACK)
     return release.request.startswith(request) and release.outcome == "rolled back" and not is_asked
 
 
 def _is_held(state: State, app: str) -> bool:
-    """Whether all its units are stopped."""
-    mine = [one for one in state.instances.values() if one.unit.startswith(f"{app}/")]
-    return bool(mine) and all(one.held and one.run is None for one in mine)
+    """Whether all instances of an app are held and have exited."""
+    instances = [instance for instance in state.instances.values() if instance.unit.startswith(f"{app}/")]
+    return bool(instances) and all(instance.held and instance.run is None for instance in instances)
 
 
 def _on_hold(state: State, app: str) -> tuple[str, ...]:
-    """Held instances that may move. Tasks with a lease take their hold along in `core/cluster/task_records.py`."""
-    held = ((one.name, state.unit(one.unit)) for one in state.instances.values() if one.held)
-    mine = ((name, unit) for name, unit in held if unit is not None and unit.app == app and may_move(unit.node))
-    return tuple(sorted(split_app(name)[1] for name, unit in mine if unit.kind == "service" or not unit.leased))
+    """Held instances that may move. The holds of leased tasks move with `core/cluster/task_records.py`."""
+    held = ((instance.name, state.unit(instance.unit)) for instance in state.instances.values() if instance.held)
+    movable = ((name, unit) for name, unit in held if unit is not None and unit.app == app and may_move(unit.node))
+    return tuple(sorted(split_app(name)[1] for name, unit in movable if unit.kind == "service" or not unit.leased))
 
 
 def _stopped(state: State, app: str) -> Iterator[tuple[str, float | None]]:
-    """Instances of services that may move, and that an operator has stopped; with the end of their hours, if any."""
-    for one in state.instances.values():
-        unit, fired = state.unit(one.unit), state.trigger_states.get(one.unit)
-        if one.up or unit is None or fired is None or unit.app != app:
+    """Yield movable service instances that an operator has stopped, each with the end of its hours, if any."""
+    for instance in state.instances.values():
+        unit, trigger_state = state.unit(instance.unit), state.trigger_states.get(instance.unit)
+        if instance.up or unit is None or trigger_state is None or unit.app != app:
             continue
-        if not takes_stop_along(unit) or not unit.has_instance(one.name):
+        if not takes_stop_along(unit) or not unit.has_instance(instance.name):
             continue
         if (hours := hours_of(unit)) is None:
-            if fired.platform_start:
-                yield split_app(one.name)[1], None
-        elif (cursor := fired.cursors.get(hours.place)) is not None and is_open(hours.window, cursor):
-            yield split_app(one.name)[1], closing_after(hours.window, cursor)
+            if trigger_state.platform_start:
+                yield split_app(instance.name)[1], None
+        elif (cursor := trigger_state.cursors.get(hours.place)) is not None and is_open(hours.window, cursor):
+            yield split_app(instance.name)[1], closing_after(hours.window, cursor)
 
 
 def _started(state: State, app: str) -> tuple[str, ...]:
-    """Instances of services that may move, and that no trigger would start on their next node."""
-    wanted = (one for one in state.instances.values() if one.up and one.status not in (Status.DONE, Status.FAILED))
-    units = ((one.name, state.unit(one.unit)) for one in wanted if app_of(one.unit) == app)
-    mine = (name for name, unit in units if unit is not None and takes_start_along(unit) and unit.has_instance(name))
-    return tuple(sorted(split_app(name)[1] for name in mine))
+    """Movable service instances that are up, but that no trigger would start on their next node."""
+    wanted = (
+        instance
+        for instance in state.instances.values()
+        if instance.up and instance.status not in (Status.DONE, Status.FAILED)
+    )
+    units = ((instance.name, state.unit(instance.unit)) for instance in wanted if app_of(instance.unit) == app)
+    names = (name for name, unit in units if unit is not None and takes_start_along(unit) and unit.has_instance(name))
+    return tuple(sorted(split_app(name)[1] for name in names))
 
 
 def _starting_services(state: State, app: str) -> dict[str, Here]:
-    """Services that are to run here and have not been ready yet."""
-    found: dict[str, Here] = {}
+    """The services that should run on this node and have not been ready yet."""
+    starting: dict[str, Here] = {}
     for instance in state.instances.values():
         unit = state.unit(instance.unit)
         if unit is None or unit.app != app or unit.kind != "service" or not instance.up or instance.held:
@@ -223,14 +235,14 @@ def _starting_services(state: State, app: str) -> dict[str, Here]:
         was_ready = any(run is not None and run.ready_at for run in (instance.run, instance.last))
         if was_ready or instance.status in HEALTHY or not unit.has_instance(instance.name):
             continue
-        number, before = number_of(instance.name), found.get(unit.name) or ()
-        found[unit.name] = None if number is None else (*before, number)
-    return found
+        number, before = number_of(instance.name), starting.get(unit.name) or ()
+        starting[unit.name] = None if number is None else (*before, number)
+    return starting
 
 
 def still_ending(state: State, known: KnownAssignment) -> tuple[str, ...]:
-    """Instances that are not to run here any more, and still have a program; the first of them if they are many."""
-    apps, found = {*known.share.apps, *known.leaving}, []
+    """Instances that are no longer assigned to this node but still running, up to `ENDING_MAX`."""
+    apps, ending = {*known.share.apps, *known.leaving}, []
     for instance in state.instances.values():
         if instance.run is None:
             continue
@@ -239,23 +251,23 @@ def still_ending(state: State, known: KnownAssignment) -> tuple[str, ...]:
             here = known.share.apps[app].units.get(unit, ()) if app in known.share.apps else ()
             stays = here is None or number_of(instance.name) in here
         else:
-            stays = state.unit(instance.unit) is not None  # else its app has left already
+            stays = state.unit(instance.unit) is not None  # otherwise its app was already removed
         if not stays:
-            found.append(instance.name)
-    return tuple(sorted(found)[:ENDING_MAX])
+            ending.append(instance.name)
+    return tuple(sorted(ending)[:ENDING_MAX])
 
 
 def own_services(state: State, known: KnownAssignment) -> int:
-    """How many instances of services this node is to run for itself. No drain moves them."""
+    """The number of desired service instances outside cluster apps. A drain does not move them."""
     apps = {*known.share.apps, *known.leaving}
-    wanted = (one.unit for one in state.instances.values() if one.up and not one.held)
+    wanted = (instance.unit for instance in state.instances.values() if instance.up and not instance.held)
     return sum(app_of(unit) not in apps and state.unit(unit) is not None for unit in wanted)
 
 
 def to_prepare(
     node: Node, app: ClusterApp, wanted: Wanted | None, known: Mapping[int, ClusterRelease]
 ) -> Iterator[int]:
-    """The releases of an app that a node should have: if one of its units may come here, no download delays it."""
+    """The releases that a node should prepare in advance, so that no download delays a unit that moves here."""
     numbers = [app.goal] if wanted is None else [wanted.release, app.goal]
     for number in dict.fromkeys(numbers):
         if (release := known.get(number)) is None:

@@ -1,25 +1,25 @@
-"""Placement: which node runs which instances of the units of deployed apps. Pure.
+"""Places the instances of deployed apps on nodes. Pure.
 
-An instance comes to a node that `node:` allows and that has room for its `needs:`; of these to one without another
-instance of its unit, if there is one, and then to the one with the fewest units. It stays there: only a node that is
-drained, gone, or does not fit any more loses instances. Those that a release replaces get a node like new ones. From a
-drained or gone node an instance moves only if it can run elsewhere. Otherwise it stays in the share of its node, which
-may be well and only cut off. One exception: a service with all its instances on one node gives one of them to another
-node that can take it. Else the next failure would end them all.
+An instance goes to a node that `node:` allows and that has capacity for its `needs:`, preferring one without another
+instance of the unit, and then the one with the fewest units. Placement is sticky: a node loses instances only if it is
+drained, down or no longer suitable. Instances that a release replaces are placed like new ones. An instance leaves a
+drained or down node only if it can run elsewhere; otherwise it stays assigned, since the node may merely be
+disconnected. As an exception, a service with all its instances on one node moves one to another node if possible, so
+that a single failure cannot stop them all.
 
 Nodes that have prepared the app's release are preferred. A node that failed to prepare it counts as drained for the
 app's movable units.
 
 A node that lacks a capability of a unit is treated as if `node:` excluded it.
 
-When many nodes vanish together, they are probably cut off from this one. Then nothing leaves them for a while.
+When many nodes disappear together, a network partition is likely, and their instances stay in place for a while.
 
-    shares = place(units, nodes, shares, now)    # again and again; the first time with what the store has
+    assignments = place(units, nodes, assignments, now)    # repeatedly, starting from the stored assignments
 
-`Shares.basis` remembers what was calculated from what, so a change of one unit among many thousands looks only at that
-one. The result is the same without it.
+`Assignments.basis` caches the inputs of the last calculation, so a change to one unit among thousands examines only
+that unit. It does not affect the result.
 
-Read next: `model/placement.py`, the values; `core/apply_config.py`, what a node does with its share.
+Read next: `model/placement.py` for the types, and `core/apply_config.py` for how a node applies its assignment.
 """
 
 from __future__ import annotations
@@ -49,42 +49,44 @@ from headworks.model.placement import (
 from headworks.model.specs import UnitSpec
 from headworks.sizes import size
 
-TOGETHER_S = 60.0  # nodes that vanish within this time vanish together
+TOGETHER_S = 60.0  # nodes lost within this period count as lost together
 TOGETHER_NODES_MIN = 5  # with fewer nodes a third is one or two of them
-WAIT_S = 2 * NODE_LEASE_S  # so long instances stay on nodes that vanished together
-FEW_NODES = 32  # a choice of so many is looked through by itself
-LISTED_MAX = 3  # nodes in a reason
+WAIT_S = 2 * NODE_LEASE_S  # how long instances stay on nodes that were lost together
+FEW_NODES = 32  # up to this many candidates are sorted directly
+LISTED_MAX = 3  # nodes listed in a reason
 NOTHING = (0, 0, 0)
-COUNTS = attrgetter("kind", "node", "needs", "instances", "concurrency", "exclusive")  # of a unit
+COUNTS = attrgetter("kind", "node", "needs", "instances", "concurrency", "exclusive")  # affect placement
 WHOLE = 0  # the number of an instance without a number, and of all runs of a task with `concurrency`
 
 Units = Mapping[str, UnitSpec]
-Cost = tuple[int, int, int]  # units, bytes of memory, thousandths of processors
+Cost = tuple[int, int, int]  # units, bytes of memory, thousandths of a CPU
 # has `node:`, may move, names, labels, exclusive, capabilities
 Choice = tuple[bool, bool, tuple[str, ...], tuple[tuple[str, str], ...], bool, tuple[str, ...]]
 
 
 class Basis(Struct, frozen=True):
-    """From what shares were calculated."""
+    """The inputs and intermediate results of the last calculation."""
 
     units: Units
     nodes: Mapping[str, Node]
-    loads: dict[str, Cost]  # what the units of each node take
+    loads: dict[str, Cost]  # resources used on each node
     everywhere: frozenset[str]  # units with `node: every`
-    unsettled: frozenset[str]  # units with an instance that has a reason, or with all instances on one node
+    unsettled: frozenset[str]  # units with a misplaced instance, or with all instances on one node
 
 
 def place(
     units: Units, nodes: Mapping[str, Node], running: Assignments, now: float, replaced: Set[str] = frozenset()
 ) -> Assignments:
-    """The shares of all nodes, made from those that they have now. `units`: all that may run on several nodes.
-    `replaced`: units whose processes end anyway, so their instances come to where they would come today.
+    """Compute the assignments of all nodes from their current ones.
+
+    `units` holds all units of cluster apps. `replaced` lists those whose processes restart anyway, and whose instances
+    are therefore placed afresh.
     """
-    made = _placed(units, nodes, running, now, replaced)
-    if replaced and made.reasons:  # they may have had the only places where all fit
+    result = _placed(units, nodes, running, now, replaced)
+    if replaced and result.reasons:  # their old nodes may be the only placement in which all fit
         kept = _placed(units, nodes, running, now, frozenset())
-        return kept if len(kept.reasons) < len(made.reasons) else made
-    return made
+        return kept if len(kept.reasons) < len(result.reasons) else result
+    return result
 
 
 def _placed(
@@ -97,16 +99,19 @@ def _placed(
     for name in work.in_order():
         work.distribute(name)
     has_moved = [work.separate(name) for name in sorted(work.together)]
-    made = work.result(running)
-    return _placed(units, nodes, made, now, frozenset()) if any(has_moved) else made  # that has made room
+    result = work.result(running)
+    return _placed(units, nodes, result, now, frozenset()) if any(has_moved) else result  # a move freed capacity
 
 
 def assignment_of(shares: Assignments, node: str, units: Units) -> dict[str, UnitSpec]:
-    """What a node applies: the units of its share, and those that they need but that run only elsewhere."""
+    """The units that a node applies: those assigned to it, and stubs for the remote units that they need."""
     own = {name: _at_node(units[name], here) for name, here in shares.by_node.get(node, {}).items()}
     needed = {name for unit in own.values() for name in needs(unit)} & units.keys()
-    found, awaited = own | {name: _elsewhere(units[name]) for name in sorted(needed - own.keys())}, awaited_for(units)
-    return {name: _with_awaited(unit, awaited.get(name, ())) for name, unit in found.items()}
+    node_units, awaited = (
+        own | {name: _elsewhere(units[name]) for name in sorted(needed - own.keys())},
+        awaited_for(units),
+    )
+    return {name: _with_awaited(unit, awaited.get(name, ())) for name, unit in node_units.items()}
 
 
 def _with_awaited(unit: UnitSpec, awaited: tuple[str, ...]) -> UnitSpec:
@@ -118,15 +123,16 @@ def _at_node(unit: UnitSpec, here: Here) -> UnitSpec:
 
 
 def needs_lease(unit: UnitSpec) -> bool:
-    """Whether only one node at a time may start a unit, and others may come into question. Tasks do if their runs are
-    placed together: else each schedule would start all of them on several nodes.
+    """Whether a unit is movable and only one node at a time may start it.
+
+    This includes tasks whose runs are placed together, or their schedules could fire on several nodes.
     """
     is_whole = unit.instances is None or unit.concurrency is not None
     return may_move(unit.node) and (unit.exclusive or (unit.kind == "task" and is_whole))
 
 
 def _elsewhere(unit: UnitSpec) -> UnitSpec:
-    """A unit without an instance on a node: there nothing starts it, and it waits for nothing."""
+    """The stub of a unit without a local instance. It has no triggers and no dependencies."""
     return msgspec.structs.replace(
         _at_node(unit, ()), triggers=(), depends_on={}, follows={}, watch=None, finish_by=None, upgrade=None
     )
@@ -137,14 +143,14 @@ def _affected(units: Units, nodes: Mapping[str, Node], running: Assignments) -> 
     before: Basis | None = running.basis
     if before is None:
         return {*units, *(name for share in running.by_node.values() for name in share)}
-    known = before.units
-    names = {  # most units are the same, and in the same order: then nothing has to be looked up
+    old_units = before.units
+    names = {  # most units are unchanged and in the same order, which avoids lookups
         name
-        for name, unit, old in zip(units, units.values(), chain(known.values(), repeat(None)), strict=False)
-        if unit is not old and _has_changed(known.get(name), unit)
+        for name, unit, old in zip(units, units.values(), chain(old_units.values(), repeat(None)), strict=False)
+        if unit is not old and _has_changed(old_units.get(name), unit)
     }
-    if len(known) + len(names - known.keys()) != len(units):
-        names |= known.keys() - units.keys()
+    if len(old_units) + len(names - old_units.keys()) != len(units):
+        names |= old_units.keys() - units.keys()
     names |= before.unsettled
     changed = [name for name in {**before.nodes, **nodes} if before.nodes.get(name) != nodes.get(name)]
     for name in changed:
@@ -153,22 +159,22 @@ def _affected(units: Units, nodes: Mapping[str, Node], running: Assignments) -> 
 
 
 def _has_changed(old: UnitSpec | None, unit: UnitSpec) -> bool:
-    """Whether anything about a unit is different that counts here."""
+    """Whether a unit has changed in a way that affects placement."""
     if old is None or old is unit:
         return old is None
     return bool(COUNTS(old) != COUNTS(unit))
 
 
 def _cost(unit: UnitSpec) -> Cost:
-    """What one instance takes. The runs of a task with `concurrency` share its schedule, so they stay together."""
+    """The cost of one instance. The runs of a task with `concurrency` share its schedule, so they stay together."""
     if unit.needs is None:
         return 1, 0, 0
-    many = unit.concurrency or 1
-    return 1, unit.needs.memory_bytes * many, round(unit.needs.cpus * 1000) * many
+    runs = unit.concurrency or 1
+    return 1, unit.needs.memory_bytes * runs, round(unit.needs.cpus * 1000) * runs
 
 
 def _numbers(unit: UnitSpec) -> Iterable[int]:
-    """The instances that are placed one by one."""
+    """The numbers of the instances that are placed individually."""
     is_singly = is_placed_singly(unit.node, unit.instances, unit.concurrency)
     return range(1, (unit.instances or 0) + 1) if is_singly else (WHOLE,)
 
@@ -188,8 +194,9 @@ def _choice(unit: UnitSpec) -> Choice:
 
 
 def moves_wait_until(nodes: Mapping[str, Node], now: float) -> float | None:
-    """Until when nothing leaves the nodes that are gone; None when nothing has to wait. More than a third of five or
-    more nodes that vanish within a minute are probably well.
+    """Until when instances stay on down nodes, or None.
+
+    If more than a third of five or more nodes disappear within a minute, they are probably only disconnected.
     """
     gone = sorted(node.gone_at for node in nodes.values() if node.gone_at is not None)
     until = -inf
@@ -202,30 +209,30 @@ def moves_wait_until(nodes: Mapping[str, Node], now: float) -> float | None:
 
 
 class _Placement:
-    """One calculation: the shares and loads as they change."""
+    """The working state of one calculation: assignments and loads."""
 
     def __init__(self, units: Units, nodes: Mapping[str, Node], running: Assignments, now: float) -> None:
         self.units, self.nodes = units, nodes
         self.before: Basis | None = running.basis
         self.shares = {name: running.by_node.get(name, {}) for name in {**running.by_node, **nodes}}
-        self.copied: set[str] = set()  # nodes whose share is not that of `running` any more
+        self.copied: set[str] = set()  # nodes whose assignment is no longer shared with `running`
         self.loads = dict.fromkeys(self.shares, NOTHING) | (self.before.loads if self.before is not None else {})
         self.rooms = {name: _capacity(node) for name, node in nodes.items()}
-        self.places: dict[str, set[tuple[int, str]]] = {}  # of the units that were reviewed: numbers and nodes
-        self.freed: dict[str, dict[int, str]] = {}  # units with the nodes that their instances had
-        self.order: list[tuple[int, str]] = []  # open nodes with their number of units, from `in_order` on
+        self.places: dict[str, set[tuple[int, str]]] = {}  # (number, node) pairs of the reviewed units
+        self.freed: dict[str, dict[int, str]] = {}  # the previous nodes of freed instances, by unit
+        self.order: list[tuple[int, str]] = []  # (unit count, node) for open nodes; set by `in_order`
         self.matching: dict[Choice, frozenset[str]] = {}
-        self.full: set[tuple[Choice, Cost, frozenset[str]]] = set()  # for these there is no room any more
-        self.failed: list[tuple[str, int, str]] = []  # unit, number, the node that it should leave or come to
+        self.full: set[tuple[Choice, Cost, frozenset[str]]] = set()  # demands that no node can satisfy
+        self.failed: list[tuple[str, int, str]] = []  # unit, number, and the node that it should leave or go to
         self.together: set[str] = set()  # services with several instances, and all on one node
         self.reasons: dict[tuple[Choice, Cost, str, frozenset[str]], str] = {}
         self.unfit: dict[str, frozenset[str]] = {}  # nodes, by app
         self.waits_until = moves_wait_until(nodes, now)
 
-    # -- who is where
+    # -- bookkeeping
 
     def _change(self, name: str, node: str, here: Here, cost: Cost) -> None:
-        """Give a node other instances of a unit; an empty `here` takes the unit away. `cost`: what it takes more."""
+        """Set a unit's instances on a node; an empty `here` removes the unit. `cost` is the change in load."""
         if node not in self.copied:
             self.copied.add(node)
             self.shares[node] = dict(self.shares[node])
@@ -245,21 +252,21 @@ class _Placement:
         self.places[name].add((number, node))
 
     def _take(self, name: str, number: int, node: str) -> None:
-        left = tuple(one for one in self.shares[node][name] or () if one != number)
-        self._change(name, node, left, _times(_cost(self.units[name]), -1))
+        remaining = tuple(other for other in self.shares[node][name] or () if other != number)
+        self._change(name, node, remaining, _times(_cost(self.units[name]), -1))
         self.places[name].remove((number, node))
 
-    # -- what must leave
+    # -- eviction
 
     def review(self, names: set[str]) -> None:
-        """Take these units from the nodes where they do not belong any more."""
-        found: dict[str, list[str]] = {name: [] for name in names}
+        """Remove these units from the nodes where they no longer belong."""
+        holders_by_unit: dict[str, list[str]] = {name: [] for name in names}
         for node, share in self.shares.items():
             for name in share.keys() & names:
-                found[name].append(node)
-        for name, holders in found.items():
+                holders_by_unit[name].append(node)
+        for name, holders in holders_by_unit.items():
             unit, self.places[name] = self.units.get(name), set()
-            left = set(_numbers(unit)) if unit is not None else set()
+            unplaced = set(_numbers(unit)) if unit is not None else set()
             for node in sorted(holders, key=self._preference):  # an instance that is on two nodes keeps one
                 here = self.shares[node][name]
                 numbers = (WHOLE,) if here is None else here
@@ -267,15 +274,15 @@ class _Placement:
                 self._change(name, node, (), _times(cost, -len(numbers)))
                 if unit is None or not self._suits(unit, node):
                     continue
-                for number in left.intersection(numbers):
+                for number in unplaced.intersection(numbers):
                     self._put(name, number, node)
-                left = left if _is_everywhere(unit) else left.difference(numbers)
+                unplaced = unplaced if _is_everywhere(unit) else unplaced.difference(numbers)
 
     def _preference(self, node: str) -> tuple[bool, str]:
         return node not in self.nodes or not self.nodes[node].is_open, node
 
     def free(self, names: Set[str]) -> None:
-        """Take the instances of these units from their nodes, unless one is gone or drained: it has other rules."""
+        """Unassign the instances of these units, except on down or drained nodes, where other rules apply."""
         for name in sorted(names & self.places.keys() & self.units.keys()):
             if self.units[name].node is None or _is_everywhere(self.units[name]):
                 continue
@@ -284,7 +291,7 @@ class _Placement:
                 self._take(name, number, node)
 
     def make_room(self) -> None:
-        """Take as few units as possible from nodes that have less room than their units need."""
+        """Evict as few instances as possible from overcommitted nodes."""
         for node in sorted(self.copied & self.nodes.keys()):
             while any(excess := self._excess(node)):
                 gains = []
@@ -301,13 +308,13 @@ class _Placement:
         (_, memory, cpus), room = self.loads[node], self.rooms[node]
         return max(0, memory - room[0]), max(0, cpus - room[1])
 
-    # -- what comes
+    # -- assignment
 
     def in_order(self) -> list[str]:
-        """The units whose instances need a look: those with the smallest choice first, then the largest."""
+        """The units to place: the most constrained first, then the largest."""
         self.order = sorted((self.loads[name][0], name) for name, node in self.nodes.items() if node.is_open)
-        known = [name for name in self.places if name in self.units]
-        return sorted(known, key=self._rank)
+        reviewed = [name for name in self.places if name in self.units]
+        return sorted(reviewed, key=self._rank)
 
     def _rank(self, name: str) -> tuple[int, int, int, str]:
         unit = self.units[name]
@@ -315,23 +322,23 @@ class _Placement:
         return len(self._allowed(unit)), -memory, -cpus, name
 
     def distribute(self, name: str) -> None:
-        """Give each instance of a unit a node, if it has none or should leave it."""
+        """Assign a node to each instance of a unit that has none or must leave its own."""
         unit = self.units[name]
         if _is_everywhere(unit):
             self._everywhere(name, unit)
             return
         places = dict(self.places[name])
-        siblings, had_before = Counter(places.values()), set(self.freed.get(name, {}).values())
+        siblings, previous_nodes = Counter(places.values()), set(self.freed.get(name, {}).values())
         for number in _numbers(unit):
-            had = places.get(number, "")
-            if had and self._can_stay(name, had):
+            current = places.get(number, "")
+            if current and self._can_stay(name, current):
                 continue
-            waits = bool(had) and self.nodes[had].gone_at is not None and self.waits_until is not None
-            if waits or (best := self._best(unit, siblings, had_before)) is None:
-                self.failed.append((name, number, had))
+            waits = bool(current) and self.nodes[current].gone_at is not None and self.waits_until is not None
+            if waits or (best := self._best(unit, siblings, previous_nodes)) is None:
+                self.failed.append((name, number, current))
                 continue
-            if had:
-                self._take(name, number, had)
+            if current:
+                self._take(name, number, current)
             self._put(name, number, best)
             siblings[best] += 1
         if name in self.freed:
@@ -352,34 +359,34 @@ class _Placement:
 
     def separate(self, name: str) -> bool:
         """Move the last instance of a service that has all on one node, if another node can take it."""
-        number, had = max(self.places[name])
-        best = self._best(self.units[name], {had: 1}, set()) if self.nodes[had].is_open else None
-        if best is None or best == had:
+        number, current = max(self.places[name])
+        best = self._best(self.units[name], {current: 1}, set()) if self.nodes[current].is_open else None
+        if best is None or best == current:
             return False
-        self._take(name, number, had)
+        self._take(name, number, current)
         self._put(name, number, best)
         return True
 
     def _keep_numbers(self, name: str) -> None:
-        """Give each freed instance the node that it had, if the unit still has one there: its files may be there."""
-        now = {number: node for number, node in sorted(self.places[name]) if self.nodes[node].is_open}
-        free, new = Counter(now.values()), dict[int, str]()
-        for number, node in chain(self.freed[name].items(), now.items()):
-            if number in now and number not in new and free[node]:
+        """Return each freed instance to its previous node if the unit is still placed there, since its files may be."""
+        current = {number: node for number, node in sorted(self.places[name]) if self.nodes[node].is_open}
+        free, new = Counter(current.values()), dict[int, str]()
+        for number, node in chain(self.freed[name].items(), current.items()):
+            if number in current and number not in new and free[node]:
                 free[node] -= 1
                 new[number] = node
-        new |= zip(sorted(now.keys() - new.keys()), sorted(free.elements()), strict=True)
-        moved = [number for number in sorted(now) if new[number] != now[number]]
+        new |= zip(sorted(current.keys() - new.keys()), sorted(free.elements()), strict=True)
+        moved = [number for number in sorted(current) if new[number] != current[number]]
         for number in moved:
-            self._take(name, number, now[number])
+            self._take(name, number, current[number])
         for number in moved:
             self._put(name, number, new[number])
 
     def _everywhere(self, name: str, unit: UnitSpec) -> None:
-        """An instance for each open node that has room. Those of other nodes stay: they have nowhere to go."""
-        has, cost = {node for _, node in self.places[name]}, _cost(unit)
+        """Place an instance on each open node with capacity. Instances on other nodes stay, since they cannot move."""
+        holders, cost = {node for _, node in self.places[name]}, _cost(unit)
         allowed = self._allowed(unit)
-        for node in sorted(allowed - has):
+        for node in sorted(allowed - holders):
             if self._has_room(node, cost, unit):
                 self._put(name, WHOLE, node)
             elif self.nodes[node].is_open:
@@ -396,15 +403,15 @@ class _Placement:
         return sorted(name for name, node in self.nodes.items() if matches(unit.node, node) and node.lacks(unit.needs))
 
     def _best(self, unit: UnitSpec, siblings: Mapping[str, int], preferred: Set[str]) -> str | None:
-        """The node for one more instance of a unit. `preferred`: those that win over others with as many units."""
+        """The best node for one more instance of a unit. `preferred` nodes win ties."""
         allowed, cost, unfit = self._allowed(unit), _cost(unit), self._unfit(unit)
         if (demand := (_choice(unit), cost, unfit)) in self.full:
             return None
-        some: Iterable[str] = (name for _, name in self.order)
+        candidates: Iterable[str] = (name for _, name in self.order)
         if len(allowed) <= FEW_NODES:
-            some = sorted(allowed, key=lambda name: (self.loads[name][0], name not in preferred, name))
+            candidates = sorted(allowed, key=lambda name: (self.loads[name][0], name not in preferred, name))
         best, best_rank = None, (True, inf)
-        for name in some:
+        for name in candidates:
             if name in allowed and name not in unfit and self._has_room(name, cost, unit):
                 rank = (unit.app in self.nodes[name].unready, siblings.get(name, 0))
                 if not any(rank):
@@ -417,35 +424,37 @@ class _Placement:
 
     def _has_room(self, node: str, cost: Cost, unit: UnitSpec) -> bool:
         """An offline edge node is assigned the units that cannot run elsewhere, and starts them when it reconnects."""
-        load, room, known = self.loads[node], self.rooms[node], self.nodes[node]
-        accepts = known.takes_more or (known.edge and not known.draining and not may_move(unit.node))
+        load, room, member = self.loads[node], self.rooms[node], self.nodes[node]
+        accepts = member.takes_more or (member.edge and not member.draining and not may_move(unit.node))
         return accepts and load[1] + cost[1] <= room[0] and load[2] + cost[2] <= room[1]
 
     def _suits(self, unit: UnitSpec, node: str) -> bool:
-        """Whether an instance that is on a node may be there; one without `node:` stays where it was applied."""
+        """Whether an instance may remain on a node. One without `node:` stays where it was deployed."""
         return node in self.nodes and (unit.node is None or node in self._allowed(unit))
 
     def _allowed(self, unit: UnitSpec) -> frozenset[str]:
-        """The nodes to which a unit may come."""
+        """The nodes that are eligible for a unit."""
         choice = _choice(unit)
-        if (found := self.matching.get(choice)) is None:
-            found = frozenset(name for name, one in self.nodes.items() if _may_come(unit, one))
-            self.matching[choice] = found
-        return found
+        if (allowed := self.matching.get(choice)) is None:
+            allowed = frozenset(name for name, node in self.nodes.items() if _is_eligible(unit, node))
+            self.matching[choice] = allowed
+        return allowed
 
-    # -- what came of it
+    # -- results
 
     def result(self, running: Assignments) -> Assignments:
-        """The shares, with a reason for each instance that is not where it should be."""
+        """The assignments, with a reason for each misplaced instance."""
         shares = {name: self.shares[name] for name in self.nodes}
         for name in self.copied & running.by_node.keys() & shares.keys():
             if shares[name] == running.by_node[name]:
-                shares[name] = running.by_node[name]  # the same object, so that it is quick to compare
-        reasons = {self._instance(*one): self._reason(*one) for one in self.failed}
+                shares[name] = running.by_node[name]  # reuse the object for fast comparison
+        reasons = {self._instance(*failure): self._reason(*failure) for failure in self.failed}
         spread = self.before.everywhere - self.places.keys() if self.before is not None else frozenset()
         spread |= {name for name in self.places.keys() & self.units.keys() if _is_everywhere(self.units[name])}
         loads = {name: self.loads[name] for name in self.nodes}
-        basis = Basis(self.units, self.nodes, loads, spread, frozenset(self.together | {one[0] for one in self.failed}))
+        basis = Basis(
+            self.units, self.nodes, loads, spread, frozenset(self.together | {failure[0] for failure in self.failed})
+        )
         return Assignments(shares, reasons, self.waits_until if reasons else None, basis)
 
     def _instance(self, name: str, number: int, node: str) -> str:
@@ -460,38 +469,38 @@ class _Placement:
             self.reasons[demand] = self._reason_of(unit, node)
         return self.reasons[demand]
 
-    def _reason_of(self, unit: UnitSpec, had: str) -> str:
-        if not had:
-            return self._why_nowhere(unit, had)
-        lack = self._lack(had, unit)
+    def _reason_of(self, unit: UnitSpec, current: str) -> str:
+        if not current:
+            return self._why_nowhere(unit, current)
+        lack = self._lack(current, unit)
         if _is_everywhere(unit):
             return lack
-        if self.nodes[had].gone_at is not None and self.waits_until is not None:
+        if self.nodes[current].gone_at is not None and self.waits_until is not None:
             return f"{lack}, as are many other nodes; its instances will be rescheduled if the outage continues"
-        return f"{lack}, {STAYS}: {self._why_nowhere(unit, had)}"
+        return f"{lack}, {STAYS}: {self._why_nowhere(unit, current)}"
 
-    def _why_nowhere(self, unit: UnitSpec, had: str) -> str:
-        """Why no node can take an instance, apart from the one that has it."""
-        others, cost = self._allowed(unit) - {had}, _cost(unit)
+    def _why_nowhere(self, unit: UnitSpec, current: str) -> str:
+        """Why no node other than the current one can take an instance."""
+        others, cost = self._allowed(unit) - {current}, _cost(unit)
         incapable = self._incapable(unit)
         if not others and not incapable:
-            old = [name for name, one in self.nodes.items() if unit.node is not None and matches(unit.node, one)]
+            old = [name for name, member in self.nodes.items() if unit.node is not None and matches(unit.node, member)]
             edges = (Node(node.name, node.labels) for node in self.nodes.values() if node.edge)
             if not old and unit.node is not None and any(matches(unit.node, node) for node in edges):
                 return "only edge nodes match, and they run only units with `node: NAME` or `every`"
-            return _too_old(old, had) or _no_match(unit.node, had)
+            return _too_old(old, current) or _no_match(unit.node, current)
         best = sorted(others, key=lambda name: (not self.nodes[name].is_open, *self._short(name, cost), name))
         best += incapable
         listed = "; ".join(self._lack(name, unit) for name in best[:LISTED_MAX])
         return listed + (f"; and {len(best) - LISTED_MAX} more nodes" if len(best) > LISTED_MAX else "")
 
     def _short(self, node: str, cost: Cost) -> tuple[float, float]:
-        """How much room a node lacks."""
+        """A node's shortfall in memory and CPU."""
         load, room = self.loads[node], self.rooms[node]
         return max(0, load[1] + cost[1] - room[0]), max(0, load[2] + cost[2] - room[1])
 
     def _lack(self, node: str, unit: UnitSpec) -> str:
-        """Why a node takes no instance."""
+        """Why a node cannot take an instance."""
         if missing := self.nodes[node].lacks(unit.needs):
             return f"{node} does not support {' or '.join(missing)} (see `hw node show {node}`)"
         if self.nodes[node].gone_at is not None:
@@ -508,20 +517,20 @@ class _Placement:
         return f"{node} has {(room[1] - load[2]) / 1000:g} CPUs available ({cost[2] / 1000:g} required)"
 
 
-def _too_old(nodes: list[str], had: str) -> str:
-    """For an exclusive unit that no other node may have: which ones could have it with a newer boot process."""
-    names = sorted({*nodes} - {had})[:LISTED_MAX]
+def _too_old(nodes: list[str], current: str) -> str:
+    """Describe the nodes that could run a singleton if they had a newer boot process."""
+    names = sorted({*nodes} - {current})[:LISTED_MAX]
     text = (
         "cannot enforce singleton leases with the running boot process; run `hw down` and `hw up` there to replace it"
     )
     return f"{' and '.join(names)} {text}" if names else ""
 
 
-def _no_match(node: NodeChoice | None, had: str) -> str:
-    """Why there is no node, or no other one, to which a unit may come."""
+def _no_match(node: NodeChoice | None, current: str) -> str:
+    """Why no node, or no other node, is eligible for a unit."""
     if node is None:
         return "the unit has no `node:` setting"
-    if had:
+    if current:
         return "no other node is eligible"
     if node.names:
         return f"no node is named {' or '.join(node.names)}"
@@ -531,13 +540,13 @@ def _no_match(node: NodeChoice | None, had: str) -> str:
     return f"no node has the label{'s' if len(labels) > 1 else ''} {' and '.join(labels)}"
 
 
-def _may_come(unit: UnitSpec, one: Node) -> bool:
-    is_capable = (one.ends_runs or not unit.exclusive) and not one.lacks(unit.needs)
-    return unit.node is not None and matches(unit.node, one) and is_capable
+def _is_eligible(unit: UnitSpec, node: Node) -> bool:
+    is_capable = (node.ends_runs or not unit.exclusive) and not node.lacks(unit.needs)
+    return unit.node is not None and matches(unit.node, node) and is_capable
 
 
 def matches(node: NodeChoice, one: Node) -> bool:
-    """Whether a unit with this choice may come to a node."""
+    """Whether the node `one` satisfies a unit's `node:` setting."""
     if one.edge and may_move(node):  # a unit that moves would carry state from an edge node to a server
         return False
     is_named = not node.names or one.name in node.names

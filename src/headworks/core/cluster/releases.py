@@ -1,19 +1,18 @@
-"""Releases from node to node: one node after the other gets the new release, or all return to the old one.
+"""Rolls a release out node by node, and rolls all nodes back if one fails.
 
-    wanted ─► all nodes have prepared it ─► first node ─► second node ─► … ─► released
-                 │ one cannot                   │ one rolls it back
-                 └─────────► rolled back ◄──────┴─ the last one that got it returns first
+    requested ─► prepared on all nodes ─► first node ─► second node ─► … ─► released
+                    │ one fails               │ one rolls back
+                    └──────► rolled back ◄────┴─ in reverse order
 
-Nodes with migrations go first, then the node of the units without `node:`, which prepare the way for the others. On
-each node the release then goes through its waves and tests (`core/releases/upgrades.py`). A node that is gone does not
-delay the others: it gets the release when it is back. A release that would leave a unit without any node does not even
-begin.
+Nodes with migrations go first, then the node of the units without `node:`, which the others may need. On each node the
+release goes through its waves and tests (`core/releases/upgrades.py`). A node that is down does not delay the others,
+and gets the release when it recovers. A release that would leave a unit without any node is rejected at the start.
 
 Servers precede edge nodes (`fleet.py`), and canaries precede the other nodes of their role.
 
-While a node waits for a unit that a later one runs, that one gets the release, too: else each would wait for ever.
+If a node waits for a unit on a later node, that node gets the release too, which prevents a deadlock.
 
-Who calls this: `leader.py`.
+Called by `leader.py`.
 """
 
 from __future__ import annotations
@@ -32,14 +31,12 @@ from headworks.model.assignments import LATER, ClusterApp, Ended, NodeRollout, U
 from headworks.model.fleet import is_canary
 from headworks.names import app_of
 
-NAMED_MAX = 5  # nodes in a text
-BACK = ".back"  # ends the `AppAssignment.request` of nodes that return to the old release
+NAMED_MAX = 5  # nodes listed in a message
+BACK = ".back"  # suffix of `AppAssignment.request` during a rollback
 
 
 class AppView(Struct, frozen=True):
-    """One app. `targets`: what each node is to run of the release that the app gets; `reasons`: why it has no node for
-    an instance.
-    """
+    """One app. `targets` is the placement of its target release by node, and `reasons` explains misplaced instances."""
 
     name: str
     app: ClusterApp
@@ -49,7 +46,7 @@ class AppView(Struct, frozen=True):
 
 
 def begin(cluster: Cluster, name: str) -> ClusterApp:
-    """Take up what was asked for, unless a release is on its way."""
+    """Begin the requested rollout, or apply a pause or cancellation to the one in progress."""
     app, wanted = cluster.apps.get(name, ClusterApp()), cluster.wanted.get(name)
     if wanted is None:
         return app
@@ -72,14 +69,14 @@ def begin(cluster: Cluster, name: str) -> ClusterApp:
 
 
 def is_held(cluster: Cluster, name: str, app: ClusterApp, now: float) -> ClusterApp:
-    """Stop or start an app as it was asked for. That is done when all living nodes that have the app say so."""
+    """Stop or start an app as requested. The request completes once all live nodes with the app confirm it."""
     hold = cluster.holds.get(name)
-    if hold is None or any(one.request == hold.request for one in app.ended):
+    if hold is None or any(result.request == hold.request for result in app.ended):
         return app
     if app.hold != hold:
         return replace(app, hold=hold)
-    living = [node for node in cluster.holders(name) if cluster.lives(node)]
-    if not all(cluster.has_assignment(node) and cluster.report(node, name).held == hold.held for node in living):
+    live_nodes = [node for node in cluster.holders(name) if cluster.lives(node)]
+    if not all(cluster.has_assignment(node) and cluster.report(node, name).held == hold.held for node in live_nodes):
         return app
     text = f"{name} is stopped (start it with `hw app start {name}`)" if hold.held else f"{name} is started"
     ended = Ended(hold.request, 0, app.current, now, text=text)
@@ -87,7 +84,7 @@ def is_held(cluster: Cluster, name: str, app: ClusterApp, now: float) -> Cluster
 
 
 def advance(view: AppView, now: float) -> ClusterApp:
-    """The next step of a release that is on its way, if it can be done now (wall clock)."""
+    """Advance a rollout by one step, if possible. `now` is the wall-clock time."""
     rollout = view.app.rollout
     if rollout is None or rollout.paused:
         return view.app
@@ -97,16 +94,16 @@ def advance(view: AppView, now: float) -> ClusterApp:
     if rollout.is_back and (order := _rollback_order(view, rollout)) != rollout.reached:
         return replace(view.app, rollout=replace(rollout, reached=order))
     if not rollout.is_back or rollout.is_asked_back:
-        if reason := _without_place(view, rollout):
+        if reason := _placement_error(view, rollout):
             return _ended(view.app, rollout, view.app.current, reason, now, has_place=False)
-        waits, trouble = _unprepared(view, rollout)
-        if trouble and rollout.is_back:  # nothing has changed yet, and nothing will
-            return _ended(view.app, rollout, rollout.new, trouble, now)
-        if trouble:
-            return _back(view.app, rollout, trouble)
+        waits, error = _unprepared(view, rollout)
+        if error and rollout.is_back:  # nothing has changed yet, and nothing will
+            return _ended(view.app, rollout, rollout.new, error, now)
+        if error:
+            return _back(view.app, rollout, error)
         if waits:
             return _waiting(view.app, rollout, _preparing(waits))
-    return _returning(view, rollout, now) if rollout.is_back else _going_on(view, rollout, now)
+    return _advance_rollback(view, rollout, now) if rollout.is_back else _advance_rollout(view, rollout, now)
 
 
 def _joining_rollback(view: AppView, rollout: NodeRollout) -> list[str]:
@@ -116,7 +113,7 @@ def _joining_rollback(view: AppView, rollout: NodeRollout) -> list[str]:
     if any(share.release == rollout.old for share in shares.values()):
         return []
     nodes = sorted(view.targets.keys() - shares.keys() - set(rollout.reached))
-    return [node for node in nodes if cluster.lives(node) and not _cannot_return(view, rollout, node)]
+    return [node for node in nodes if cluster.lives(node) and not _cannot_roll_back(view, rollout, node)]
 
 
 def _rollback_order(view: AppView, rollout: NodeRollout) -> tuple[str, ...]:
@@ -139,9 +136,10 @@ def _rollback_order(view: AppView, rollout: NodeRollout) -> tuple[str, ...]:
     return tuple(sorted(rollout.reached, key=rank))
 
 
-def _without_place(view: AppView, rollout: NodeRollout) -> str:
-    """Why the release would end a unit that runs now: no node can take any instance of it. Empty when that is not so,
-    and once a node has the release. What has never run may wait for a node.
+def _placement_error(view: AppView, rollout: NodeRollout) -> str:
+    """Why the release would stop a running unit, because no node can take any of its instances.
+
+    Empty otherwise, or once a node has the release. A unit that has never run may wait for a node.
     """
     shares = [share for node in view.cluster.nodes if (share := view.cluster.share(node, view.name)) is not None]
     new = view.cluster.release(view.name, rollout.goal)
@@ -152,8 +150,8 @@ def _without_place(view: AppView, rollout: NodeRollout) -> str:
     runs = {name for share in shares for name in share.units}
     for name in missing:
         if name in runs or (runs and not placed):
-            found = (reason for one, reason in view.reasons.items() if re.split("[.@]", one)[0] == name)
-            return f"cannot place {name}: {next(found, 'no nodes are available')}"
+            reasons = (reason for instance, reason in view.reasons.items() if re.split("[.@]", instance)[0] == name)
+            return f"cannot place {name}: {next(reasons, 'no nodes are available')}"
     return ""
 
 
@@ -162,13 +160,13 @@ def _waiting(app: ClusterApp, rollout: NodeRollout, waits: str) -> ClusterApp:
 
 
 def _preparing(waits: Mapping[str, str]) -> str:
-    """What keeps nodes from having the release, or else which of them prepare it."""
-    troubles = [f"{node} cannot prepare the release yet: {reason}" for node, reason in waits.items() if reason]
-    return "; ".join(troubles[:NAMED_MAX]) or f"preparing the release on {', '.join([*waits][:NAMED_MAX])}"
+    """Describe the preparation errors, or else list the nodes that are still preparing."""
+    errors = [f"{node} cannot prepare the release yet: {reason}" for node, reason in waits.items() if reason]
+    return "; ".join(errors[:NAMED_MAX]) or f"preparing the release on {', '.join([*waits][:NAMED_MAX])}"
 
 
 def _unprepared(view: AppView, rollout: NodeRollout) -> tuple[dict[str, str], str]:
-    """The nodes that still prepare the release, with what delays them, and why one cannot."""
+    """Return the nodes that are still preparing the release, with any transient errors, and the first fatal error."""
     waits = dict[str, str]()
     for node, units in sorted(view.targets.items()):
         report = view.cluster.reports.get(node, NOTHING)
@@ -181,7 +179,7 @@ def _unprepared(view: AppView, rollout: NodeRollout) -> tuple[dict[str, str], st
     return waits, ""
 
 
-def _going_on(view: AppView, rollout: NodeRollout, now: float) -> ClusterApp:
+def _advance_rollout(view: AppView, rollout: NodeRollout, now: float) -> ClusterApp:
     busy = [node for node in rollout.reached if view.cluster.lives(node) and not _has(view, node, rollout.new)]
     reports = {node: view.cluster.report(node, view.name) for node in busy}
     for node, report in reports.items():
@@ -191,15 +189,15 @@ def _going_on(view: AppView, rollout: NodeRollout, now: float) -> ClusterApp:
         return _back(view.app, rollout, f"the canary {canary} went offline during its update")
     if task := _stranded_migration(view, rollout):
         return _back(view.app, rollout, f"no available node can run the release task {task}")
-    left = [node for node in _in_order(view) if node not in rollout.reached]
+    remaining = [node for node in _in_order(view) if node not in rollout.reached]
     if busy:
         needed = {unit for report in reports.values() for unit in report.waits_for}
-        coming = {unit for node in busy if not reports[node].waits_for for unit in view.targets.get(node, ())}
-        left = [node for node in left if not (needed - coming).isdisjoint(view.targets.get(node, ()))]
-        if not left:
+        incoming = {unit for node in busy if not reports[node].waits_for for unit in view.targets.get(node, ())}
+        remaining = [node for node in remaining if not (needed - incoming).isdisjoint(view.targets.get(node, ()))]
+        if not remaining:
             return _waiting(view.app, rollout, f"deploying to {busy[-1]}")
-    if left:
-        return replace(view.app, rollout=replace(rollout, reached=(*rollout.reached, left[0]), waits=""))
+    if remaining:
+        return replace(view.app, rollout=replace(rollout, reached=(*rollout.reached, remaining[0]), waits=""))
     return _ended(view.app, rollout, rollout.new, "", now)
 
 
@@ -224,14 +222,14 @@ def _stranded_migration(view: AppView, rollout: NodeRollout) -> str:
     return next((name for name in _migrations(view) if name not in placed), "")
 
 
-def _returning(view: AppView, rollout: NodeRollout, now: float) -> ClusterApp:
-    """The last node that got the new release returns first. One that cannot does not stop the others."""
+def _advance_rollback(view: AppView, rollout: NodeRollout, now: float) -> ClusterApp:
+    """Roll the nodes back in reverse order. One that fails does not stop the others."""
     if not rollout.reached:
         if rollout.is_asked_back:
             return _end_rollback(view, rollout, now) if rollout.old else _end_removal(view, rollout, now)
         return _ended(view.app, rollout, rollout.old, rollout.reason, now)
     node = rollout.reached[-1]
-    if view.cluster.lives(node) and not _has(view, node, rollout.old) and not _cannot_return(view, rollout, node):
+    if view.cluster.lives(node) and not _has(view, node, rollout.old) and not _cannot_roll_back(view, rollout, node):
         return _waiting(view.app, rollout, f"rolling back on {node}")
     return replace(view.app, rollout=replace(rollout, reached=rollout.reached[:-1], waits=""))
 
@@ -261,14 +259,14 @@ def _end_rollback(view: AppView, rollout: NodeRollout, now: float) -> ClusterApp
     return replace(app, ended=(*app.ended[:-1], replace(app.ended[-1], text=text)))
 
 
-def _cannot_return(view: AppView, rollout: NodeRollout, node: str) -> bool:
+def _cannot_roll_back(view: AppView, rollout: NodeRollout, node: str) -> bool:
     report = view.cluster.report(node, view.name)
     has_failed = report.tried == f"{rollout.request}{BACK}" and report.failed and report.state == "runs"
     return bool(has_failed or view.cluster.preparation_error(node, view.name, rollout.old))
 
 
 def _has(view: AppView, node: str, release: int) -> bool:
-    """Whether a node has come to rest with a release, or without the app if it runs nothing of it any more."""
+    """Whether a node has converged on a release, or has removed the app if nothing is assigned to it."""
     share, report = view.cluster.share(node, view.name), view.cluster.report(node, view.name)
     if report.state != "runs":
         return False
@@ -284,7 +282,7 @@ def _back(app: ClusterApp, rollout: NodeRollout, reason: str) -> ClusterApp:
 def _ended(
     app: ClusterApp, rollout: NodeRollout, release: int, reason: str, now: float, *, has_place: bool = True
 ) -> ClusterApp:
-    """All nodes have this release. `reason`: why it is not the one that was asked for."""
+    """End the rollout with all nodes on `release`. `reason` explains why that is not the requested one."""
     tried = rollout.old if rollout.is_asked_back else rollout.new
     end = Ended(rollout.request, tried, release, now, reason, nodes=len(rollout.reached), has_place=has_place)
     ended = with_result(app.ended, end)
@@ -295,18 +293,19 @@ def _ended(
 
 
 def _in_order(view: AppView) -> list[str]:
-    """The living nodes that the release concerns: those that run the app, or are to. A node that only loses instances
-    is the last: by then they are ready elsewhere.
+    """The live nodes that run the app or will, in rollout order.
+
+    Nodes that only lose instances go last, when those are ready elsewhere.
     """
     cluster, release = view.cluster, view.cluster.release(view.name, view.app.goal)
-    living = [node for node in cluster.nodes if cluster.lives(node)]
-    found = [node for node in living if view.targets.get(node) or cluster.report(node, view.name).release]
+    live_nodes = [node for node in cluster.nodes if cluster.lives(node)]
+    affected = [node for node in live_nodes if view.targets.get(node) or cluster.report(node, view.name).release]
     migrations = _migrations(view)
 
     def rank(node: str) -> tuple[bool, float, bool, bool, bool, str]:
         units = view.targets.get(node, {})
         first = min((sequence for name, sequence in migrations.items() if name in units), default=inf)
-        known, is_home = cluster.nodes[node], release is not None and node == release.home
-        return not units, first, known.edge, not is_canary(known.labels), not is_home, node
+        member, is_home = cluster.nodes[node], release is not None and node == release.home
+        return not units, first, member.edge, not is_canary(member.labels), not is_home, node
 
-    return sorted(found, key=rank)
+    return sorted(affected, key=rank)

@@ -1,13 +1,13 @@
-"""Task records: what a node leaves to the others about a task that may move, and how the next node continues with it.
+"""Task failover: the record that a node publishes for a movable task, and how the next node resumes from it.
 
-Before a run of such a task starts, all that its node knows of it is in the shared store: what its triggers remember,
-the starts that wait, the run itself. The next node takes that over as its own state. So the time at which the first one
-failed is run, or missed as `missed:` says, retries go on, and records are read from where they were read last.
+Before a run of such a task starts, its trigger state, pending starts and the run itself are in the cluster store. The
+next node adopts them as its own state. The scheduled time at which the first node failed is therefore run or handled by
+`missed:`, retries continue, and input resumes from the last position.
 
-A run that was about to start or lived when its node failed has an unknown end, as after a power cut: `rerun_safe`
+A run that was starting or alive when its node failed has an unknown exit, as after a power failure. `rerun_safe`
 decides whether it is repeated.
 
-Who calls this: `leases.py`; `system/nodes/unit_leases.py` writes and reads the records.
+Called by `leases.py`; `system/nodes/unit_leases.py` writes and reads the records.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from headworks.model.specs import UnitSpec
 from headworks.model.state import Exit, Instance, Now, Run, Start, State, TriggerState
 
 Value = TypeVar("Value", Instance, Run, Start)
-STEADY = {  # fields with instants of the steady clock, which each node counts for itself
+STEADY = {  # fields with monotonic times, which are specific to each node
     "Instance": ("since_at", "again_at"),
     "Run": ("intended_at", "started_at", "ready_at", "more_until", "stop_at", "ended_at"),
     "Start": ("at", "not_before_at", "deadline_at"),
@@ -33,7 +33,7 @@ STEADY = {  # fields with instants of the steady clock, which each node counts f
 
 
 def record_of(state: State, spec: UnitSpec, node: str, now: Now) -> TaskRecord:
-    """What other nodes need to know of a task."""
+    """Build the record that another node needs to take over a task."""
     trigger_state = state.trigger_states.get(spec.full_name, TriggerState(spec.full_name))
     instances = tuple(state.instances[name] for name in spec.instance_names() if name in state.instances)
     requests = tuple(state.requests[id] for id in trigger_state.booked if id in state.requests)
@@ -43,15 +43,19 @@ def record_of(state: State, spec: UnitSpec, node: str, now: Now) -> TaskRecord:
 
 
 def continue_task(draft: Draft, spec: UnitSpec, record: TaskRecord, tenure: str, now: Now) -> Iterator[RunEnded]:
-    """Take over a task. The results are ends of runs that the loop has to fold next."""
+    """Take over a task. Yields the exits of interrupted runs, which must be folded next."""
     ahead_s = (now.steady - now.wall) - (record.at.steady - record.at.wall)
-    then = record.trigger_state
-    known = then if record.triggers == spec.triggers else rearmed(then, record.triggers, spec.triggers, now)
-    watched = {place: replace(one, last_at=one.last_at + ahead_s) for place, one in known.watched.items()}
-    has_begun = then.platform_start == record.platform_start  # else its `on-start` trigger has not fired yet
+    recorded = record.trigger_state
+    trigger_state = (
+        recorded if record.triggers == spec.triggers else rearmed(recorded, record.triggers, spec.triggers, now)
+    )
+    watched = {key: replace(entry, last_at=entry.last_at + ahead_s) for key, entry in trigger_state.watched.items()}
+    has_begun = recorded.platform_start == record.platform_start  # else its `on-start` trigger has not fired yet
     started = draft.platform_start if has_begun else 0
-    untold = {name: replace(one, node=one.node or record.node) for name, one in known.untold.items()}
-    put_trigger_state(draft, replace(known, watched=watched, platform_start=started, tenure=tenure, untold=untold))
+    unpublished = {name: replace(run, node=run.node or record.node) for name, run in trigger_state.untold.items()}
+    put_trigger_state(
+        draft, replace(trigger_state, watched=watched, platform_start=started, tenure=tenure, untold=unpublished)
+    )
     for request in record.requests:
         if request.id not in draft.requests:
             put_request(draft, request)
@@ -61,22 +65,22 @@ def continue_task(draft: Draft, spec: UnitSpec, record: TaskRecord, tenure: str,
     record_event(draft, "TaskMoved", spec.full_name, now, f"{spec.full_name} moved to this node from {record.node}")
 
 
-def _continue_instance(draft: Draft, then: Instance, record: TaskRecord, ahead_s: float) -> Iterator[RunEnded]:
-    mine = draft.instances[then.name]
+def _continue_instance(draft: Draft, recorded: Instance, record: TaskRecord, ahead_s: float) -> Iterator[RunEnded]:
+    local = draft.instances[recorded.name]
 
-    def here(run: Run | None) -> Run | None:
+    def localized(run: Run | None) -> Run | None:
         if run is None:
             return None
         is_same = run.platform_start == record.platform_start
         return replace(_moved(run, ahead_s), platform_start=draft.platform_start if is_same else 0)
 
-    starts = tuple(_moved(one, ahead_s) for one in then.starts)
-    asked = tuple(one for one in mine.starts if one.request is not None)  # while it was not known to be here
-    recent = tuple(at + ahead_s for at in then.recent)
-    run = here(then.run)
+    starts = tuple(_moved(start, ahead_s) for start in recorded.starts)
+    requested = tuple(start for start in local.starts if start.request is not None)  # requested before the takeover
+    recent = tuple(at + ahead_s for at in recorded.recent)
+    run = localized(recorded.run)
     new = replace(
-        _moved(then, ahead_s), run=run, last=here(then.last), starts=(*starts, *asked), recent=recent,
-        number=max(then.number, mine.number), held=then.held or mine.held, keeps="",
+        _moved(recorded, ahead_s), run=run, last=localized(recorded.last), starts=(*starts, *requested), recent=recent,
+        number=max(recorded.number, local.number), held=recorded.held or local.held, keeps="",
     )  # fmt: skip
     put_instance(draft, new)
     if run is not None:
@@ -84,6 +88,6 @@ def _continue_instance(draft: Draft, then: Instance, record: TaskRecord, ahead_s
 
 
 def _moved(value: Value, by_s: float) -> Value:
-    """The same on the steady clock of this node."""
+    """Convert a value's times to this node's monotonic clock."""
     instants = {name: at + by_s for name in STEADY[type(value).__name__] if (at := getattr(value, name))}
     return replace(value, **instants)

@@ -1,4 +1,4 @@
-"""Cluster: all that a leader knows of the nodes and their apps. Values only; `leader.py` decides from them."""
+"""The leader's view of the nodes and their apps. Data only; `leader.py` makes the decisions."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ NOTHING = NodeReport()
 
 
 class Cluster(Struct, frozen=True):
-    """All nodes as the shared store shows them. `revisions`: of the shares."""
+    """A snapshot of the cluster store. `revisions` holds the revision of each node's assignment."""
 
     nodes: Mapping[str, Node]
     apps: Mapping[str, ClusterApp] = {}
@@ -35,7 +35,7 @@ class Cluster(Struct, frozen=True):
     silent: frozenset[str] = frozenset()  # edge nodes that do not respond, although their heartbeat has not expired
 
     def lives(self, node: str) -> bool:
-        """Whether a node can be asked for something."""
+        """Whether a node is a member and is up."""
         return node in self.nodes and self.nodes[node].gone_at is None
 
     def release(self, app: str, number: int) -> ClusterRelease | None:
@@ -43,12 +43,12 @@ class Cluster(Struct, frozen=True):
         return self.releases.get(app, {}).get(number)
 
     def share(self, node: str, app: str) -> AppAssignment | None:
-        """What a node has of an app, as it was written last."""
+        """A node's stored assignment for an app."""
         share = self.shares.get(node)
         return share.apps.get(app) if share is not None else None
 
     def report(self, node: str, app: str) -> AppReport:
-        """What a node said last of an app."""
+        """A node's last report for an app."""
         return self.reports.get(node, NOTHING).apps.get(app, AppReport())
 
     def has_prepared(self, node: str, app: str, number: int) -> bool:
@@ -66,12 +66,12 @@ class Cluster(Struct, frozen=True):
         return self.report(node, app).failed if share is not None and share.release == number else ""
 
     def has_assignment(self, node: str) -> bool:
-        """Whether a node has taken its newest share."""
+        """Whether a node has accepted its newest assignment."""
         return self.reports.get(node, NOTHING).share >= self.revisions.get(node, 0)
 
     def holders(self, app: str) -> list[str]:
-        """The nodes that have an app, first that of the units without `node:`."""
+        """The nodes assigned to an app, starting with the one that runs the units without `node:`."""
         state = self.apps.get(app, ClusterApp())
         release = self.release(app, state.current)
-        found = [node for node in self.nodes if self.share(node, app) is not None]
-        return sorted(found, key=lambda node: (release is None or node != release.home, node))
+        nodes = [node for node in self.nodes if self.share(node, app) is not None]
+        return sorted(nodes, key=lambda node: (release is None or node != release.home, node))
