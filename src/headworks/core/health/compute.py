@@ -1,7 +1,7 @@
-"""Judges processors, memory, pressure, open files and processes. Pure.
+"""Evaluates CPU, memory, pressure, open files and processes. Pure.
 
-Busy processors are degraded at once, but transient: only what lasts for `patience` is a fault. Memory, files and
-processes that have nearly run out fail at once, because programs fail with them.
+High CPU usage is degraded at once, but transient: it becomes a fault only after `patience`. Nearly exhausted memory,
+files or processes fail at once, because programs fail without them.
 """
 
 from __future__ import annotations
@@ -18,116 +18,118 @@ from headworks.model.readings import LimitedResource, Machine
 from headworks.sizes import percent, size
 
 COMPUTE = "compute"
-LOAD_MAX = 4.0  # programs that run or wait, for each processor
+LOAD_MAX = 4.0  # load average per CPU
 STOCK_MAX = 0.9
-# The part of the time that is too much if it lasts. For processors `cpu` says that: one cause is one problem.
+# Thresholds for the sustained fraction of time stalled. CPU pressure never trips, because `cpu` reports that cause.
 PRESSURES = {"cpu": ("some", 1.1), "memory": ("full", 0.1), "io": ("full", 0.5)}
-WAITING_TOLD = 0.1  # of the time: from here on the reason of the group says so, also before it is a fault
+WAITING_TOLD = 0.1  # stalled fraction from which the group's reason mentions pressure, even before it is a fault
 _WAITED = {"cpu": "CPU", "memory": "memory", "io": "I/O"}
 
 
 def compute(course: ReadingHistory) -> HealthPart:
-    """The group `compute`."""
+    """Evaluate the `compute` group."""
     parts = [*_processors(course), _memory(course), _pressure(course)]
-    parts += [_stock(course, "files", "open files"), _stock(course, "processes", "processes")]
-    known = {one.name: one.reason for one in parts}
-    return group("", COMPUTE, parts, f"{known['cpu']}, {known['memory']}")
+    parts += [_limited_resource(course, "files", "open files"), _limited_resource(course, "processes", "processes")]
+    reasons = {child.name: child.reason for child in parts}
+    return group("", COMPUTE, parts, f"{reasons['cpu']}, {reasons['memory']}")
 
 
-def _processors(course: ReadingHistory) -> Iterator[HealthPart]:
-    found, patience_s = course.now.processors, course.settings.patience_s
-    if found is None:
-        yield _unknown(course, "cpu", "processors")
+def _processors(history: ReadingHistory) -> Iterator[HealthPart]:
+    cpus, patience_s = history.now.processors, history.settings.patience_s
+    if cpus is None:
+        yield _unknown(history, "cpu", "processors")
         return
-    owner = " (cgroup limit)" if found.limited else ""
-    many = f"{found.count:g} CPU{'' if found.count == 1 else 's'}{owner}"
-    share, lasting = (
-        None if rate is None else min(1.0, rate / found.count)
-        for rate in (course.rate(_busy_s), course.rate(_busy_s, patience_s))
+    owner = " (cgroup limit)" if cpus.limited else ""
+    capacity = f"{cpus.count:g} CPU{'' if cpus.count == 1 else 's'}{owner}"
+    usage, sustained = (
+        None if rate is None else min(1.0, rate / cpus.count)
+        for rate in (history.rate(_busy_s), history.rate(_busy_s, patience_s))
     )
-    state = level(lasting or 0.0, course.settings.cpu, was=course.was(f"{COMPUTE}:cpu"))
-    state = min(state, HealthState.DEGRADED, key=[*HealthState].index)  # a machine that works a lot does not fail
-    reason = f"{many}" if share is None else f"{percent(share)} of {many} in use"
+    state = level(sustained or 0.0, history.settings.cpu, was=history.was(f"{COMPUTE}:cpu"))
+    state = min(state, HealthState.DEGRADED, key=[*HealthState].index)  # high usage is never a failure
+    reason = f"{capacity}" if usage is None else f"{percent(usage)} of {capacity} in use"
     if state is not HealthState.OK:
-        reason = f"{percent(lasting or 0.0)} of {many} in use for {span(patience_s)}"
-    cpu = part(COMPUTE, "cpu", state, reason, usage_ratio=share, processors=found.count)
-    shown = course.previous[cpu.id].state if cpu.id in course.previous else HealthState.OK
-    if state is HealthState.OK and level(share or 0.0, course.settings.cpu, was=shown) is not HealthState.OK:
+        reason = f"{percent(sustained or 0.0)} of {capacity} in use for {span(patience_s)}"
+    cpu = part(COMPUTE, "cpu", state, reason, usage_ratio=usage, processors=cpus.count)
+    shown = history.previous[cpu.id].state if cpu.id in history.previous else HealthState.OK
+    if state is HealthState.OK and level(usage or 0.0, history.settings.cpu, was=shown) is not HealthState.OK:
         reason += f"; reported as a problem if sustained for {span(patience_s)}"
         cpu = structs.replace(cpu, state=HealthState.DEGRADED, reason=reason, transient=True)
     yield cpu
-    # Of busy processors `cpu` tells. Else these programs wait for something that does not answer, such as a disk.
-    shared = max(found.count, found.of_machine)
-    many_wait = state is HealthState.OK and course.lasts(
-        lambda one: one.processors is not None and one.processors.load > LOAD_MAX * shared
+    # `cpu` reports saturation. High load without it means that processes are blocked, for example on a disk.
+    shared = max(cpus.count, cpus.of_machine)
+    is_stalled = state is HealthState.OK and history.lasts(
+        lambda reading: reading.processors is not None and reading.processors.load > LOAD_MAX * shared
     )
-    reason = f"load average {found.load:g} on {many if shared == found.count else f'{shared} CPUs'}"
-    reason += f" for at least {span(patience_s)}, although the CPUs are not saturated" if many_wait else ""
-    is_high = found.load > LOAD_MAX * shared
-    load = part(COMPUTE, "load", HealthState.DEGRADED if is_high else HealthState.OK, reason, load=found.load)
-    yield structs.replace(load, transient=is_high and not many_wait)
+    reason = f"load average {cpus.load:g} on {capacity if shared == cpus.count else f'{shared} CPUs'}"
+    reason += f" for at least {span(patience_s)}, although the CPUs are not saturated" if is_stalled else ""
+    is_high = cpus.load > LOAD_MAX * shared
+    load = part(COMPUTE, "load", HealthState.DEGRADED if is_high else HealthState.OK, reason, load=cpus.load)
+    yield structs.replace(load, transient=is_high and not is_stalled)
 
 
 def _busy_s(machine: Machine) -> float | None:
     return machine.processors.busy_s if machine.processors is not None else None
 
 
-def _memory(course: ReadingHistory) -> HealthPart:
-    found, limit = course.now.memory, course.settings.memory
-    if found is None:
-        return _unknown(course, "memory", "memory")
-    used = 1 - found.available_bytes / found.size_bytes
-    state = level(used, limit, was=course.was(f"{COMPUTE}:memory"))
-    if state is HealthState.DEGRADED and course.was(f"{COMPUTE}:memory") is HealthState.OK:
-        lasts = course.lasts(
-            lambda one: one.memory is not None and one.memory.available_bytes <= (1 - limit) * one.memory.size_bytes
+def _memory(history: ReadingHistory) -> HealthPart:
+    memory, limit = history.now.memory, history.settings.memory
+    if memory is None:
+        return _unknown(history, "memory", "memory")
+    used = 1 - memory.available_bytes / memory.size_bytes
+    state = level(used, limit, was=history.was(f"{COMPUTE}:memory"))
+    if state is HealthState.DEGRADED and history.was(f"{COMPUTE}:memory") is HealthState.OK:
+        lasts = history.lasts(
+            lambda reading: (
+                reading.memory is not None and reading.memory.available_bytes <= (1 - limit) * reading.memory.size_bytes
+            )
         )
         state = HealthState.DEGRADED if lasts else HealthState.OK
-    owner = " (cgroup limit)" if found.limited else ""
-    reason = f"{percent(used)} of {size(found.size_bytes)} memory{owner} in use"
-    reason += "" if state is HealthState.OK else f" ({size(found.available_bytes)} available)"
-    free, whole = found.available_bytes, found.size_bytes
-    return part(COMPUTE, "memory", state, reason, used_ratio=used, available_bytes=free, size_bytes=whole)
+    owner = " (cgroup limit)" if memory.limited else ""
+    reason = f"{percent(used)} of {size(memory.size_bytes)} memory{owner} in use"
+    reason += "" if state is HealthState.OK else f" ({size(memory.available_bytes)} available)"
+    free, total = memory.available_bytes, memory.size_bytes
+    return part(COMPUTE, "memory", state, reason, used_ratio=used, available_bytes=free, size_bytes=total)
 
 
-def _pressure(course: ReadingHistory) -> HealthPart:
-    if "pressure" in course.now.unreadable:
-        return _unknown(course, "pressure", "pressure")
-    parts, above = [], f"{COMPUTE}:pressure"
+def _pressure(history: ReadingHistory) -> HealthPart:
+    if "pressure" in history.now.unreadable:
+        return _unknown(history, "pressure", "pressure")
+    parts, parent = [], f"{COMPUTE}:pressure"
     for name, (kind, limit) in PRESSURES.items():
 
-        def waited_s(one: Machine, name: str = name, kind: str = kind) -> float | None:
-            found = one.pressure.get(name)
-            return None if found is None else found.some_s if kind == "some" else found.full_s
+        def waited_s(reading: Machine, name: str = name, kind: str = kind) -> float | None:
+            pressure = reading.pressure.get(name)
+            return None if pressure is None else pressure.some_s if kind == "some" else pressure.full_s
 
-        share, lasting = course.rate(waited_s), course.rate(waited_s, course.settings.patience_s)
-        state = HealthState.DEGRADED if (lasting or 0.0) >= limit else HealthState.OK
+        recent, sustained = history.rate(waited_s), history.rate(waited_s, history.settings.patience_s)
+        state = HealthState.DEGRADED if (sustained or 0.0) >= limit else HealthState.OK
         who = "some processes" if kind == "some" else "all processes"
-        told = lasting if state is not HealthState.OK else share
-        reason = f"{who} are stalled on {_WAITED[name]} {percent(min(1.0, told or 0.0))} of the time"
-        reason += "" if state is HealthState.OK else f" for at least {span(course.settings.patience_s)}"
-        parts.append(part(above, name, state, reason, waiting_ratio=None if share is None else min(1.0, share)))
-    longest = max(parts, key=lambda one: one.values.get("waiting_ratio", 0.0))
+        shown = sustained if state is not HealthState.OK else recent
+        reason = f"{who} are stalled on {_WAITED[name]} {percent(min(1.0, shown or 0.0))} of the time"
+        reason += "" if state is HealthState.OK else f" for at least {span(history.settings.patience_s)}"
+        parts.append(part(parent, name, state, reason, waiting_ratio=None if recent is None else min(1.0, recent)))
+    longest = max(parts, key=lambda child: child.values.get("waiting_ratio", 0.0))
     waits = longest.values.get("waiting_ratio", 0.0) >= WAITING_TOLD
-    fine = longest.reason if waits else "no significant CPU, memory or I/O pressure"
-    return group(COMPUTE, "pressure", parts, fine)
+    ok_reason = longest.reason if waits else "no significant CPU, memory or I/O pressure"
+    return group(COMPUTE, "pressure", parts, ok_reason)
 
 
-def _stock(course: ReadingHistory, name: str, what: str) -> HealthPart:
-    stocks: tuple[LimitedResource, ...] = getattr(course.now, name)
-    if name in course.now.unreadable:
-        return _unknown(course, name, what)
-    if not stocks:
-        return part(COMPUTE, name, HealthState.OK, f"no limit on {what}")
-    least = max(stocks, key=lambda one: one.used / one.limit)
-    share = least.used / least.limit
-    state = level(share, STOCK_MAX, was=course.was(f"{COMPUTE}:{name}"))
-    reason = f"{least.owner} uses {least.used:,} of {least.limit:,} {what}"
+def _limited_resource(history: ReadingHistory, name: str, label: str) -> HealthPart:
+    resources: tuple[LimitedResource, ...] = getattr(history.now, name)
+    if name in history.now.unreadable:
+        return _unknown(history, name, label)
+    if not resources:
+        return part(COMPUTE, name, HealthState.OK, f"no limit on {label}")
+    fullest = max(resources, key=lambda resource: resource.used / resource.limit)
+    ratio = fullest.used / fullest.limit
+    state = level(ratio, STOCK_MAX, was=history.was(f"{COMPUTE}:{name}"))
+    reason = f"{fullest.owner} uses {fullest.used:,} of {fullest.limit:,} {label}"
     if state is not HealthState.OK:
-        reason += f" ({max(0, least.limit - least.used):,} left)"
-    return part(COMPUTE, name, state, reason, used=least.used, limit=least.limit)
+        reason += f" ({max(0, fullest.limit - fullest.used):,} left)"
+    return part(COMPUTE, name, state, reason, used=fullest.used, limit=fullest.limit)
 
 
-def _unknown(course: ReadingHistory, name: str, what: str) -> HealthPart:
-    why = course.now.unreadable.get(name if name != "cpu" else "processors", "not measured")
-    return part(COMPUTE, name, HealthState.UNKNOWN, f"{what}: {why}", counted=False)
+def _unknown(history: ReadingHistory, name: str, label: str) -> HealthPart:
+    reason = history.now.unreadable.get(name if name != "cpu" else "processors", "not measured")
+    return part(COMPUTE, name, HealthState.UNKNOWN, f"{label}: {reason}", counted=False)

@@ -1,6 +1,6 @@
-"""How well the machine works, from what was read about it: the groups `compute`, `storage` and `network`. Pure.
+"""Evaluates the machine's readings as the health groups `compute`, `storage` and `network`. Pure.
 
-Who calls this: `headworks/system/health/monitor.py`.
+Called by `headworks/system/health/monitor.py`.
 """
 
 from __future__ import annotations
@@ -13,5 +13,5 @@ from headworks.model.health import HealthPart
 
 
 def machine_parts(course: ReadingHistory) -> list[HealthPart]:
-    """The groups of the machine."""
+    """Evaluate all groups."""
     return [compute(course), storage(course), network(course)]

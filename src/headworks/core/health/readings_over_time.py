@@ -1,4 +1,4 @@
-"""Readings over time: compares the newest reading with older ones, for rates and for how long something lasts. Pure."""
+"""Compares the newest reading with older ones, to derive rates and sustained conditions. Pure."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from headworks.model.readings import Machine
 from headworks.model.specs import HealthSettings
 
 T = TypeVar("T")
-RECENT_S = 2.0  # a rate of now is measured over at least this time
-LINGER_S = 60.0  # what came in bursts counts for so long
-KEPT = 60  # readings in the time that is looked back
-ALL_RECENT_S = 10.0  # of these every reading is kept
+RECENT_S = 2.0  # minimum window for a current rate
+LINGER_S = 60.0  # how long a burst counts
+KEPT = 60  # readings per look-back window
+ALL_RECENT_S = 10.0  # all readings of this age or newer are kept
 
 
 class ReadingHistory(Struct, frozen=True):
-    """The readings, the oldest first, and what was said about the one before."""
+    """The readings, oldest first, and the previous evaluation."""
 
     readings: Sequence[Machine]
     settings: HealthSettings = HealthSettings()
@@ -31,14 +31,14 @@ class ReadingHistory(Struct, frozen=True):
         return self.readings[-1]
 
     def before(self, age_s: float) -> Machine | None:
-        """The newest reading that is at least so old."""
-        return next((one for one in reversed(self.readings) if self.now.at_s - one.at_s >= age_s), None)
+        """The newest reading that is at least `age_s` old."""
+        return next((reading for reading in reversed(self.readings) if self.now.at_s - reading.at_s >= age_s), None)
 
     def rate(self, value: Callable[[Machine], float | None], age_s: float = RECENT_S) -> float | None:
-        """By how much a value has grown each second, over at least this time. None when that is not known."""
+        """A counter's increase per second over at least `age_s`, or None if unknown."""
         old = self.before(age_s)
         if old is None and age_s <= RECENT_S and self.now is not self.readings[0]:
-            old = self.readings[0]  # the platform has just begun
+            old = self.readings[0]  # the platform has just started
         if old is None:
             return None
         before, now = value(old), value(self.now)
@@ -46,25 +46,25 @@ class ReadingHistory(Struct, frozen=True):
         return None if before is None or now is None or not took_s else max(0.0, now - before) / took_s
 
     def lasts(self, holds: Callable[[Machine], bool]) -> bool:
-        """Whether something held in every reading for the time of `patience`."""
+        """Whether a condition held in every reading for the `patience` period."""
         first = self.before(self.settings.patience_s)
-        return first is not None and all(holds(one) for one in self.readings if one.at_s >= first.at_s)
+        return first is not None and all(holds(reading) for reading in self.readings if reading.at_s >= first.at_s)
 
     def was(self, id: str) -> HealthState:
-        """The last state of a part, without what may pass."""
-        known = self.previous.get(id)
-        return known.lasting_state if known is not None else HealthState.OK
+        """The previous state of a part, ignoring transient problems."""
+        previous = self.previous.get(id)
+        return previous.lasting_state if previous is not None else HealthState.OK
 
 
 def with_reading(readings: Sequence[Machine], new: Machine, patience_s: float) -> list[Machine]:
-    """The readings that are still needed after a new one: of the older ones about one for each part of the time."""
+    """Append a reading, drop expired ones, and thin the older ones to about `KEPT` per window."""
     look_back_s = max(patience_s, LINGER_S)
     apart_s = look_back_s / KEPT
-    # The newest one that is older than that is needed for `Course.before`.
-    aged = sum(new.at_s - one.at_s >= look_back_s for one in readings)
+    # `ReadingHistory.before` needs the newest reading outside the window.
+    aged = sum(new.at_s - reading.at_s >= look_back_s for reading in readings)
     kept = readings[max(0, aged - 1) :]
     thinned: list[Machine] = []
-    for one in kept:
-        if not thinned or new.at_s - one.at_s < ALL_RECENT_S or one.at_s - thinned[-1].at_s >= apart_s:
-            thinned.append(one)
+    for reading in kept:
+        if not thinned or new.at_s - reading.at_s < ALL_RECENT_S or reading.at_s - thinned[-1].at_s >= apart_s:
+            thinned.append(reading)
     return [*thinned, new]
