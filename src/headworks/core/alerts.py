@@ -1,12 +1,11 @@
-"""Alerts: when a problem is worth telling people, when they are reminded, and when it is over. Pure.
+"""Decides when to raise, repeat and resolve alerts. Pure.
 
-A problem must last for `alerts: {after: …}`. So a planned restart is none, and neither is a crash after which the unit
-runs again at once. A unit that is not tried again is an alert at once (`failed_after`), since waiting changes nothing.
-An alert is over when all was well for the time of `after`, so a unit that comes and goes is one alert.
+A problem must persist for `alerts: {after: …}`, so neither a planned restart nor a crash with an immediate restart
+raises an alert. A unit that will not be retried alerts at once (`failed_after`), since waiting changes nothing. An
+alert resolves after a healthy period of `after`, so a flapping unit raises only one.
 
-    found problems ─► judge() ─► AlertsSeen ─► seen(): state and events in one commit
-
-Who looks: `system/health/alerts.py`. Who calls `seen` and `taken`: `fold.py`.
+`system/health/alerts.py` passes the current problems to `judge`, which returns an `AlertsSeen` event. `fold.py` applies
+it with `seen`, so the state and the events are committed together.
 """
 
 from __future__ import annotations
@@ -25,22 +24,22 @@ from headworks.model.keys import ALERTS_KEY
 from headworks.model.specs import AlertSettings
 from headworks.model.state import Now
 
-ALERTS_MAX = 1000  # open ones; further problems are seen in `hw status`
+ALERTS_MAX = 1000  # open alerts; further problems appear only in `hw status`
 
 
 class Memory(Struct):
-    """Since when (steady) something is wrong or well again, by what it is about. Not stored: a new system process
-    begins to count again.
-    """
+    """Monotonic times at which each subject failed or recovered. Not persisted, so a new system process starts over."""
 
     wrong: dict[str, float] = field(default_factory=dict)
     well: dict[str, float] = field(default_factory=dict)
-    final: set[str] = field(default_factory=set)  # of the problems at the last look
+    final: set[str] = field(default_factory=set)  # the final problems of the last check
 
 
 class Findings(Struct, frozen=True):
-    """One look. `well`: what was wrong and is not any more, in words. What is in neither is on its way, such as a unit
-    that is starting.
+    """The result of one check.
+
+    `well` maps each recovered subject to a description. A subject in neither field is in transition, such as a starting
+    unit.
     """
 
     problems: Iterable[Problem]
@@ -50,7 +49,7 @@ class Findings(Struct, frozen=True):
 def judge(
     alerts: Mapping[str, Alert], found: Findings, memory: Memory, settings: AlertSettings, now: Now
 ) -> AlertsSeen | None:
-    """What follows from what is found now; None when nothing does."""
+    """Return the alerts to raise, repeat and resolve, or None if there are none."""
     raised, repeated, solved = list[Alert](), list[Problem](), dict[str, str]()
     memory.final.clear()
     for problem in found.problems:
@@ -75,12 +74,10 @@ def judge(
 
 
 def next_look_s(alerts: Mapping[str, Alert], memory: Memory, settings: AlertSettings, now: Now) -> float | None:
-    """After how long `judge` may say something new though nothing has changed; None: never. What is due already waits
-    for a change.
-    """
+    """Seconds until `judge` may return a new result for unchanged findings, or None. Past deadlines are ignored."""
     due = [at + settings.after_s - now.steady for at in memory.well.values()]
-    untold = ((about, at) for about, at in memory.wrong.items() if about not in alerts)
-    due += [at + _wait_s(about, memory, settings) - now.steady for about, at in untold]
+    pending = ((about, at) for about, at in memory.wrong.items() if about not in alerts)
+    due += [at + _wait_s(about, memory, settings) - now.steady for about, at in pending]
     due += [_remind_in_s(alert, settings, now) for alert in alerts.values() if not alert.taken_by]
     return min((wait_s for wait_s in due if 0 < wait_s < inf), default=None)
 
@@ -90,7 +87,7 @@ def _wait_s(about: str, memory: Memory, settings: AlertSettings) -> float:
 
 
 def _remind_in_s(alert: Alert, settings: AlertSettings, now: Now) -> float:
-    """After the clock was set back, a reminder is due at once, which also corrects `told_at`."""
+    """Seconds until the next reminder. After a large clock step back it is due at once, which corrects `told_at`."""
     if not settings.remind_s:
         return inf
     elapsed_s = now.wall - max(alert.told_at, alert.taken_at)
@@ -98,38 +95,38 @@ def _remind_in_s(alert: Alert, settings: AlertSettings, now: Now) -> float:
 
 
 def seen(draft: Draft, event: AlertsSeen, now: Now) -> None:
-    """Write it down, and tell: events start the tasks that send messages."""
+    """Store the alert changes and record their events, which trigger notification tasks."""
     for alert in event.raised:
         if (about := alert.problem.about) not in draft.alerts:
             _put(draft, about, alert)
             record_event(draft, "AlertRaised", about, now, raised_text(alert.problem), **event_data(alert))
     for problem in event.repeated:
-        if (known := draft.alerts.get(problem.about)) is not None and not known.is_acknowledged(problem):
-            known = known.repeated(problem, event.at or now.wall)
-            _put(draft, problem.about, known)
+        if (stored := draft.alerts.get(problem.about)) is not None and not stored.is_acknowledged(problem):
+            stored = stored.repeated(problem, event.at or now.wall)
+            _put(draft, problem.about, stored)
             record_event(
-                draft, "AlertRepeated", problem.about, now, reminder_text(known, now.wall), **event_data(known)
+                draft, "AlertRepeated", problem.about, now, reminder_text(stored, now.wall), **event_data(stored)
             )
     for about, reason in event.solved.items():
-        if (known := draft.alerts.get(about)) is not None:
+        if (stored := draft.alerts.get(about)) is not None:
             _put(draft, about, None)
-            record_event(draft, "AlertSolved", about, now, solved_text(known, reason, now.wall), **event_data(known))
+            record_event(draft, "AlertSolved", about, now, solved_text(stored, reason, now.wall), **event_data(stored))
 
 
 def taken(draft: Draft, event: AlertAcknowledged, now: Now) -> None:
-    """A person takes care of it: no reminder follows."""
+    """Acknowledge an alert, which suppresses reminders, or withdraw the acknowledgement."""
     alert = draft.alerts.get(event.about)
     if alert is None or (event.released and not alert.taken_by):
         return
     if event.released:
-        told = msgspec.structs.replace(alert, taken_by="", taken_at=0.0, note="", told_at=now.wall)
+        updated = msgspec.structs.replace(alert, taken_by="", taken_at=0.0, note="", told_at=now.wall)
         text = f"acknowledgement withdrawn by {event.by}"
     else:
-        told = msgspec.structs.replace(alert, taken_by=event.by, taken_at=now.wall, note=event.note)
+        updated = msgspec.structs.replace(alert, taken_by=event.by, taken_at=now.wall, note=event.note)
         text = f"acknowledged by {event.by}"
-    _put(draft, event.about, told)
+    _put(draft, event.about, updated)
     text = f"{text}: {event.note}" if event.note else text
-    record_event(draft, "AlertTaken", event.about, now, text, **event_data(told))
+    record_event(draft, "AlertTaken", event.about, now, text, **event_data(updated))
 
 
 def _put(draft: Draft, about: str, alert: Alert | None) -> None:
@@ -157,7 +154,7 @@ def solved_text(alert: Alert, reason: str, now: float) -> str:
 
 
 def event_data(alert: Alert) -> dict[str, Any]:
-    """The data of all events of an alert."""
+    """The payload common to all alert events."""
     problem = alert.problem
     optional = {"run": problem.run, "by": alert.taken_by, "fix": problem.fix, "command": problem.command}
     data = {"failed": problem.failed, "since": round(alert.since_at, 3), "waiting": problem.waiting}

@@ -1,10 +1,9 @@
-"""Apply a configuration: create its instances, and prepare them for a new platform start.
+"""Applies a configuration: creates its instances, and prepares them for a new platform start.
 
-Applying is one event and one commit: the spec, the new instances and what their triggers remember. Instances that
-are no longer in the file stay until nothing of them is left (core/supervision/supervise.py ends them); instances that
-stay keep everything that is known of them.
+One event and one commit cover the spec, the new instances and their trigger state. Removed instances remain in the
+state until their runs have ended (core/supervision/supervise.py stops them). Other instances keep their state.
 
-Who calls this: core/fold.py; the system process after a restart (`with_derived`).
+Called by core/fold.py, and by the system process after a restart (`with_derived`).
 """
 
 from __future__ import annotations
@@ -38,12 +37,12 @@ from headworks.model.state import PLATFORM_START, Instance, Now, Start, State, T
 from headworks.model.triggers import Hours, OnStart
 from headworks.schedules.windows import is_open
 
-CHANGED_MAX = 1000  # units that a request names
+CHANGED_MAX = 1000  # changed units listed in a request
 Units = Mapping[str, UnitSpec]
 
 
 def config_applied(draft: Draft, event: ConfigApplied, now: Now) -> None:
-    """The configuration of these files is wanted from now on; deployed apps stay as they are."""
+    """Apply the configuration from platform.yaml, leaving deployed apps unchanged."""
     old = from_files(draft)
     before = old.units if old is not None else {}
     changed = _changed(before, event.spec.units)
@@ -64,9 +63,9 @@ def config_applied(draft: Draft, event: ConfigApplied, now: Now) -> None:
 
 
 def use_spec(draft: Draft, spec: PlatformSpec, now: Now) -> None:
-    """This is wanted from now on, from files and deployed apps."""
-    was = draft.spec if draft.spec is not None else PlatformSpec(spec.name, {})
-    old, new = was.units, spec.units
+    """Make `spec`, which covers platform.yaml and the deployed apps, the desired configuration."""
+    old_spec = draft.spec if draft.spec is not None else PlatformSpec(spec.name, {})
+    old, new = old_spec.units, spec.units
     changed = {name for name in old.keys() | new.keys() if old.get(name) != new.get(name)}
     draft.spec = spec
     draft.index, draft.rolling = dependencies.index(spec), set(new)
@@ -76,10 +75,12 @@ def use_spec(draft: Draft, spec: PlatformSpec, now: Now) -> None:
     wanted = {instance.unit for instance in draft.instances.values() if instance.up}
     free = {instance.unit for instance in draft.instances.values() if not instance.held}
     held = {instance.unit for instance in draft.instances.values()} - free
-    paused = next((one for one in draft.trigger_states.values() if one.pause and one.pause.everything), None)
+    paused = next(
+        (triggers for triggers in draft.trigger_states.values() if triggers.pause and triggers.pause.everything), None
+    )
     for name in sorted(changed & new.keys()):
         unit = new[name]
-        up = unit.kind == "service" and name in wanted  # more instances of what is up are up too, and so for a hold
+        up = unit.kind == "service" and name in wanted  # added instances inherit the unit's `up` and `held`
         for instance_name in unit.instance_names():
             if instance_name not in draft.instances:
                 if number := draft.retired.pop(instance_name, 0):
@@ -87,34 +88,33 @@ def use_spec(draft: Draft, spec: PlatformSpec, now: Now) -> None:
                 instance = Instance(instance_name, name, since_at=now.steady, number=number, up=up, held=name in held)
                 put_instance(draft, instance)
         trigger_state = draft.trigger_states.get(name, TriggerState(name))
-        if name not in old:  # its triggers have a state if only its spec was damaged; it starts like any new unit
+        if name not in old:  # trigger state exists if only the spec was corrupt; start like any new unit
             trigger_state = msgspec.structs.replace(trigger_state, platform_start=0)
         if name in old and old[name].kind != unit.kind:
-            _finish(draft, old[name], trigger_state, (), now)
-            _become(draft, unit, now)
+            _skip_removed_schedules(draft, old[name], trigger_state, (), now)
+            _change_kind(draft, unit, now)
             trigger_state = TriggerState(name)
         elif name in old and old[name].leased and not unit.instance_names():
-            # It has left, and is only needed by others here. When it returns, the record of its last node counts.
+            # The unit has moved away and remains only as a dependency. If it returns, its last node's record applies.
             trigger_state = TriggerState(name, untold=trigger_state.untold)
             draft.leases.pop(name, None)
         elif name in old and old[name].triggers != unit.triggers:
-            _finish(draft, old[name], trigger_state, unit.triggers, now)
+            _skip_removed_schedules(draft, old[name], trigger_state, unit.triggers, now)
             trigger_state = rearmed(trigger_state, old[name].triggers, unit.triggers, now)
         if unit.on_apply and name in old and run_digest(old[name]) != run_digest(unit):
             trigger_state = msgspec.structs.replace(trigger_state, platform_start=0)
         if paused is not None and effect_of_pause(unit) and not (name in old and effect_of_pause(old[name])):
-            trigger_state = msgspec.structs.replace(
-                trigger_state, paused_until=paused.paused_until, pause=paused.pause
-            )  # all schedules are paused, so new ones are, too
+            # A global pause also covers new schedules.
+            trigger_state = msgspec.structs.replace(trigger_state, paused_until=paused.paused_until, pause=paused.pause)
         put_trigger_state(draft, trigger_state)
         if name in old:
-            rollout.begin(draft, was, name, now)
+            rollout.begin(draft, old_spec, name, now)
     for name in sorted(changed - new.keys()):
         keep_previous(draft, name, {})
-        if (gone := draft.trigger_states.pop(name, None)) is not None:
+        if (removed := draft.trigger_states.pop(name, None)) is not None:
             draft.leases.pop(name, None)
-            if not old[name].leased:  # else another node goes on with its schedules
-                _finish(draft, old[name], gone, (), now)
+            if not old[name].leased:  # otherwise another node continues its schedules
+                _skip_removed_schedules(draft, old[name], removed, (), now)
             draft.writes.add(trigger_state_key(name))
     _record_claims(draft, old, new)
     draft.touched.update(instance.name for instance in draft.instances.values() if instance.unit in changed)
@@ -134,17 +134,17 @@ def _record_claims(draft: Draft, old: Units, new: Units) -> None:
 
 
 def _difference(old: Units, new: Units, changed: int) -> str:
-    """How many units came, went and changed."""
+    """Summarize the numbers of added, changed and removed units."""
     counts = {"new": len(new.keys() - old), "changed": changed, "removed": len(old.keys() - new)}
-    said = [f"{count} {word}" for word, count in counts.items() if count]
-    return f"{len(new)} unit{'' if len(new) == 1 else 's'}: {', '.join(said) or 'none changed'}"
+    parts = [f"{count} {word}" for word, count in counts.items() if count]
+    return f"{len(new)} unit{'' if len(new) == 1 else 's'}: {', '.join(parts) or 'none changed'}"
 
 
 def _changed_settings(old: PlatformSpec, new: PlatformSpec) -> list[str]:
-    """The keys at the top of the file, other than units, whose values differ."""
+    """The top-level keys, other than units, whose values differ."""
 
     def value(spec: PlatformSpec, field: str) -> object:
-        if field == "topics":  # the line on which one is declared is no setting
+        if field == "topics":  # ignore the line of the declaration
             return {name: msgspec.structs.replace(topic, origin="") for name, topic in spec.topics.items()}
         return getattr(spec, field)
 
@@ -153,15 +153,13 @@ def _changed_settings(old: PlatformSpec, new: PlatformSpec) -> list[str]:
 
 
 def _changed(old: Units, new: Units) -> list[str]:
-    """The units that say something else now. One that only stands in another line of the file is the same."""
+    """The units whose definitions differ, ignoring their position in the file."""
     both = sorted(old.keys() & new)
     return [name for name in both if msgspec.structs.replace(old[name], origin=new[name].origin) != new[name]]
 
 
-def _become(draft: Draft, unit: UnitSpec, now: Now) -> None:
-    """A service has become a task, or a task a service: what runs as the other kind ends, and its triggers start from
-    now.
-    """
+def _change_kind(draft: Draft, unit: UnitSpec, now: Now) -> None:
+    """Convert between service and task: drop pending starts, stop current runs and reset the failure counts."""
     for name in unit.instance_names():
         instance = draft.instances[name]
         instance = drop_starts(draft, instance, instance.starts, f"the unit is now a {unit.kind}", now)
@@ -170,8 +168,10 @@ def _become(draft: Draft, unit: UnitSpec, now: Now) -> None:
             stop(draft, instance, f"the unit is now a {unit.kind}", now)
 
 
-def _finish(draft: Draft, old: UnitSpec, trigger_state: TriggerState, new: tuple[object, ...], now: Now) -> None:
-    """Record the instants that removed schedules had until now: these schedules are not checked again."""
+def _skip_removed_schedules(
+    draft: Draft, old: UnitSpec, trigger_state: TriggerState, new: tuple[object, ...], now: Now
+) -> None:
+    """Record the overdue times of removed schedules as skipped, because those schedules are not checked again."""
     for number, trigger in enumerate(old.triggers):
         cursor = trigger_state.cursors.get(str(number))
         if cursor is not None and isinstance(trigger, Repeating) and trigger not in new and not is_resting(trigger):
@@ -180,24 +180,26 @@ def _finish(draft: Draft, old: UnitSpec, trigger_state: TriggerState, new: tuple
 
 
 def rearmed(trigger_state: TriggerState, old: tuple[object, ...], new: tuple[object, ...], now: Now) -> TriggerState:
-    """Triggers that are the same as before keep what they remember, wherever they stand in the list now. New hours that
-    mean the same at this moment leave a service alone until their next edge: it may have been started by hand.
+    """Carry over the state of unchanged triggers, even if they were reordered.
+
+    New service hours that agree with the old ones at this moment take effect at their next boundary, because the
+    service may have been started manually.
     """
-    places = {str(old.index(trigger)): str(number) for number, trigger in enumerate(new) if trigger in old}
-    cursors = {places[place]: at for place, at in trigger_state.cursors.items() if place in places}
+    new_keys = {str(old.index(trigger)): str(number) for number, trigger in enumerate(new) if trigger in old}
+    cursors = {new_keys[key]: at for key, at in trigger_state.cursors.items() if key in new_keys}
     was_open = {is_open(trigger.window, now.wall) for trigger in old if isinstance(trigger, Hours)}
     for number, trigger in enumerate(new):
         if isinstance(trigger, Hours) and is_open(trigger.window, now.wall) in was_open:
             cursors.setdefault(str(number), now.wall)
-    seen = {f"{places[place]}:{name}": run for (place, _, name), run in _split(trigger_state.seen) if place in places}
+    seen = {f"{new_keys[key]}:{name}": run for (key, _, name), run in _split(trigger_state.seen) if key in new_keys}
     return msgspec.structs.replace(
         trigger_state,
         cursors=cursors,
-        histories={places[place]: history for place, history in trigger_state.histories.items() if place in places},
+        histories={new_keys[key]: history for key, history in trigger_state.histories.items() if key in new_keys},
         seen=seen,
         platform_start=0
         if OnStart() in new and OnStart() not in old
-        else trigger_state.platform_start,  # as if it were new
+        else trigger_state.platform_start,  # start like a new unit
         watched=data_triggers.carried_over(trigger_state.watched, old, new),
     )
 
@@ -207,8 +209,10 @@ def _split(seen: dict[str, str]) -> list[tuple[tuple[str, str, str], str]]:
 
 
 def restart_platform(draft: Draft, now: Now) -> None:
-    """A new platform start: services that were wanted start again, stopped services stay stopped, and holds stay in
-    force. Failure counts are reset. Requested starts of tasks are stored, and run once.
+    """Reset the instances for a new platform start.
+
+    Services that were up start again, stopped services stay stopped, and holds remain. Failure counts are reset.
+    Requested task starts are kept, and run once.
     """
     later = _started_after_others(draft)
     for instance in list(draft.instances.values()):
@@ -234,17 +238,15 @@ def restart_platform(draft: Draft, now: Now) -> None:
 
 
 def _started_after_others(state: State) -> set[str]:
-    """The units that `after` triggers start when others have started with the platform. They wait again, as at the
-    first start.
-    """
+    """The units that `after` triggers start once others have started with the platform. They wait for those again."""
     units = state.spec.units if state.spec is not None else {}
-    coming = {instance.unit for instance in state.instances.values() if instance.up}
-    coming |= {name for name, spec in units.items() if spec.kind == "task" and OnStart() in spec.triggers}
-    return dependencies.started_after(units, coming)
+    starting = {instance.unit for instance in state.instances.values() if instance.up}
+    starting |= {name for name, spec in units.items() if spec.kind == "task" and OnStart() in spec.triggers}
+    return dependencies.started_after(units, starting)
 
 
 def with_derived(entries: State) -> State:
-    """A state read from the store, with all that is derived calculated again."""
+    """Return a copy of the stored state with all derived fields recomputed."""
     state = entries.copy()
     if state.spec is not None:
         state.index, state.rolling = dependencies.index(state.spec), set(state.spec.units)

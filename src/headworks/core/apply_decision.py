@@ -1,8 +1,7 @@
-"""Apply a decision: change the draft, and record the event that users will read about it.
+"""Applies a decision to the draft and records the corresponding event, with one handler per decision type.
 
-One small function for each type of decision. The rules in core/supervision/supervise.py and
-core/scheduling/fire_triggers.py decide; here a decision only changes the state. Who calls this: core/decide.py, at once
-after each decision.
+The rules are in core/supervision/supervise.py and core/scheduling/fire_triggers.py; handlers only change the state.
+core/decide.py applies each decision as soon as it is made.
 """
 
 from __future__ import annotations
@@ -47,7 +46,7 @@ from headworks.model.triggers import After, Hours
 
 
 def apply(draft: Draft, decision: a.Decision, now: Now) -> None:
-    """Write one decision into the draft."""
+    """Apply one decision to the draft."""
     _HANDLERS[type(decision)](draft, decision, now)
 
 
@@ -55,7 +54,7 @@ def _start_run(draft: Draft, decision: a.StartRun, now: Now) -> None:
     instance, start = draft.instances[decision.instance], decision.start
     spec = draft.unit(instance.unit)
     assert spec is not None and instance.run is None
-    for name in spec.follows:  # this run knows their newest ones
+    for name in spec.follows:  # this run starts after their latest runs
         restart_propagation.look_again(draft, name, now)
     proxy = (draft.spec_of(instance) or spec).proxy
     number, digest = instance.number + 1, draft.next_digest(instance)
@@ -71,14 +70,14 @@ def _start_run(draft: Draft, decision: a.StartRun, now: Now) -> None:
     if instance.keeps != digest:  # a previous spec that is no longer stored cannot be kept
         changes["keeps"] = ""
     if spec.kind == "service" and instance.last is not None and instance.last.digest != digest:
-        changes |= {"failures": 0, "recent": ()}  # those belong to another configuration
+        changes |= {"failures": 0, "recent": ()}  # the failures belong to another configuration
     if start in instance.starts:
         changes["starts"] = without(instance.starts, start) if spec.kind == "task" else ()
     if start.cause.startswith(AUTOMATIC_RESTART):
         changes["restarts"] = instance.restarts + 1
     change_status(draft, instance, "start", start.cause, now, **changes)
     if instance.last is not None and instance.last.platform_start == draft.platform_start:
-        _restart_others(draft, instance, now, by_itself=start.cause.startswith(AUTOMATIC_RESTART))
+        _restart_followers(draft, instance, now, by_itself=start.cause.startswith(AUTOMATIC_RESTART))
     restart_propagation.look_again(draft, instance.unit, now)
 
 
@@ -93,34 +92,42 @@ def _skip_run(draft: Draft, decision: a.SkipRun, now: Now) -> None:
     instance = change_status(draft, instance, "start", start.cause, now, starts=without(instance.starts, start))
     changes = {"last": run, "number": number, "again_at": None, "failures": 0, "recent": ()}
     instance = change_status(draft, instance, "ok", str(end), now, **changes)
-    told = end_event(run, now.wall)
-    told.data["kind"] = "task"
-    draft.events.append(told)
+    event = end_event(run, now.wall)
+    event.data["kind"] = "task"
+    draft.events.append(event)
     notify_followers(draft, instance, run.id, {"started", "ready", "completed", "succeeded"}, now)
 
 
 def _release(draft: Draft, instance: Instance) -> str:
-    """The release whose folder the next run of an instance uses: that folder must stay while it lives."""
+    """The release whose directory the next run uses, and which must be kept while that run is alive."""
     spec = draft.spec_of(instance)
     return spec.version if spec is not None and spec.content else ""
 
 
-def _restart_others(draft: Draft, instance: Instance, now: Now, *, by_itself: bool) -> None:
-    """Restart the services that follow a unit with a new run. `by_itself`: its last run failed or ended, which concerns
-    those that end with it, unless another instance ran on.
+def _restart_followers(draft: Draft, instance: Instance, now: Now, *, by_itself: bool) -> None:
+    """Restart the services that follow a unit with a new run.
+
+    `by_itself` marks an automatic restart, which only stops the followers that end with the unit, and only if no other
+    instance kept running.
     """
     if not (followers := draft.index.restarted_with.get(instance.unit)):
-        return  # without a look at the other instances, of which thousands may start now
+        return  # avoid scanning the other instances: thousands may be starting
     kind = unit.kind if (unit := draft.unit(instance.unit)) is not None else "service"
     cause = f"{instance.unit} {'was restarted' if kind == 'service' else 'ran again'}"
-    lasted = any(one.name != instance.name and is_running(one) for one in instances_of(draft, instance.unit))
+    has_survivor = any(
+        sibling.name != instance.name and is_running(sibling) for sibling in instances_of(draft, instance.unit)
+    )
     for name in followers:
         spec = draft.unit(name)
-        for other in [one for one in instances_of(draft, name) if one.up and not one.held and is_running(one)]:
+        for other in [
+            follower
+            for follower in instances_of(draft, name)
+            if follower.up and not follower.held and is_running(follower)
+        ]:
             if not by_itself:
                 start = Start(cause, now.steady, replace="stop", when_settled=True)
                 put_instance(draft, other, starts=other.starts or (start,))
-            elif spec is not None and spec.follows[instance.unit] == "end" and not lasted:
+            elif spec is not None and spec.follows[instance.unit] == "end" and not has_survivor:
                 _stop_run(draft, a.StopRun(other.name, f"dependency {instance.unit} exited"), now)
 
 
@@ -161,18 +168,22 @@ def _set_status(draft: Draft, decision: a.SetStatus, now: Now) -> None:
         return
     if decision.uses_budget:
         _use_budget(draft, now)
-    moved = change_status(draft, instance, INPUT_OF[decision.status], decision.reason, now, again_at=decision.again_at)
-    if moved.status is not instance.status or moved.status is Status.FAILED:
-        absent = instance.last is not None and instance.last.exit is not None and instance.last.exit.cause == "spawn"
-        kind = {Status.FAILED: "GaveUp", Status.SKIPPED: "StartSkipped"}.get(moved.status, "Waiting")
-        if moved.status is Status.RETRYING and not absent:
+    updated = change_status(
+        draft, instance, INPUT_OF[decision.status], decision.reason, now, again_at=decision.again_at
+    )
+    if updated.status is not instance.status or updated.status is Status.FAILED:
+        spawn_failed = (
+            instance.last is not None and instance.last.exit is not None and instance.last.exit.cause == "spawn"
+        )
+        kind = {Status.FAILED: "GaveUp", Status.SKIPPED: "StartSkipped"}.get(updated.status, "Waiting")
+        if updated.status is Status.RETRYING and not spawn_failed:
             kind = "LimitReached"
         record_event(
             draft,
             kind,
             instance.name,
             now,
-            f"{instance.name} {moved.status.phrase}: {decision.reason}",
+            f"{instance.name} {updated.status.phrase}: {decision.reason}",
             again_at=decision.again_at,
         )
 
@@ -181,20 +192,20 @@ def _request_start(draft: Draft, decision: a.RequestStart, now: Now) -> None:
     instance, start = draft.instances[decision.instance], decision.start
     spec = draft.unit(instance.unit)
     assert spec is not None
-    if spec.kind == "service" and instance.held:  # `unhold` starts it then
+    if spec.kind == "service" and instance.held:  # `unhold` will start it
         put_instance(draft, instance, up=True)
     elif spec.kind == "service":
         run = instance.run
         running = run is not None and run.stop_at is None and run.platform_start == draft.platform_start
-        restarts = tuple(one for one in instance.starts if one.replace != "no")  # its turn is still to come
+        restarts = tuple(pending for pending in instance.starts if pending.replace != "no")  # keep pending restarts
         starts = (start,) if start.replace != "no" or not running else restarts
         put_instance(draft, instance, up=True, starts=starts)
     else:
         if start.replace != "no":
             instance = drop_starts(draft, instance, instance.starts, start.cause, now)
         elif decision.for_retry:
-            why = f"superseded by a new run ({start.cause})"
-            instance = drop_starts(draft, instance, instance.starts, why, now)
+            reason = f"superseded by a new run ({start.cause})"
+            instance = drop_starts(draft, instance, instance.starts, reason, now)
         put_instance(draft, instance, starts=queued(instance.starts, start))
 
 
@@ -202,7 +213,7 @@ def _withdraw_start(draft: Draft, decision: a.WithdrawStart, now: Now) -> None:
     instance = draft.instances[decision.instance]
     put_instance(draft, instance, up=False, starts=())
     if instance.held:
-        return  # it ends or has ended for that reason
+        return  # the hold already stops it
     if instance.run is None:
         change_status(draft, draft.instances[instance.name], "rest", decision.reason, now, again_at=None)
     elif instance.run.stop_at is None:
@@ -248,12 +259,12 @@ def _set_cursor(draft: Draft, decision: a.SetCursor, now: Now) -> None:
     trigger_state = draft.trigger_states[decision.unit]
     cursors, histories = dict(trigger_state.cursors), dict(trigger_state.histories)
     for number in decision.triggers:
-        place = intern(str(number))
+        key = intern(str(number))
         if _schedule(draft, decision.unit, number) is not None:
-            old = cursors.get(place)
-            history = RunHistory() if old is None else clock_steps.history_or_assumed(histories.get(place), old)
-            histories[place] = clock_steps.with_cursor_moved(history, old or 0.0, decision.at)
-        cursors[place] = decision.at
+            old = cursors.get(key)
+            history = RunHistory() if old is None else clock_steps.history_or_assumed(histories.get(key), old)
+            histories[key] = clock_steps.with_cursor_moved(history, old or 0.0, decision.at)
+        cursors[key] = decision.at
     put_trigger_state(draft, msgspec.structs.replace(trigger_state, cursors=cursors, histories=histories))
 
 
@@ -272,19 +283,19 @@ def _drop_premature_starts(draft: Draft, decision: a.DropPrematureStarts, now: N
     times = [start.nominal_at or 0.0 for starts in decision.starts.values() for start in starts]
     trigger_state = draft.trigger_states[decision.unit]
     cursors, histories = dict(trigger_state.cursors), dict(trigger_state.histories)
-    for place, cursor in trigger_state.cursors.items():
-        if _schedule(draft, decision.unit, int(place)) is not None:
-            history = clock_steps.history_or_assumed(histories.get(place), cursor)
-            histories[place] = clock_steps.without_runs(history, min(times), max(times))
-            cursors[place] = min(cursor, min(times) - clock_steps.EPSILON_S)
+    for key, cursor in trigger_state.cursors.items():
+        if _schedule(draft, decision.unit, int(key)) is not None:
+            history = clock_steps.history_or_assumed(histories.get(key), cursor)
+            histories[key] = clock_steps.without_runs(history, min(times), max(times))
+            cursors[key] = min(cursor, min(times) - clock_steps.EPSILON_S)
     put_trigger_state(draft, msgspec.structs.replace(trigger_state, cursors=cursors, histories=histories))
 
 
 def _judge_finish(draft: Draft, decision: a.JudgeFinish, now: Now) -> None:
     name, trigger_state, spec = decision.unit, draft.trigger_states[decision.unit], draft.unit(decision.unit)
     if decision.at is None or spec is None or spec.finish_by is None:
-        forgotten = {"judged_until": None, "late": "", "late_since": 0.0}
-        put_trigger_state(draft, msgspec.structs.replace(trigger_state, **forgotten))
+        reset = {"judged_until": None, "late": "", "late_since": 0.0}
+        put_trigger_state(draft, msgspec.structs.replace(trigger_state, **reset))
         return
     changes: dict[str, Any] = {"judged_until": decision.at}
     if decision.late:
@@ -301,7 +312,7 @@ def _judge_finish(draft: Draft, decision: a.JudgeFinish, now: Now) -> None:
 
 
 def _end_late(draft: Draft, instance: Instance, cause: str, now: Now) -> None:
-    """End what `finish_by` ends: the run, and starts that no user has asked for."""
+    """Enforce `finish_by`: stop the run, and drop the starts that no user requested."""
     dropped = tuple(start for start in instance.starts if start.request is None)
     instance = drop_starts(draft, instance, dropped, cause, now)
     if instance.run is None and not instance.starts and instance.status in operator_requests.WAITS:
@@ -312,14 +323,14 @@ def _end_late(draft: Draft, instance: Instance, cause: str, now: Now) -> None:
 
 
 def _record_firings(draft: Draft, decision: a.RecordFirings, now: Now) -> None:
-    trigger_state, place = draft.trigger_states[decision.unit], intern(str(decision.trigger))
-    cursor, histories = trigger_state.cursors.get(place, 0.0), trigger_state.histories
+    trigger_state, key = draft.trigger_states[decision.unit], intern(str(decision.trigger))
+    cursor, histories = trigger_state.cursors.get(key, 0.0), trigger_state.histories
     if (trigger := _schedule(draft, decision.unit, decision.trigger)) is not None:
-        history = clock_steps.history_or_assumed(histories.get(place), cursor)
+        history = clock_steps.history_or_assumed(histories.get(key), cursor)
         if decision.fate != "skipped":
             history = clock_steps.with_run(history, trigger, decision.last)
-        histories = {**histories, place: history}
-    cursors = {**trigger_state.cursors, place: max(decision.last, cursor)}
+        histories = {**histories, key: history}
+    cursors = {**trigger_state.cursors, key: max(decision.last, cursor)}
     put_trigger_state(draft, msgspec.structs.replace(trigger_state, cursors=cursors, histories=histories))
     if decision.count:
         record_firings(draft, decision, now)
@@ -327,8 +338,8 @@ def _record_firings(draft: Draft, decision: a.RecordFirings, now: Now) -> None:
 
 def _reset_trigger(draft: Draft, decision: a.ResetTrigger, now: Now) -> None:
     trigger_state = draft.trigger_states[decision.unit]
-    spent = f"{decision.trigger}:"
-    seen = {key: run for key, run in trigger_state.seen.items() if not key.startswith(spent)}
+    prefix = f"{decision.trigger}:"
+    seen = {key: run for key, run in trigger_state.seen.items() if not key.startswith(prefix)}
     spec, heard = draft.unit(decision.unit), trigger_state.heard
     if spec is not None and isinstance(trigger := spec.triggers[decision.trigger], After):
         heard = {**heard, **remote_dependencies.answered(draft, spec, trigger)}
@@ -337,18 +348,18 @@ def _reset_trigger(draft: Draft, decision: a.ResetTrigger, now: Now) -> None:
 
 
 def _consume_input(draft: Draft, decision: a.ConsumeInput, now: Now) -> None:
-    trigger_state, place, taken = (
+    trigger_state, key, consumed = (
         draft.trigger_states[decision.unit],
         str(decision.trigger),
         decision.trigger_input.items,
     )
-    watched = trigger_state.watched[place]
-    pending = tuple(one for one in watched.pending if one not in taken)
-    watched = msgspec.structs.replace(watched, pending=pending, silent=not taken)
-    put_trigger_state(draft, msgspec.structs.replace(trigger_state, watched={**trigger_state.watched, place: watched}))
-    kind = "DataFired" if taken else "DataMissing"
+    watched = trigger_state.watched[key]
+    pending = tuple(item for item in watched.pending if item not in consumed)
+    watched = msgspec.structs.replace(watched, pending=pending, silent=not consumed)
+    put_trigger_state(draft, msgspec.structs.replace(trigger_state, watched={**trigger_state.watched, key: watched}))
+    kind = "DataFired" if consumed else "DataMissing"
     record_event(
-        draft, kind, decision.unit, now, str(decision.trigger_input), trigger=decision.trigger, count=len(taken)
+        draft, kind, decision.unit, now, str(decision.trigger_input), trigger=decision.trigger, count=len(consumed)
     )
 
 
@@ -364,18 +375,18 @@ def _add_standby(draft: Draft, decision: a.AddStandby, now: Now) -> None:
 
 
 def _remove_instance(draft: Draft, decision: a.RemoveInstance, now: Now) -> None:
-    gone = draft.instances[decision.instance]
-    drop_starts(draft, gone, gone.starts, "removed from the configuration", now)
+    removed = draft.instances[decision.instance]
+    drop_starts(draft, removed, removed.starts, "removed from the configuration", now)
     if number := draft.instances.pop(decision.instance).number:
         draft.retired[decision.instance] = number
         draft.writes.add(retired_key(decision.instance))
     draft.timers.drop(decision.instance)
     draft.writes.add(instance_key(decision.instance))
-    restart_propagation.look_again(draft, gone.unit, now)
-    touch_proxied(draft, gone.unit)
-    if (spec := draft.unit(gone.unit)) is not None and spec.proxy is not None:
-        keep_previous(draft, gone.unit, draft.previous.get(gone.unit, {}))
-        if gone.name == spec.standby_name:
+    restart_propagation.look_again(draft, removed.unit, now)
+    touch_proxied(draft, removed.unit)
+    if (spec := draft.unit(removed.unit)) is not None and spec.proxy is not None:
+        keep_previous(draft, removed.unit, draft.previous.get(removed.unit, {}))
+        if removed.name == spec.standby_name:
             return
     record_event(
         draft,
@@ -395,9 +406,8 @@ def _close_request(draft: Draft, decision: a.CloseRequest, now: Now) -> None:
     )
     for unit in {instance.unit for name in request.targets if (instance := draft.instances.get(name))}:
         trigger_state = draft.trigger_states.get(unit)
-        if (
-            trigger_state is not None and request.id in trigger_state.booked
-        ):  # it was refused, or gave up: nothing follows from it
+        if trigger_state is not None and request.id in trigger_state.booked:
+            # The request was rejected or timed out, so cancel its run.
             booked = {other: at for other, at in trigger_state.booked.items() if other != request.id}
             put_trigger_state(draft, msgspec.structs.replace(trigger_state, booked=booked))
     operator_requests.forget_old(draft)

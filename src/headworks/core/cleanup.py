@@ -1,10 +1,10 @@
-"""Cleanup: what goes first when the platform uses more of the disk than `disk_limit` allows. Pure.
+"""Chooses what to delete when the platform exceeds `disk_limit`. Pure.
 
-The kinds of things are removed in the order of `ORDER`, the oldest of each kind first. If that is not enough, the
-output of all units is shortened, and then the history: the longest first, so that a unit that says little keeps all of
-it. What users have marked, and what is in use, is not offered here.
+Candidates are removed in the order of `ORDER`, oldest first within each kind. If that is not enough, unit logs are
+truncated, and then the history. The longest go first, so a quiet unit keeps all its output. Items that are marked or in
+use are never candidates.
 
-Who calls this: `system/cleanup/disk_cleaner.py`.
+Called by `system/cleanup/disk_cleaner.py`.
 """
 
 from __future__ import annotations
@@ -14,57 +14,59 @@ from typing import Literal
 
 from msgspec import Struct
 
-BEGIN_SHARE, END_SHARE = 0.85, 0.7  # of the limit: cleanup begins at the first, and stops at the second
-FREE_SHARE = 0.5  # with less than this in use, logs may be as long as their settings say again
+BEGIN_SHARE, END_SHARE = 0.85, 0.7  # high and low watermarks, as fractions of the limit
+FREE_SHARE = 0.5  # below this usage, logs may grow to their configured size again
 LOOK_S_MIN, LOOK_S_MAX = 1.0, 60.0
-MEASURING_SHARE = 0.01  # of the time may be spent on measuring
+MEASURING_SHARE = 0.01  # maximum fraction of time spent measuring
 
 Kind = Literal["archive", "output", "release", "history"]
 ORDER: tuple[Kind, ...] = ("archive", "output", "release", "history")
 
 
 class Removable(Struct, frozen=True):
-    """Something that may be removed as a whole. `archive`: it was deployed from the folder `deploy`; `output`: of a
-    unit that the configuration does not have any more; `history`: `hw archive` has put it away.
+    """An item that can be deleted as a whole.
+
+    An `archive` was deployed from the `deploy` directory, `output` belongs to a unit that is no longer configured, and
+    `history` was written by `hw archive`.
     """
 
     kind: Kind
-    name: str  # for people
+    name: str  # for display
     path: str
     size_bytes: int
-    at: float  # its last change, wall clock
+    at: float  # modification time, wall clock
 
 
 def excess_bytes(used: int, limit: int) -> int:
-    """How much has to go; 0 while there is room."""
+    """The number of bytes to free; 0 below the high watermark."""
     return max(0, used - int(limit * END_SHARE)) if used > limit * BEGIN_SHARE else 0
 
 
 def to_remove(found: Iterable[Removable], excess: int) -> list[Removable]:
-    """The first things to remove, until enough is free."""
+    """Select candidates, in order, until `excess` bytes are freed."""
     chosen = []
-    for one in sorted(found, key=lambda one: (ORDER.index(one.kind), one.at, one.path)):
+    for candidate in sorted(found, key=lambda candidate: (ORDER.index(candidate.kind), candidate.at, candidate.path)):
         if excess <= 0:
             break
-        chosen.append(one)
-        excess -= one.size_bytes
+        chosen.append(candidate)
+        excess -= candidate.size_bytes
     return chosen
 
 
 def log_bytes_max(sizes: Iterable[int], excess: int, least: int) -> int:
-    """How long a log may be so that `excess` bytes of all logs go, but not less than `least`. Shorter ones stay."""
-    rising = sorted(sizes)
-    left, allowed = max(0, sum(rising) - excess), 0
-    for place, size in enumerate(rising):  # what the shorter ones do not need is for the others
-        allowed = left // (len(rising) - place)
+    """The per-log size limit that frees `excess` bytes in total, but at least `least`. Shorter logs are unaffected."""
+    ascending = sorted(sizes)
+    budget, allowed = max(0, sum(ascending) - excess), 0
+    for index, size in enumerate(ascending):  # the budget that shorter logs leave goes to longer ones
+        allowed = budget // (len(ascending) - index)
         if size > allowed:
             break
-        left -= size
+        budget -= size
     return max(allowed, least)
 
 
 def next_look_s(used: int, before: int, passed_s: float, limit: int, took_s: float) -> float:
-    """When to measure again: the faster the disk fills, the sooner. `before`: what was used `passed_s` ago."""
+    """Seconds until the next measurement; fewer if the disk fills quickly. `before` is the usage `passed_s` ago."""
     per_s = (used - before) / passed_s if passed_s > 0 else 0.0
     room = max(0, int(limit * BEGIN_SHARE) - used)
     wait_s = room / per_s / 2 if per_s > 0 else LOOK_S_MAX

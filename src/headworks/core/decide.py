@@ -1,8 +1,8 @@
-"""Decide: what follows from a state, until nothing does.
+"""Derives decisions from the state until it reaches a fixed point.
 
-`decide(draft, now)` checks every instance and trigger that has changed or is due, applies each decision at once (so
-the next one sees it), and repeats this until nothing changes. It has no side effects: the loop first commits the state,
-then carries out the effects that are pending for it (`pending_effects`).
+`decide(draft, now)` checks every instance and trigger that has changed or is due, applies each decision at once (so the
+next one sees it), and repeats until nothing changes. It has no side effects: the loop commits the state first, then
+executes its `pending_effects`.
 
 Decisions are level-triggered: a check is correct without an event; events only make it happen sooner.
 """
@@ -21,20 +21,20 @@ from headworks.model import actions as a
 from headworks.model.actions import Effect, End, Signal, Spawn
 from headworks.model.state import Now, State
 
-DECISIONS_MAX = 200_000  # in one turn, and 100 for each instance; more is a bug of ours: two rules undo each other
-LOOK_AGAIN_S = 3600.0  # schedules are looked at this often even if nothing happens
-DRIFT = 1e-3  # a wall clock that is being corrected runs at most this much faster or slower than the steady one
-LATE_BY_DRIFT_S = 0.01  # a look may be this late because of that; else it is taken early, and then once more
+DECISIONS_MAX = 200_000  # per turn, plus 100 per instance; more means that two rules undo each other
+LOOK_AGAIN_S = 3600.0  # maximum interval between schedule checks
+DRIFT = 1e-3  # maximum rate at which a slewed wall clock drifts from the monotonic clock
+LATE_BY_DRIFT_S = 0.01  # tolerated lateness from drift; beyond it, check early and then again
 
 
 def decide(draft: Draft, now: Now) -> list[a.Decision]:
-    """Change the draft into the state after all that follows. Returns what was decided, in order."""
+    """Update the draft until no rule applies, and return the decisions in order."""
     decided: list[a.Decision] = []
-    looked_at = set[str]()
+    checked = set[str]()
     draft.touched.update(draft.timers.take(now.steady))
     while draft.touched:
         names, draft.touched = draft.touched, set()
-        looked_at |= names
+        checked |= names
         for name in sorted(names, key=lambda name: _order(draft, name)):
             for decision in _decide_instance(draft, name, now):
                 apply(draft, decision, now)
@@ -46,17 +46,17 @@ def decide(draft: Draft, now: Now) -> list[a.Decision]:
             apply(draft, step, now)
             decided.append(step)
         assert len(decided) < DECISIONS_MAX + 100 * len(draft.instances), f"decisions do not converge: {decided[-4:]}"
-    draft.effects += pending_effects(draft, sorted(looked_at))
+    draft.effects += pending_effects(draft, sorted(checked))
     return decided
 
 
 def pending_effects(state: State, names: Collection[str]) -> Iterator[Effect]:
-    """The effects that are still to be carried out for these names, derived from the committed state.
+    """Derive the outstanding effects for these names from the committed state.
 
-    No list of open effects exists that could be lost: a run without a pid has to be spawned, a run whose stop is
-    decided has to be ended. After a crash of the system process the same state gives the same effects with the same
-    ids, and each is carried out once. A run whose end boot is about to tell needs neither: boot may have forgotten it
-    when a slow request arrives, and would start it again.
+    There is no effect queue to lose: a run without a PID must be spawned, and a run with a stop decision must be ended.
+    After a crash, the same state yields the same effects with the same IDs, and each is executed once. A run whose exit
+    boot is about to report needs neither: boot may have forgotten it when a slow request arrives, and would start it
+    again.
     """
     for name in names:
         instance = state.instances.get(name)
@@ -69,7 +69,7 @@ def pending_effects(state: State, names: Collection[str]) -> Iterator[Effect]:
         elif run.stop_at is not None and not run.is_draining and not dependencies.outlived(state, instance):
             spec = state.unit(instance.unit)
             if spec is None or run.digest != state.index.digests.get(instance.unit):
-                yield End(run.id, run.stop_signal)  # the file tells of another program: this one ends in its own way
+                yield End(run.id, run.stop_signal)  # the spec has changed, so use the run's own stop settings
             else:
                 yield End(run.id, run.stop_signal or spec.stop.signal, spec.stop.grace_s)
     yield from _signals(state, names)
@@ -89,7 +89,7 @@ def _signals(state: State, names: Collection[str]) -> Iterator[Signal]:
 
 
 def _order(draft: Draft, name: str) -> tuple[int, str]:
-    """What others depend on is looked at first, so they see what became of it and not a state on the way."""
+    """Sort dependencies first, so that their dependents never see an intermediate state."""
     instance = draft.instances.get(name)
     return draft.index.ranks.get(instance.unit if instance is not None else name, -1), name
 
@@ -97,25 +97,25 @@ def _order(draft: Draft, name: str) -> tuple[int, str]:
 def _decide_instance(draft: Draft, name: str, now: Now) -> list[a.Decision]:
     draft.timers.drop(name)
     if name.startswith("@"):
-        return _look_at_triggers(draft, name, now)
+        return _decide_triggers(draft, name, now)
     instance = draft.instances.get(name)
     if instance is None:
         return []
     verdict = supervise(draft, instance, now)
     if not isinstance(verdict, CheckAgain):
-        draft.touched.add(name)  # what follows from the decision is looked at in the next pass
+        draft.touched.add(name)  # check the consequences in the next pass
         return [verdict]
     if verdict.at is not None:
         draft.timers.put(name, verdict.at)
     return []
 
 
-def _look_at_triggers(draft: Draft, name: str, now: Now) -> list[a.Decision]:
+def _decide_triggers(draft: Draft, name: str, now: Now) -> list[a.Decision]:
     spec, trigger_state = draft.unit(name[1:]), draft.trigger_states.get(name[1:])
     if spec is None or trigger_state is None or draft.shutting_down:
         return []
     if spec.kind == "task" and dependencies.missing_lease(draft, spec):
-        return []  # another node may have started what is due
+        return []  # another node may have started the due run
     if verdicts := finish_by.judge(draft, spec, trigger_state, now):
         draft.touched.add(name)
         return [*verdicts]
@@ -133,15 +133,15 @@ def _look_at_triggers(draft: Draft, name: str, now: Now) -> list[a.Decision]:
 
 
 def _look_at(draft: Draft, name: str, at: float | None, now: Now) -> None:
-    """Look at triggers again at this wall clock time, or earlier when a run must have finished by then."""
+    """Check the triggers again at wall-clock time `at`, or at an earlier `finish_by` deadline."""
     spec, trigger_state = draft.unit(name[1:]), draft.trigger_states[name[1:]]
     finish_at = finish_by.next_at(spec, trigger_state) if spec is not None else None
-    coming = [each for each in (at, finish_at) if each is not None]
-    if coming:
-        draft.timers.put(name, now.steady + _wait_s(min(coming) - now.wall))
+    times = [time for time in (at, finish_at) if time is not None]
+    if times:
+        draft.timers.put(name, now.steady + _wait_s(min(times) - now.wall))
 
 
 def _wait_s(planned_s: float) -> float:
-    """How long to wait on the steady clock for an instant of the wall clock that is so far away."""
+    """The monotonic delay for a wall-clock time that is `planned_s` away, allowing for drift."""
     early_s = planned_s * DRIFT
     return min(planned_s - early_s if early_s > LATE_BY_DRIFT_S else planned_s, LOOK_AGAIN_S)

@@ -1,8 +1,8 @@
-"""Draft: the state that a turn of the loop is making. Everything that changes a state goes through these few functions.
+"""The mutable state of one turn of the loop, and the functions that modify it.
 
-`fold` copies the state that it was given, and `decide` continues with the copy, so to everyone else a state is a value.
-Here the bookkeeping is done once: which store keys have changed, which instances must be checked, and which events
-users will read. It ends with the draft, which `core/turn.py` drops.
+`fold` copies its input and `decide` continues with the copy, so all other code can treat a state as immutable. These
+functions track the changed store keys, the instances to check and the events to record. `core/turn.py` discards this
+bookkeeping with the draft.
 """
 
 from __future__ import annotations
@@ -34,26 +34,26 @@ from headworks.model.trigger_input import TriggerInput
 from headworks.model.triggers import After, Data, File
 from headworks.names import instance_of
 
-PLANNED_MAX = 100  # instants that one note names
-INPUT_BYTES_MAX = 100_000  # of the names in one event
+PLANNED_MAX = 100  # scheduled times listed in one event
+INPUT_BYTES_MAX = 100_000  # total size of the input names in one event
 
 
 class Draft(State):
-    """A state with what this turn has changed so far."""
+    """A state, plus the changes made during this turn."""
 
-    touched: set[str] = field(default_factory=set)  # names to look at before the turn is over
-    writes: set[str] = field(default_factory=set)  # see `core/turn.py`, as for the next two
+    touched: set[str] = field(default_factory=set)  # names to check before the turn ends
+    writes: set[str] = field(default_factory=set)  # this and the next two: see `core/turn.py`
     events: list[HistoryEvent] = field(default_factory=list)
     effects: list[Effect] = field(default_factory=list)
-    copied_pools: set[str] = field(default_factory=set)  # those that it no longer shares with the state before
+    copied_pools: set[str] = field(default_factory=set)  # pools no longer shared with the previous state
 
     def state(self) -> State:
-        """The state alone."""
+        """The state without the bookkeeping."""
         return State(*msgspec.structs.astuple(self)[: len(State.__struct_fields__)])
 
 
 def put_instance(draft: Draft, instance: Instance, **changes: Any) -> Instance:
-    """Change an instance; its dependents are looked at when its state or its runs changed."""
+    """Update an instance, and check its dependents if its status or runs have changed."""
     new = msgspec.structs.replace(instance, **changes) if changes else instance
     old = draft.instances.get(new.name)
     if new == old:
@@ -84,7 +84,7 @@ def touch_proxied(draft: Draft, unit: str) -> None:
 
 
 def instances_of(state: State, unit: str) -> Iterator[Instance]:
-    """The instances that a unit should have, in order."""
+    """The configured instances of a unit, in order."""
     spec = state.unit(unit)
     for name in spec.instance_names() if spec is not None else ():
         if (instance := state.instances.get(name)) is not None:
@@ -92,18 +92,22 @@ def instances_of(state: State, unit: str) -> Iterator[Instance]:
 
 
 def is_running(instance: Instance) -> bool:
-    """Whether it has a run that is not told to end."""
+    """Whether the instance has a run that is not being stopped."""
     return instance.run is not None and instance.run.stop_at is None
 
 
 def _touch_next(draft: Draft, unit: str) -> None:
-    """Touch the instances that may be next in an update or a restart, where each waits for the one before."""
-    found, applied = list(instances_of(draft, unit)), draft.index.digests.get(unit)
-    outdated = [one for one in found if one.keeps or (one.run is not None and one.run.digest != applied)]
-    restarting = [one for one in found if any(start.replace != "no" for start in one.starts)]
+    """Touch the instances that may be next in a rolling update or restart."""
+    instances, applied = list(instances_of(draft, unit)), draft.index.digests.get(unit)
+    outdated = [
+        instance
+        for instance in instances
+        if instance.keeps or (instance.run is not None and instance.run.digest != applied)
+    ]
+    restarting = [instance for instance in instances if any(start.replace != "no" for start in instance.starts)]
     for waiting in (outdated, restarting):
-        down = [one.name for one in waiting if one.status is not Status.READY]
-        draft.touched.update(down or [one.name for one in waiting[-1:]])
+        down = [instance.name for instance in waiting if instance.status is not Status.READY]
+        draft.touched.update(down or [instance.name for instance in waiting[-1:]])
     if unit in draft.previous:
         keep_previous(draft, unit, draft.previous[unit])
     if not outdated and not restarting:
@@ -112,21 +116,23 @@ def _touch_next(draft: Draft, unit: str) -> None:
 
 def keep_previous(draft: Draft, unit: str, known: Mapping[str, PreviousSpec]) -> None:
     """Keep the previous specs of a unit (by digest) that an instance still uses."""
-    found, applied = list(instances_of(draft, unit)), draft.index.digests.get(unit)
+    instances, applied = list(instances_of(draft, unit)), draft.index.digests.get(unit)
     if (spec := draft.unit(unit)) is not None and spec.proxy is not None:  # unconfigured instances may still serve
-        found = [instance for instance in draft.instances.values() if instance.unit == unit]
-    used = {one.keeps for one in found} | {one.run.digest for one in found if one.run is not None}
+        instances = [instance for instance in draft.instances.values() if instance.unit == unit]
+    used = {instance.keeps for instance in instances} | {
+        instance.run.digest for instance in instances if instance.run is not None
+    }
     kept = {digest: previous for digest, previous in known.items() if digest in used and digest != applied}
     before = draft.previous.pop(unit, {})
     draft.writes.update(
-        previous_key(unit, each) for each in known.keys() | before if kept.get(each) != before.get(each)
+        previous_key(unit, digest) for digest in known.keys() | before if kept.get(digest) != before.get(digest)
     )
     if kept:
         draft.previous[unit] = kept
 
 
 def change_status(draft: Draft, instance: Instance, name: str, reason: str, now: Now, **changes: Any) -> Instance:
-    """Send input `name` of the lifecycle to an instance, with the reason that `hw why` will show."""
+    """Apply the lifecycle input `name` to an instance, with the reason for `hw why`."""
     status = lifecycle.follow(instance.status, name)
     if status is not instance.status:
         changes["since_at"] = now.steady
@@ -134,7 +140,7 @@ def change_status(draft: Draft, instance: Instance, name: str, reason: str, now:
 
 
 def put_trigger_state(draft: Draft, trigger_state: TriggerState) -> None:
-    """Change what a unit's triggers remember."""
+    """Update a unit's trigger state."""
     old = draft.trigger_states.get(trigger_state.unit)
     if old != trigger_state:
         draft.trigger_states[trigger_state.unit] = trigger_state
@@ -142,11 +148,11 @@ def put_trigger_state(draft: Draft, trigger_state: TriggerState) -> None:
         draft.touched.add(trigger_name(trigger_state.unit))
         spec = draft.unit(trigger_state.unit)
         if spec is not None and (old.paused_until if old is not None else None) != trigger_state.paused_until:
-            draft.touched.update(spec.instance_names())  # a pause holds up what waits, too
+            draft.touched.update(spec.instance_names())  # a pause also blocks pending starts
 
 
 def notify_followers(draft: Draft, instance: Instance, run_id: str, conditions: set[str], now: Now) -> None:
-    """Tell the `after` triggers that wait for this unit."""
+    """Notify the `after` triggers that wait for this unit."""
     target = draft.unit(instance.unit)
     if target is not None and instance.name == target.standby_name:
         return
@@ -176,27 +182,27 @@ def _reached(spec: UnitSpec, instance: Instance, run_id: str, conditions: set[st
 def _note_for_others(draft: Draft, instance: Instance, run: Reached, conditions: set[str]) -> None:
     """Keep a run for the triggers of other nodes, until it is published in the cluster store."""
     trigger_state, spec = draft.trigger_states.get(instance.unit), draft.unit(instance.unit)
-    wanted = sorted(conditions.intersection(spec.awaited if spec is not None else ()))
-    if trigger_state is not None and wanted:
-        untold = {reached_name(instance.name, condition): run for condition in wanted}
-        put_trigger_state(draft, msgspec.structs.replace(trigger_state, untold={**trigger_state.untold, **untold}))
+    awaited = sorted(conditions.intersection(spec.awaited if spec is not None else ()))
+    if trigger_state is not None and awaited:
+        unpublished = {reached_name(instance.name, condition): run for condition in awaited}
+        put_trigger_state(draft, msgspec.structs.replace(trigger_state, untold={**trigger_state.untold, **unpublished}))
 
 
 def drop_starts(draft: Draft, instance: Instance, dropped: tuple[Start, ...], why: str, now: Now) -> Instance:
-    """Take back starts that wait, on record: each of them had been promised to a caller."""
+    """Drop pending starts and record an event, because each was promised to a caller."""
     if not dropped:
         return instance
     planned = [start.nominal_at for start in dropped if start.nominal_at is not None]
     many = f"{len(dropped)} pending starts" if len(dropped) > 1 else f"pending start ({dropped[0].cause})"
     text = f"{many} dropped: {why}"
-    failed = instance.last if any(start.attempt > 1 for start in dropped) else None  # no try is left
+    failed = instance.last if any(start.attempt > 1 for start in dropped) else None  # its retry is dropped
     data = {} if failed is None else {"run": failed.id, **rerun_input(failed)}
     record_event(
         draft, "StartDropped", instance.name, now, text, count=len(dropped), nominal_at=planned[:PLANNED_MAX], **data
     )
     for request_id in {start.request for start in dropped if start.request is not None}:
         request = draft.requests.get(request_id)
-        if request is not None and request.status == "open":  # one that asked for many starts says so in the end
+        if request is not None and request.status == "open":  # reported in the request's result
             number = sum(start.request == request_id for start in dropped)
             put_request(draft, msgspec.structs.replace(request, taken_back=request.taken_back + number))
     if failed is not None:
@@ -213,8 +219,10 @@ def _return_input(draft: Draft, unit: str, unused: TriggerInput) -> None:
     spec, trigger_state = draft.unit(unit), draft.trigger_states.get(unit)
     if spec is None or trigger_state is None:
         return
-    others = (each for one in instances_of(draft, unit) for each in (one.run, one.last, *one.starts))
-    if any(each is not None and each.trigger_input == unused for each in others):
+    others = (
+        holder for instance in instances_of(draft, unit) for holder in (instance.run, instance.last, *instance.starts)
+    )
+    if any(holder is not None and holder.trigger_input == unused for holder in others):
         return
     for number, trigger in enumerate(spec.triggers):
         watched = trigger_state.watched.get(str(number))
@@ -224,31 +232,31 @@ def _return_input(draft: Draft, unit: str, unused: TriggerInput) -> None:
             and trigger.absent_s is None
             and trigger.source == unused.source
         ):
-            rewritten = {one.place for one in watched.pending} if unused.is_files else ()
-            pending = (*(one for one in unused.items if one.place not in rewritten), *watched.pending)
-            pending = pending if unused.is_files else tuple(sorted(pending, key=lambda one: one.number))
+            rewritten = {item.place for item in watched.pending} if unused.is_files else ()
+            pending = (*(item for item in unused.items if item.place not in rewritten), *watched.pending)
+            pending = pending if unused.is_files else tuple(sorted(pending, key=lambda item: item.number))
             changed = {**trigger_state.watched, str(number): msgspec.structs.replace(watched, pending=pending)}
             put_trigger_state(draft, msgspec.structs.replace(trigger_state, watched=changed))
             return
 
 
 def rerun_input(run: Run) -> dict[str, Any]:
-    """For `hw run --again`: what a failed run leaves undone, and whose work a run has taken over."""
-    found: dict[str, Any] = {"again": run.again} if run.again else {}
-    size = sum(len(one.place) for one in run.trigger_input.items) if run.trigger_input is not None else 0
+    """Event data for `hw run --again`: the input of a failed run, and the run that this one repeats."""
+    data: dict[str, Any] = {"again": run.again} if run.again else {}
+    size = sum(len(item.place) for item in run.trigger_input.items) if run.trigger_input is not None else 0
     if not run.ok and not run.input.is_empty and size <= INPUT_BYTES_MAX:
-        found["input"] = msgspec.to_builtins(run.input)
-    return found
+        data["input"] = msgspec.to_builtins(run.input)
+    return data
 
 
 def without(starts: tuple[Start, ...], one: Start) -> tuple[Start, ...]:
-    """The starts that wait when this one's turn has come: the first of its like is gone."""
-    place = starts.index(one)
-    return (*starts[:place], *starts[place + 1 :])
+    """Return `starts` without the first occurrence of `one`."""
+    index = starts.index(one)
+    return (*starts[:index], *starts[index + 1 :])
 
 
 def record_firings(draft: Draft, covered: RecordFirings, now: Now) -> None:
-    """Put instants of a schedule on record."""
+    """Record an event for fired or skipped scheduled times."""
     kind = "ScheduleSkipped" if covered.fate == "skipped" else "ScheduleFired"
     text = f"{covered.count} scheduled time{'s' if covered.count > 1 else ''} {covered.fate}: {covered.reason}"
     record_event(
@@ -258,30 +266,30 @@ def record_firings(draft: Draft, covered: RecordFirings, now: Now) -> None:
 
 
 def put_request(draft: Draft, request: Request) -> None:
-    """Change a request."""
+    """Add or update a request."""
     draft.requests[request.id] = request
     draft.writes.add(request_key(request.id))
 
 
 def put_deployment(draft: Draft, deployment: Deployment) -> None:
-    """Change what is known of a deployed app."""
+    """Add or update a deployed app."""
     draft.deployments[deployment.app] = deployment
     draft.writes.add(deployment_key(deployment.app))
 
 
 def put_release(draft: Draft, release: Release) -> None:
-    """Add a release, or change what became of it."""
+    """Add or update a release."""
     draft.releases[release.id] = release
     draft.writes.add(release_key(release.id))
 
 
 def record_event(draft: Draft, kind: str, about: str, now: Now, text: str, **data: Any) -> None:
-    """Say what happened, for people and for the journals."""
+    """Record an event for `hw events` and the journals."""
     draft.events.append(HistoryEvent(kind, about, now.wall, text, data))
 
 
 def end_event(run: Run, at: float) -> HistoryEvent:
-    """The event that says how a run ended."""
+    """The event that describes a run's exit."""
     end, asked_for = run.exit or Exit(known=False), run.stop_at is not None and run.stop_kind == "asked"
     kind = "RunStopped" if asked_for else "RunEnded" if run.ok else "RunFailed"
     outcome = "stopped" if asked_for else "finished" if run.ok else "failed"
@@ -300,5 +308,5 @@ def end_event(run: Run, at: float) -> HistoryEvent:
 
 
 def trigger_name(unit: str) -> str:
-    """The name under which a unit's triggers (not its instances) are looked at."""
+    """The name that stands for a unit's triggers in `touched` and the timers."""
     return f"@{unit}"

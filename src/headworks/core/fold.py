@@ -1,10 +1,9 @@
-"""Fold: what happened becomes what is known.
+"""Applies events to the state.
 
-`fold(state, events, now)` is the draft of a new state. An event that comes late, twice, or for a run that is no longer
-the instance's own changes nothing. What *follows* from a state is decided elsewhere (core/decide.py); here nothing is
-decided.
+`fold(state, events, now)` returns the draft of the new state. Late and duplicate events, and events for a run that is
+no longer current, have no effect. Decisions are made in core/decide.py, not here.
 
-Who calls this: core/turn.py. How a configuration becomes instances: core/apply_config.py.
+Called by core/turn.py. Read next: core/apply_config.py, which turns a configuration into instances.
 """
 
 from __future__ import annotations
@@ -48,11 +47,11 @@ from headworks.model.triggers import OnStart, StoreChange
 from headworks.names import instance_of
 
 RECENT_FAILURES_MAX = 1000
-CLOCK_NOTE_S = 1.0  # smaller corrections are no news
+CLOCK_NOTE_S = 1.0  # smaller clock steps are not recorded
 
 
 def fold(state: State, events: Iterable[e.Event], now: Now) -> Draft:
-    """The state after these events."""
+    """Return a draft with the events applied."""
     draft = Draft(*msgspec.structs.astuple(state.copy()))
     for event in events:
         _HANDLERS[type(event)](draft, event, now)
@@ -60,7 +59,7 @@ def fold(state: State, events: Iterable[e.Event], now: Now) -> Draft:
 
 
 def owner(state: State, run_id: str) -> tuple[Instance, Run] | None:
-    """The instance whose living run this is, with the run; None for any other."""
+    """Return the instance and its run if `run_id` is a current run, otherwise None."""
     instance = state.instances.get(instance_of(run_id))
     if instance is None or instance.run is None or instance.run.id != run_id:
         return None
@@ -68,9 +67,7 @@ def owner(state: State, run_id: str) -> tuple[Instance, Run] | None:
 
 
 def _boot_seen(draft: Draft, event: e.BootSeen, now: Now) -> None:
-    """What boot has is the truth about processes: lost runs end here, and unknown ones are to be ended. Then everything
-    is looked at.
-    """
+    """Reconcile with boot's authoritative process list: end lost runs, stop unknown ones and check everything."""
     draft.shutting_down = False
     upgrades.platform_seen(draft, now, is_new_start=event.platform_start != draft.platform_start)
     if event.platform_start != draft.platform_start:
@@ -92,7 +89,8 @@ def _boot_seen(draft: Draft, event: e.BootSeen, now: Now) -> None:
             put_instance(draft, instance, run=msgspec.structs.replace(run, is_over=True))
         elif (
             run.pid is not None or run.stop_at is not None or run.is_over or run.platform_start != event.platform_start
-        ):  # also one that was about to start when the machine lost power: it may have run
+        ):
+            # Includes a run that was about to spawn when power failed, since it may have run.
             if run.platform_start == event.restored_start and run.stop_at is None:
                 _stop_restored(draft, instance, run, now)
             _run_ended(draft, e.RunEnded(run.id, Exit(known=False)), now)
@@ -101,8 +99,9 @@ def _boot_seen(draft: Draft, event: e.BootSeen, now: Now) -> None:
 
 
 def _stop_restored(draft: Draft, instance: Instance, run: Run, now: Now) -> None:
-    """A task that ran when a backup was made has not failed. After the restore it counts as stopped, as after a
-    shutdown, and what follows its success is not due here. One that is `rerun_safe` runs again.
+    """Treat a task that was running during the backup as stopped, not failed.
+
+    As after a shutdown, its success triggers do not fire. A `rerun_safe` task runs again.
     """
     spec = draft.spec_of(instance)
     if spec is None or spec.kind != "task":
@@ -110,7 +109,7 @@ def _stop_restored(draft: Draft, instance: Instance, run: Run, now: Now) -> None
     cause = "restored from a backup taken during the run"
     run = msgspec.structs.replace(run, stop_at=now.steady, stop_kind="asked", stop_cause=cause)
     again = restart.after_stop(spec, run, now)
-    if again is None and spec.rerun_safe and OnStart() not in spec.triggers:  # that one starts with the platform
+    if again is None and spec.rerun_safe and OnStart() not in spec.triggers:  # an `OnStart` task runs anyway
         again = restart.repeated_start(run, f"rerun of {run.id} ({cause})", now)
     put_instance(draft, instance, run=run, starts=instance.starts if again is None else (again, *instance.starts))
 
@@ -131,7 +130,7 @@ def _shutdown_began(draft: Draft, event: e.ShutdownBegan, now: Now) -> None:
 
 
 def _clock_set(draft: Draft, event: e.ClockSet, now: Now) -> None:
-    """Schedules speak of the wall clock: all of them look at it again."""
+    """Check all schedules again, because they depend on the wall clock."""
     draft.touched.update(f"@{unit}" for unit in draft.trigger_states)
     if abs(event.by_s) >= CLOCK_NOTE_S:
         record_event(
@@ -140,12 +139,12 @@ def _clock_set(draft: Draft, event: e.ClockSet, now: Now) -> None:
 
 
 def _run_started(draft: Draft, event: e.RunStarted, now: Now) -> None:
-    if (found := owner(draft, event.run)) is None:
+    if (current := owner(draft, event.run)) is None:
         return
-    instance, run = found
+    instance, run = current
     if run.pid is None:
         run = msgspec.structs.replace(run, pid=event.pid, started_at=event.started_at)
-        early = instance.status is not Status.STARTING  # a fast unit's readiness may come before the news of its start
+        early = instance.status is not Status.STARTING  # a fast unit may report readiness before its start is reported
         put_instance(draft, instance, run=run, reason=instance.reason if early else run.cause)
         record_event(
             draft,
@@ -162,13 +161,13 @@ def _run_started(draft: Draft, event: e.RunStarted, now: Now) -> None:
 
 
 def _run_ready(draft: Draft, event: e.RunReady, now: Now) -> None:
-    if (found := owner(draft, event.run)) is None or found[0].status not in {
+    if (current := owner(draft, event.run)) is None or current[0].status not in {
         Status.STARTING,
         Status.RELOADING,
         Status.UNKNOWN,
     }:
         return
-    ready(draft, found[0], event.how or "readiness notification received", now)
+    ready(draft, current[0], event.how or "readiness notification received", now)
 
 
 def ready(draft: Draft, instance: Instance, how: str, now: Now) -> None:
@@ -200,14 +199,14 @@ def _mark_ready(draft: Draft, instance: Instance, how: str, now: Now) -> None:
 
 
 def _run_status(draft: Draft, event: e.RunStatus, now: Now) -> None:
-    if (found := owner(draft, event.run)) is not None:
-        put_instance(draft, found[0], run=msgspec.structs.replace(found[1], status=event.text[:500]))
+    if (current := owner(draft, event.run)) is not None:
+        put_instance(draft, current[0], run=msgspec.structs.replace(current[1], status=event.text[:500]))
 
 
-def _run_said(draft: Draft, event: e.RunNotified, now: Now) -> None:
-    if (found := owner(draft, event.run)) is None:
+def _run_notified(draft: Draft, event: e.RunNotified, now: Now) -> None:
+    if (current := owner(draft, event.run)) is None:
         return
-    instance, run = found
+    instance, run = current
     if event.word == "reloading" and instance.status in {Status.READY, Status.DEGRADED}:
         change_status(draft, instance, "reload", "reload notification received", now)
         record_event(draft, "RunReloading", instance.name, now, f"{run.id} is reloading its configuration", run=run.id)
@@ -222,17 +221,16 @@ def _run_said(draft: Draft, event: e.RunNotified, now: Now) -> None:
 
 def _run_ended(draft: Draft, event: e.RunEnded, now: Now) -> None:
     draft.effects.append(ForgetRun(event.run))
-    if (found := owner(draft, event.run)) is None:
+    if (current := owner(draft, event.run)) is None:
         return
-    instance, run = found
+    instance, run = current
     upgrades.run_ending(draft, instance, now)
     spec = draft.spec_of(instance)
     event = _without_relay(event) if spec is not None and spec.tty else event
     end = event.exit
-    before = (
-        run.platform_start != draft.platform_start and event.exit.known
-    )  # boot tells late how the last one went down
-    went_down = (draft.shutting_down or before or event.lease_is_over) and run.stop_at is None
+    # Boot reports exits from the previous shutdown late.
+    ended_in_last_start = run.platform_start != draft.platform_start and event.exit.known
+    went_down = (draft.shutting_down or ended_in_last_start or event.lease_is_over) and run.stop_at is None
     if went_down:
         cause = leases.why_over(draft, instance.unit) if event.lease_is_over else "platform shutdown"
         run = msgspec.structs.replace(run, stop_at=now.steady, stop_kind="asked", stop_cause=cause)
@@ -241,7 +239,7 @@ def _run_ended(draft: Draft, event: e.RunEnded, now: Now) -> None:
     asked_for = run.stop_at is not None and run.stop_kind == "asked"
     ok = spec is None or restart.ended_well(spec, end)
     run = msgspec.structs.replace(run, exit=end, ended_at=now.steady, ran_s=event.ran_s, ok=ok, status="")
-    # a service that the last platform start left behind has not failed: the machine lost power
+    # A service left over from the previous platform start has not failed: the machine lost power.
     lost_power = run.platform_start != draft.platform_start and spec is not None and spec.kind == "service"
     changes = {} if asked_for or spec is None or lost_power else _count(spec, instance, run, now)
     if end.oom:
@@ -251,33 +249,33 @@ def _run_ended(draft: Draft, event: e.RunEnded, now: Now) -> None:
     if again is not None:
         changes["starts"] = (again, *instance.starts)
     is_over = again is None and (asked_for or spec is None or not overlap.is_retried(spec, run, instance.starts))
-    word = "ok" if ok or asked_for else "ended"
+    transition = "ok" if ok or asked_for else "ended"
     reason = run.stop_cause if asked_for else str(end)
-    instance = change_status(draft, instance, word, reason, now, run=None, last=run, again_at=None, **changes)
+    instance = change_status(draft, instance, transition, reason, now, run=None, last=run, again_at=None, **changes)
     if asked_for:
         change_status(draft, instance, "rest", reason, now)
     request = draft.requests.get(run.request or "")
-    if request is not None and request.status == "open":  # what is over stays as it is
+    if request is not None and request.status == "open":  # closed requests are not updated
         tally = {"ended": request.ended + 1} if ok else {"failed": request.failed + 1}
         put_request(draft, msgspec.structs.replace(request, **tally))
-    told = end_event(run, now.wall)
+    history_event = end_event(run, now.wall)
     if event.survivors_killed:
-        told.data["survivors_killed"] = event.survivors_killed
+        history_event.data["survivors_killed"] = event.survivors_killed
     if spec is not None:
-        told.data["kind"] = spec.kind
+        history_event.data["kind"] = spec.kind
     if is_over:
-        told.data.update(rerun_input(run))
+        history_event.data.update(rerun_input(run))
     elif not asked_for:
-        told.data["retried"] = True
-    draft.events.append(told)
-    finished = interrupted and ok and spec is not None and spec.kind == "task"  # all the same: what follows it starts
+        history_event.data["retried"] = True
+    draft.events.append(history_event)
+    finished = interrupted and ok and spec is not None and spec.kind == "task"  # it succeeded, so notify its followers
     if finished or (is_over and not asked_for):
         conditions = {"completed", "succeeded" if ok else "failed"}
         notify_followers(draft, draft.instances[instance.name], run.id, conditions, now)
 
 
 def _without_relay(event: e.RunEnded) -> e.RunEnded:
-    """The relay of a terminal outlives its program, but is nothing that the program has left behind."""
+    """Exclude the terminal relay, which always outlives its program, from the leftover processes."""
     end = msgspec.structs.replace(event.exit, left=max(0, event.exit.left - 1))
     return msgspec.structs.replace(event, exit=end, survivors_killed=max(0, event.survivors_killed - 1))
 
@@ -286,12 +284,12 @@ def _count(spec: UnitSpec, instance: Instance, run: Run, now: Now) -> dict[str, 
     """Count consecutive exits and recent failures for the restart policy. A successful task resets both."""
     if run.ok and spec.kind == "task":
         return {"failures": 0, "recent": ()}
-    forgiven = restart.clears_failures(spec.restart, run)
-    in_a_row = 0 if forgiven else instance.failures
-    recent = () if forgiven else tuple(at for at in instance.recent if now.steady - at < spec.restart.interval_s)
+    is_reset = restart.clears_failures(spec.restart, run)
+    consecutive = 0 if is_reset else instance.failures
+    recent = () if is_reset else tuple(at for at in instance.recent if now.steady - at < spec.restart.interval_s)
     if not run.ok:
         recent = (*recent, now.steady)[-min(RECENT_FAILURES_MAX, max(1, spec.restart.burst)) :]
-    return {"failures": in_a_row + 1, "recent": recent}
+    return {"failures": consecutive + 1, "recent": recent}
 
 
 def _entry_changed(draft: Draft, event: e.EntryChanged, now: Now) -> None:
@@ -311,9 +309,7 @@ def _entry_changed(draft: Draft, event: e.EntryChanged, now: Now) -> None:
 
 
 def _prefix_watched(draft: Draft, event: e.PrefixWatched, now: Now) -> None:
-    """A trigger that is new begins here, so that the next change counts even if it comes while the system process is
-    away.
-    """
+    """Initialize the cursors of new triggers, so that they detect changes made while the system process is down."""
     for unit, trigger_state in list(draft.trigger_states.items()):
         spec = draft.unit(unit)
         fresh = {
@@ -345,22 +341,22 @@ def _escalated(draft: Draft, event: e.StopEscalated, now: Now) -> None:
 
 
 def _stop_command_failed(draft: Draft, event: e.StopCommandFailed, now: Now) -> None:
-    """Boot repeats it to a new system process."""
-    if (found := owner(draft, event.run)) is not None and not found[1].stop_problem:
-        instance, run = found
+    """Record the failure only once, although boot repeats it to each new system process."""
+    if (current := owner(draft, event.run)) is not None and not current[1].stop_problem:
+        instance, run = current
         put_instance(draft, instance, run=msgspec.structs.replace(run, stop_problem=event.problem))
         text = f"sending the stop signal to {run.id} because its stop command failed: {event.problem}"
         record_event(draft, "StopCommandFailed", instance.name, now, text, run=run.id)
 
 
 def _watchdog(draft: Draft, event: e.WatchdogMissed, now: Now) -> None:
-    if (found := owner(draft, event.run)) is not None and found[1].stop_at is None:
-        instance = found[0]
+    if (current := owner(draft, event.run)) is not None and current[1].stop_at is None:
+        instance = current[0]
         cause = "watchdog triggered by the program (WATCHDOG=trigger)" if event.asked else "watchdog timed out"
-        run = msgspec.structs.replace(found[1], stop_at=now.steady, stop_cause=cause, stop_kind="watchdog")
+        run = msgspec.structs.replace(current[1], stop_at=now.steady, stop_cause=cause, stop_kind="watchdog")
         change_status(draft, instance, "stop", cause, now, run=run)
-        told = "triggered its watchdog (WATCHDOG=trigger)" if event.asked else "missed its watchdog heartbeat"
-        record_event(draft, "WatchdogMissed", instance.name, now, f"{run.id} {told}", run=run.id)
+        description = "triggered its watchdog (WATCHDOG=trigger)" if event.asked else "missed its watchdog heartbeat"
+        record_event(draft, "WatchdogMissed", instance.name, now, f"{run.id} {description}", run=run.id)
 
 
 def _load_failed(draft: Draft, event: e.LoadFailed, now: Now) -> None:
@@ -370,13 +366,13 @@ def _load_failed(draft: Draft, event: e.LoadFailed, now: Now) -> None:
 
 
 def _probe(draft: Draft, event: e.ProbeCompleted, now: Now) -> None:
-    if (found := owner(draft, event.run)) is None or found[0].status not in {
+    if (current := owner(draft, event.run)) is None or current[0].status not in {
         Status.READY,
         Status.DEGRADED,
         Status.RELOADING,
     }:
         return
-    instance = found[0]
+    instance = current[0]
     if event.ok:
         if instance.bad_probes:
             change_status(draft, instance, "well", "health check recovered", now, healthy=True, bad_probes=0)
@@ -422,7 +418,7 @@ _HANDLERS: dict[type, Callable[[Draft, Any, Now], None]] = {
     e.RunStarted: _run_started,
     e.RunReady: _run_ready,
     e.RunStatus: _run_status,
-    e.RunNotified: _run_said,
+    e.RunNotified: _run_notified,
     e.RunEnded: _run_ended,
     e.StopEscalated: _escalated,
     e.StopCommandFailed: _stop_command_failed,

@@ -38,7 +38,7 @@ def enqueue(outbox: Outbox, alerts: Mapping[str, Alert], resolution: Callable[[A
 
 
 def _append(outbox: Outbox, notice: Notice) -> None:
-    """While a destination is unreachable, keep the first and the latest episode of an alert that comes and goes."""
+    """While a destination is unreachable, keep only the first and latest episode of a flapping alert."""
     episodes = [queued for queued in outbox.queue if queued.id == notice.id]
     if notice.kind == "AlertRaised" and len(episodes) >= 4:
         outbox.queue = [queued for queued in outbox.queue if all(queued is not last for last in episodes[-2:])]

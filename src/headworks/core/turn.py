@@ -1,7 +1,4 @@
-"""Turn: the result of one turn of the loop, as one value: from events to effects.
-
-Who calls this: system/loop/loop.py, which carries it out.
-"""
+"""One turn of the loop as a pure function from events to effects. system/loop/loop.py executes the result."""
 
 from __future__ import annotations
 
@@ -16,16 +13,16 @@ from headworks.model.state import Now, State
 
 
 class Turn(NamedTuple):
-    """The new state, and what is to be done about it, in this order."""
+    """The new state, followed by the work to do, in order."""
 
     state: State
-    writes: set[str]  # store keys whose entries differ in `state`: committed together
-    events: list[HistoryEvent]  # what `hw events` shows: committed with them, then appended to the journals
-    effects: list[Effect]  # begun once all that is durable
+    writes: set[str]  # changed store keys, committed together
+    events: list[HistoryEvent]  # for `hw events`; committed with the writes, then appended to the journals
+    effects: list[Effect]  # started once the commit is durable
 
 
 def step(state: State, events: Iterable[Event], now: Now) -> Turn:
-    """What follows from what happened."""
+    """Apply the events and make all resulting decisions."""
     draft = fold(state, events, now)
     decide(draft, now)
     return Turn(draft.state(), draft.writes, draft.events, draft.effects)
