@@ -1,8 +1,8 @@
-"""Controller: connects the loop with all other modules.
+"""Connects the loop to the rest of the system process.
 
-They report events with `report`, and the loop takes them in its next turn. `commit` and `perform` pass the turn on to
-`state_store.py` and `runs/effects.py`. `state` is always the last committed state: the API shows it, and probes and
-starts are derived from it.
+Other modules submit events with `report`, and the loop takes them in its next turn. `commit` and `perform` pass the
+turn to `state_store.py` and `runs/effects.py`. `state` is always the last committed state: the API serves it, and
+probes and starts are derived from it.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ AGAIN = "requests with an ID can be retried safely"
 
 
 class PerformsEffects(Protocol):
-    """Carries out effects: `runs/effects.py`. `permit`: asked before the start of a run that needs a lease."""
+    """Executes effects; see `runs/effects.py`. `permit` is called before starting a run that needs a lease."""
 
     permit: Callable[[str], Awaitable[StartPermit]]
 
@@ -40,10 +40,10 @@ class PerformsEffects(Protocol):
         """Prepare the starts of a turn while it is being committed."""
 
     def perform(self, state: State, effects: Iterable[Effect]) -> None:
-        """Begin each effect that was not begun yet."""
+        """Start each effect that has not been started yet."""
 
     async def finish(self, timeout_s: float) -> None:
-        """Wait until the effects that were begun are done, at most this long."""
+        """Wait up to `timeout_s` for the started effects to finish."""
 
 
 class Controller:
@@ -52,13 +52,13 @@ class Controller:
     def __init__(self, clock: Clock, state_store: StateStore, state: State, die: Failpoint) -> None:
         self.die = die
         self.state = state
-        self.effects: PerformsEffects  # set by `assemble.py`: it needs `report`
+        self.effects: PerformsEffects  # set by `assemble.py`, because it needs `report`
         self.turns = 0
         self.conditions = ConditionRegistry(lambda: clock.now().wall)
         self.turns_done = 0  # see `next_turn`
-        self.applying = asyncio.Lock()  # configurations and releases come one after the other
+        self.applying = asyncio.Lock()  # serializes configuration changes and deployments
         self.first_turn_done = asyncio.Event()  # from then on the state reflects what boot has reported
-        self.stuck = asyncio.Event()  # set while a commit fails and is tried again, as on a full disk
+        self.stuck = asyncio.Event()  # set while a failing commit is being retried, as on a full disk
         self.on_commit: list[Callable[[State, set[str]], None]] = []  # called with the state and its changed keys
         self._clock, self._state_store = clock, state_store
         self._inbox: deque[Event] = deque()
@@ -66,17 +66,17 @@ class Controller:
         self._boot_seen = False
         self._turns_taken = self._turn_published = 0  # turns that took events from the inbox
         self._waiters: dict[asyncio.Future[None], Callable[[State], bool]] = {}
-        self._askers: set[asyncio.Future[None]] = set()  # those of them whose own event is not committed yet
+        self._askers: set[asyncio.Future[None]] = set()  # the waiters whose own event is not committed yet
         state_store.on_trouble = self._on_trouble
 
     # --- for the host and users
 
     def report(self, *events: Event) -> None:
-        """Report events. Texts that the store cannot hold are escaped here."""
+        """Queue events for the next turn, escaping strings that the store cannot hold."""
         for event in map(with_valid_text, events):
             if isinstance(event, BootSeen) and not self._boot_seen:
                 self._boot_seen = True
-                self._inbox.appendleft(event)  # the loop first has to know which processes exist
+                self._inbox.appendleft(event)  # the loop needs the process list first
             else:
                 self._inbox.append(event)
         if events and self._boot_seen:
@@ -88,8 +88,9 @@ class Controller:
         return self._turns_taken + 1
 
     async def ask(self, event: Event, done: Callable[[State], bool], timeout_s: float) -> State:
-        """Report an event and return the first committed state in which `done` holds. Raises `Unavailable` while
-        nothing can be committed; the event is committed as soon as that is possible.
+        """Report an event and return the first committed state in which `done` holds.
+
+        Raises `Unavailable` while commits are failing. An event that was already queued is committed once they recover.
         """
         if len(self._inbox) >= INBOX_MAX:
             raise Unavailable("cannot accept the request: the queue is full")
@@ -99,8 +100,9 @@ class Controller:
         return await self.until(done, timeout_s, asking=True)
 
     async def record(self, event: HistoryEvent) -> None:
-        """Put something that was done into the history, and return when readers find it there. While nothing can be
-        committed this returns earlier, and the event follows later.
+        """Record a history event and wait until readers can see it.
+
+        While commits are failing, this returns early and the event is written later.
         """
         self.report(event)
         turn = self.next_turn
@@ -126,7 +128,7 @@ class Controller:
         return self.state
 
     def release_waiters(self) -> None:
-        """End all waiting, because this process ends. Callers can ask the next one."""
+        """Fail all waiters because this process is exiting. Callers can retry with the next one."""
         self._refuse(Unavailable("cannot persist the change: the system process is being replaced", hint=AGAIN))
         for future in self._waiters:
             if not future.done():
@@ -138,7 +140,7 @@ class Controller:
         self._refuse(_not_written(trouble))
 
     def _refuse(self, error: Unavailable) -> None:
-        """Callers whose request is not committed yet get this instead."""
+        """Raise `error` in the callers whose request is not committed yet."""
         for future in self._askers:
             if not future.done():
                 future.set_exception(error)
@@ -146,11 +148,11 @@ class Controller:
     # --- for the loop
 
     def now(self) -> Now:
-        """This instant."""
+        """The current time."""
         return self._clock.now()
 
     async def wait(self, until: float | None) -> list[Event]:
-        """See `LoopIO.wait`. The loop decides nothing before boot has reported its processes."""
+        """Wait for events or until `until`. The loop decides nothing before boot has reported its processes."""
         if self._boot_seen and self.turns:
             self.first_turn_done.set()
         self.turns, self.turns_done = self.turns + 1, self._turns_taken
@@ -178,7 +180,7 @@ class Controller:
         self.die("after_commit")
 
     def publish(self, turn: Turn) -> None:
-        """See `LoopIO.publish`. The journals come first: a caller that gets an answer may read them."""
+        """Publish a committed turn. The journals come first, because a caller may read them once it has a response."""
         self._state_store.publish()
         self.state, self._turn_published = turn.state, self._turns_taken
         for listener in self.on_commit:
@@ -188,7 +190,7 @@ class Controller:
                 future.set_result(None)
 
     def perform(self, turn: Turn) -> None:
-        """See `LoopIO.perform`."""
+        """Start the turn's effects without waiting for them."""
         self.effects.perform(turn.state, turn.effects)
 
 

@@ -1,21 +1,21 @@
-"""Large entries: those of the platform itself may exceed the store's limit for one value.
+"""Splits the platform's own entries into chunks when they exceed the store's value size limit.
 
-Some entries grow with the number of objects in them: a request with its targets, the files that a trigger has seen, the
-declared topics. A value above the store's limit is written in chunks, in the transaction that writes its entry:
+Some entries grow with their contents: a request with its targets, the files that a trigger has seen, the declared
+topics. The chunks are written in the same transaction as their entry:
 
 | key | value |
 |---|---|
 | `/app/main/armed/load` | `{"chunks":3,"size_bytes":150000}` |
 | `/platform/chunks/app/main/armed/load/0000`, `…/0001`, `…/0002` | the bytes of the value, 64 KiB each |
 
-Unchanged chunks are not written again, so a change of one number in a large request costs one chunk. The state
-store is the only writer of these entries, so it can keep track of the existing chunks.
+Unchanged chunks are not rewritten, so changing one number in a large request costs one chunk. The state store is the
+only writer of these entries, so it can track the existing chunks.
 
-An instance with a long queue of starts is chunked too, since each run would otherwise store the whole queue again. Its
-chunks end where the content says, and consumed ones become empty, so the others keep their place.
+An instance with a long queue of starts is chunked too, since each run would otherwise rewrite the whole queue. Its
+chunk boundaries are content-defined, and consumed chunks become empty, so the others keep their index.
 
-Who calls this: `state_store.py`; `api/store.py` for requests that read an entry, `system/startup/store_repair.py` for
-damaged ones.
+Called by `state_store.py`, by `api/store.py` to read an entry, and by `system/startup/store_repair.py` for corrupt
+ones.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _QUEUE, _START = b'"starts":[{"cause":', b'{"cause":'
 
 
 class Contents(msgspec.Struct, frozen=True):
-    """The content of an entry whose value is in chunks."""
+    """The value stored in place of a chunked one."""
 
     chunks: int
     size_bytes: int
@@ -51,30 +51,30 @@ def prefix_of(key: str) -> str:
 
 
 def is_chunked(value: bytes) -> bool:
-    """Whether the value of this entry is in chunks."""
+    """Whether this value refers to chunks."""
     return value.startswith(_BEGINNING)
 
 
 def joined(key: str, value: bytes, chunks: Mapping[str, bytes]) -> bytes:
-    """The whole value of an entry; `chunks` by their keys. Raises Corrupt when some are missing."""
+    """Reassemble an entry's value from `chunks`, indexed by key. Raises `Corrupt` if any are missing."""
     if not is_chunked(value):
         return value
     contents = msgspec.json.decode(value, type=Contents)
-    whole = b"".join(chunks.get(_chunk_key(key, place), b"") for place in range(contents.chunks))
+    whole = b"".join(chunks.get(_chunk_key(key, index), b"") for index in range(contents.chunks))
     if len(whole) != contents.size_bytes:
         raise Corrupt(f"cannot read the entry {key}: found {len(whole)} of {contents.size_bytes} bytes")
     return whole
 
 
 class Chunks:
-    """Values of any size for one writer of a store."""
+    """Stores values of any size, for a single writer."""
 
     def __init__(self, value_bytes_max: int) -> None:
         self._value_bytes_max = value_bytes_max
         self._digests: dict[str, list[bytes]] = {}  # by entry: the digests of the chunks in the store
 
     def read(self, entries: Iterable[tuple[str, bytes]]) -> list[tuple[str, bytes]]:
-        """All entries with their whole values; without the entries of the chunks."""
+        """Return all entries with their values reassembled, omitting the chunk entries."""
         self._digests = {}
         plain: list[tuple[str, bytes]] = []
         chunks: dict[str, bytes] = {}
@@ -91,16 +91,18 @@ class Chunks:
     def write(self, key: str, value: bytes | None) -> list[Op]:
         """The operations that set or delete an entry; they belong in one transaction."""
         old = self._digests.pop(key, [])
-        cut = _cut_queue(value, old) if value is not None and len(value) > QUEUE_BYTES_MIN and _QUEUE in value else []
-        if not cut and value is not None and len(value) > self._value_bytes_max:
-            cut = _cut(value)
-        new = [_digest(chunk) for chunk in cut]
+        chunks = (
+            _cut_queue(value, old) if value is not None and len(value) > QUEUE_BYTES_MIN and _QUEUE in value else []
+        )
+        if not chunks and value is not None and len(value) > self._value_bytes_max:
+            chunks = _cut(value)
+        new = [_digest(chunk) for chunk in chunks]
         ops: list[Op] = [
-            Put(_chunk_key(key, place), chunk)
-            for place, chunk in enumerate(cut)
-            if place >= len(old) or old[place] != new[place]
+            Put(_chunk_key(key, index), chunk)
+            for index, chunk in enumerate(chunks)
+            if index >= len(old) or old[index] != new[index]
         ]
-        ops += [Delete(_chunk_key(key, place)) for place in range(len(new), len(old))]
+        ops += [Delete(_chunk_key(key, index)) for index in range(len(new), len(old))]
         if value is None:
             return [*ops, Delete(key)]
         if new:
@@ -110,7 +112,7 @@ class Chunks:
 
 
 def _cut(value: bytes) -> list[bytes]:
-    return [value[at : at + CHUNK_BYTES] for at in range(0, len(value), CHUNK_BYTES)]
+    return [value[offset : offset + CHUNK_BYTES] for offset in range(0, len(value), CHUNK_BYTES)]
 
 
 def _cut_queue(value: bytes, old: list[bytes]) -> list[bytes]:
@@ -124,14 +126,18 @@ def _cut_queue(value: bytes, old: list[bytes]) -> list[bytes]:
     chunks = [chunk for group in groups for chunk in _cut(_START.join(group))]
     if len(chunks) > QUEUE_CHUNKS_MAX:
         return []
-    places = {digest: place for place, digest in enumerate(old)}
-    moves = (places[digest] - place for place, digest in enumerate(map(_digest, chunks)) if place and digest in places)
+    old_indexes = {digest: index for index, digest in enumerate(old)}
+    moves = (
+        old_indexes[digest] - index
+        for index, digest in enumerate(map(_digest, chunks))
+        if index and digest in old_indexes
+    )
     gap = next(moves, 0)
     return [chunks[0], *[b""] * (gap if gap <= len(chunks) else 0), *chunks[1:]]
 
 
-def _chunk_key(key: str, place: int) -> str:
-    return f"{prefix_of(key)}/{place:04d}"
+def _chunk_key(key: str, index: int) -> str:
+    return f"{prefix_of(key)}/{index:04d}"
 
 
 def _digest(chunk: bytes) -> bytes:

@@ -1,8 +1,8 @@
-"""The loop: read events, decide, commit the decisions, carry them out. Everything the platform does starts here.
+"""The control loop: read events, decide, commit the decisions, execute them. Everything the platform does starts here.
 
 It is safe to kill the process between any two lines, for two reasons. All decisions of a turn are committed in one
-transaction before any of them is carried out. And each effect is idempotent by its id: the next process reads the
-state, and `pending_effects` returns the same effects again.
+transaction before any is executed. And each effect is idempotent by its ID: the next process reads the state, and
+`pending_effects` returns the same effects again.
 
 The simulation (tests/simulation) runs this function with its own `LoopIO`.
 """
@@ -17,28 +17,28 @@ from headworks.model.state import Now, State
 
 
 class LoopIO(Protocol):
-    """Everything that the loop needs from outside: time, events, storage, effects."""
+    """The loop's interface to time, events, storage and effects."""
 
     def now(self) -> Now:
-        """This instant."""
+        """The current time."""
 
     async def wait(self, until: float | None) -> list[Event]:
-        """The events since the last call. Without any, wait for the next event or until `until` (steady). The very
-        first event is `BootSeen`.
+        """Return the events since the last call. The very first event is `BootSeen`.
+
+        If there are none, wait for one, or until the monotonic time `until`.
         """
 
     async def commit(self, turn: Turn) -> None:
         """Store the turn's writes and events in one transaction; return when they are durable.
 
-        On a full disk this waits and tries again, and the loop does nothing in the meantime."""
+        On a full disk this retries, and blocks the loop in the meantime.
+        """
 
     def publish(self, turn: Turn) -> None:
         """Make the committed turn visible: its events in the journals, its state to all readers."""
 
     def perform(self, turn: Turn) -> None:
-        """Begin the turn's effects and return at once. Effects whose id is already known are skipped. Results come back
-        as events.
-        """
+        """Start the turn's effects and return at once. Known effect IDs are skipped, and results arrive as events."""
 
 
 async def run(io: LoopIO, state: State) -> State:

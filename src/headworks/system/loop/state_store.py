@@ -1,15 +1,14 @@
-"""StateStore: reads the stored state once, and commits every turn: each changed entry and the events, in one
-transaction.
+"""Loads the stored state once, and commits each turn's changed entries and events in one transaction.
 
-This process is the only writer of the platform's keys, and each write holds the whole new value of an entry. So a
-commit with an unknown outcome is repeated. On a full disk it logs the problem and waits, and the loop waits
-with it: the platform never acts on an uncommitted decision. Units keep running meanwhile.
+This process is the only writer of the platform's keys, and each write holds an entry's whole value, so a commit with an
+unknown outcome can be retried. On a full disk the commit logs the problem and blocks the loop: the platform never acts
+on an uncommitted decision. Units keep running meanwhile.
 
-The outbox: `/outbox/<turn>/<part>` holds the events of a turn until `system/journals/history.py` has written them to
-the journals. It holds requests when they are opened and closed, not for each step between.
+The outbox, `/outbox/<turn>/<part>`, holds a turn's events until `system/journals/history.py` has written them to the
+journals. Requests are included when they open and close, not at each step in between.
 
-Values of any size are safe for this process: large ones are written in chunks (`large_entries.py`), and a turn that
-exceeds the store's limit for one transaction is written in several.
+Values may have any size: large ones are chunked (`large_entries.py`), and a turn that exceeds the store's transaction
+limit is split into several transactions.
 """
 
 from __future__ import annotations
@@ -39,10 +38,10 @@ from headworks.system.loop.large_entries import Chunks
 
 T = TypeVar("T")
 PART_BYTES_MAX = 200_000
-TURN_BYTES_MAX = 8 << 20  # of notes and requests; the journals take a turn as one batch, of less than 16 MiB
+TURN_BYTES_MAX = 8 << 20  # events and requests; the journals take a turn as one batch, which must be under 16 MiB
 COMMIT_TIMEOUT_S = 30.0
 RETRY_S = 1.0
-NOT_SENT_MAX = 20  # in a row: the store's writer has given up, and only a new process can open it again
+NOT_SENT_MAX = 20  # consecutive; the store's writer has then given up, and only a new process can reopen it
 
 
 class Part(msgspec.Struct, frozen=True):
@@ -61,19 +60,19 @@ class StateStore:
         self._chunks = Chunks(store.limits.value_bytes_max)
         self._statuses: dict[str, str] = {}  # of requests, as last published
         self._turn = history.newest_turn
-        self._outbox: deque[Batch] = deque()  # what `publish` hands on to the journals
+        self._outbox: deque[Batch] = deque()  # batches for `publish` to pass to the journals
         self._extended = store.limits.format == EXTENDED_FORMAT
-        self.trouble = ""  # why nothing can be committed at the moment
+        self.trouble = ""  # why commits are currently failing
         self.on_trouble: Callable[[str], None] = lambda trouble: None
         self.commits = 0
-        self.commit_s = 0.0  # all commits together
+        self.commit_s = 0.0  # total time spent in commits
 
     async def load(self) -> State:
         """The stored state. Events that are still in the outbox are published now."""
         entries: list[tuple[str, bytes]] = []
         for prefix in OWN:
-            found = await self._store.list(prefix)
-            entries += [(entry.key, entry.value) for entry in found.entries]
+            listing = await self._store.list(prefix)
+            entries += [(entry.key, entry.value) for entry in listing.entries]
         entries = self._chunks.read(entries)
         turns: dict[int, dict[str, Part]] = {}
         for key, value in entries:
@@ -91,9 +90,9 @@ class StateStore:
         """Store the changes of the turn, with its events in the outbox; return once they are durable."""
         changes = [self._chunks.write(key, None) for key in sorted(self._history.synced)]
         self._history.synced.clear()
-        for some in _grouped(_parts(turn.events, self._to_publish(turn)), TURN_BYTES_MAX):
+        for group in _grouped(_parts(turn.events, self._to_publish(turn)), TURN_BYTES_MAX):
             self._turn += 1
-            parts = {outbox_key(self._turn, place): part for place, part in enumerate(some)}
+            parts = {outbox_key(self._turn, index): part for index, part in enumerate(group)}
             changes += [self._chunks.write(key, msgspec.json.encode(part)) for key, part in parts.items()]
             self._outbox.append(_batch(self._turn, parts))
         changes += [self._chunks.write(key, codec.encode_entry(turn.state, key)) for key in sorted(turn.writes)]
@@ -119,15 +118,15 @@ class StateStore:
 
     def _to_publish(self, turn: Turn) -> tuple[Request, ...]:
         """The requests that were opened or closed in this turn."""
-        found = []
+        requests = []
         for name in filter(None, map(request_in, sorted(turn.writes))):
             request = turn.state.requests.get(name)
             if request is None:
                 self._statuses.pop(name, None)
             elif self._statuses.get(name) != request.status:
                 self._statuses[name] = request.status
-                found.append(request)
-        return tuple(found)
+                requests.append(request)
+        return tuple(requests)
 
     def _transactions(self, changes: Iterable[list[Op]]) -> Iterator[list[Op]]:
         """One transaction, or several if the store's limit requires it. The operations of one entry stay together."""
@@ -170,13 +169,13 @@ def _batch(number: int, parts: dict[str, Part]) -> Batch:
 
 
 def _parts(notes: list[HistoryEvent], requests: tuple[Request, ...]) -> Iterator[Part]:
-    """The events, cut to the size of a store entry."""
-    for some in _grouped(notes, PART_BYTES_MAX):
-        yield Part(notes=tuple(some))
-    for asked in _grouped(requests, PART_BYTES_MAX):
-        yield Part(requests=tuple(asked))
+    """Split events and requests into parts that fit a store entry."""
+    for event_group in _grouped(notes, PART_BYTES_MAX):
+        yield Part(notes=tuple(event_group))
+    for request_group in _grouped(requests, PART_BYTES_MAX):
+        yield Part(requests=tuple(request_group))
 
 
 def _grouped(items: Iterable[T], bytes_max: int) -> Iterator[list[T]]:
-    """The items in groups of at most so many bytes; a larger one is alone."""
+    """Group items into at most `bytes_max` bytes each; a larger item gets its own group."""
     return batches(items, lambda item: len(msgspec.json.encode(item)), bytes_max)

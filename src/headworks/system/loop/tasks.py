@@ -1,5 +1,7 @@
-"""Background tasks. An unexpected exception in one ends the process, and boot starts the next one: that is safer than
-to continue without one of its parts.
+"""Helpers for background tasks.
+
+An unexpected exception in a task ends the process, and boot restarts it. That is safer than continuing without the
+task.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ def _done(task: asyncio.Task[None]) -> None:
 
 
 async def repeat(turn: Callable[[], Awaitable[float | None]], wake: asyncio.Event) -> None:
-    """Call `turn` each time that `wake` is set, and after the seconds that it returned. Runs until it is cancelled."""
+    """Call `turn` whenever `wake` is set or the delay that it returned has elapsed, until cancelled."""
     while True:
         wake.clear()
         try:
