@@ -1,11 +1,10 @@
-"""A copy of the store as it was at one instant, while its owner continues to write.
+"""A point-in-time copy of the store, taken while its owner keeps writing.
 
     snapshot = SqliteSnapshot(path)
-    snapshot.take()                     # this instant
+    snapshot.take()                     # fixes the point in time
     snapshot.copy_to(other_path)        # later
 
-An open read transaction sees one state for as long as it lasts, and SQLite's own backup copies what it sees. Who calls
-this: `operations/backup/`.
+An open read transaction sees a fixed state, which SQLite's backup API then copies. Used by `operations/backup/`.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from headworks.errors import Unavailable
 from headworks.store.sqlite.tables import connect, translated
 
 PAGES = 1000  # copied at a time
-TAKE_S = 1.0  # the owner may be stopped meanwhile, and hold a lock that it cannot release
+TAKE_S = 1.0  # the owner may be suspended while holding a lock
 
 
 class SqliteSnapshot:
@@ -32,7 +31,7 @@ class SqliteSnapshot:
             raise translated(error, f"open the store {path}") from error
 
     def take(self) -> None:
-        """From here on this sees the same state. Raises `Unavailable` when the owner holds a lock for long."""
+        """Start the read transaction. Raises `Unavailable` if the owner holds a lock for too long."""
         try:
             self._db.execute(f"PRAGMA busy_timeout = {TAKE_S * 1000:.0f}")
             self._db.execute("BEGIN")
@@ -49,25 +48,25 @@ class SqliteSnapshot:
             raise translated(error, f"read the store {self._path}") from error
 
     def copy_to(self, path: Path) -> None:
-        """Write this state to a new file. It begins another history: the next revisions are not those that others may
-        have seen in this store.
+        """Write the snapshot to a new file. It gets a new epoch, because its later revisions will diverge from those
+        that clients may have seen in this store.
         """
         try:
             with closing(sqlite3.connect(path)) as target:
                 self._db.backup(target, pages=PAGES)
                 with target:
                     target.execute("UPDATE meta SET epoch = epoch + 1")
-                target.execute("PRAGMA journal_mode = DELETE")  # the file alone is complete
+                target.execute("PRAGMA journal_mode = DELETE")  # make the file self-contained
         except sqlite3.Error as error:
             raise translated(error, f"copy the store to {path}") from error
 
     def close(self) -> None:
-        """Let the store forget this state."""
+        """Release the snapshot."""
         self._db.close()
 
 
 def format_of(path: Path) -> int:
-    """The number of the format that a store has."""
+    """The format version of a store file."""
     try:
         with closing(connect(path, read_only=True)) as db:
             return int(db.execute("SELECT format FROM meta").fetchone()[0])

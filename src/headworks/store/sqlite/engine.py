@@ -1,13 +1,12 @@
-"""The embedded engine, put together: tables written by one thread, read by another, fed to watchers on the event
-loop.
+"""The embedded engine: one thread writes the tables, another reads them, and the event loop feeds the watchers.
 
-    txn ─► writer thread ─► one commit and sync for all that wait ─► event loop: answers, then the feed
+    txn ─► writer thread ─► group commit and sync ─► event loop: results, then the feed
     get, list, history ─► reader thread
 
-A caller that has its answer finds it published already: both happen in one step of the event loop. The promises are in
-`store/engine.py`.
+A write is published to watchers before its caller resumes, because both happen in one step of the event loop. The
+guarantees are in `store/engine.py`.
 
-Next: `tables.py` for the file, `writer.py` for what happens when the disk says no.
+Next: `tables.py` for the schema, `writer.py` for the handling of disk errors.
 """
 
 from __future__ import annotations
@@ -56,8 +55,8 @@ FILE = "store.sqlite"
 class Options(Struct, frozen=True, kw_only=True):
     """`owner_timeout_s`: how long to wait for the lock of a killed owner.
 
-    History is kept for `history_s` and `history_revs`, the longer, within `history_bytes`. `on_damage` is called for
-    each damaged entry. `keep_format`: an older version may have to open the store again. `headroom_bytes`: see
+    History is kept for `history_s` or `history_revs`, whichever is longer, up to `history_bytes`. `on_damage` is called
+    for each damaged entry. `keep_format` keeps the store readable by an older version. For `headroom_bytes`, see
     `file_space.py`.
     """
 
@@ -73,7 +72,7 @@ class Options(Struct, frozen=True, kw_only=True):
 
 
 class Sqlite:
-    """See `store.engine.Engine`. Open one with `await Sqlite.open(folder)`."""
+    """The embedded `Engine`. Create it with `await Sqlite.open(folder)`."""
 
     def __init__(self, folder: Path, lock: int, options: Options) -> None:
         path = folder / FILE
@@ -89,7 +88,7 @@ class Sqlite:
             format=self._db.execute("SELECT format FROM meta").fetchone()[0],
         )
         self._tables = Tables(self._db, self.limits, options.quota_bytes)
-        self._tables.written_bytes = log_bytes(path)  # the log of a killed owner waits for a checkpoint, too
+        self._tables.written_bytes = log_bytes(path)  # a killed owner's WAL also needs a checkpoint
         repair(path, self._tables, options.on_damage)
         self._reader = Reader(path, options.quota_bytes)
         self._feed = Feed(self._tables.place, self._history)
@@ -103,7 +102,7 @@ class Sqlite:
 
     @classmethod
     async def open(cls, folder: Path, options: Options | None = None) -> Self:
-        """Own the folder, wait for that if need be, and open or create the store in it."""
+        """Lock the directory, waiting if necessary, and open or create the store in it."""
         options = options or Options()
         try:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -132,25 +131,25 @@ class Sqlite:
 
     async def txn(self, txn: Txn, timeout_s: float) -> TxnResult:
         job = Job(lambda tables: tables.txn(txn), weight=1 + len(txn.then) + len(txn.orelse))
-        done = await self._run(job, timeout_s)
-        assert isinstance(done, TxnResult)
-        return done
+        result = await self._run(job, timeout_s)
+        assert isinstance(result, TxnResult)
+        return result
 
     def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
         return self._feed.watch(prefix, since)
 
     async def lease(self, ask: Grant | KeepAlive | Revoke) -> GrantedLease:
         self._check_open()
-        beats = self._tables.beats
+        timers = self._tables.beats
         if isinstance(ask, KeepAlive):
-            return GrantedLease(ask.lease, beats.renew(ask.lease))
+            return GrantedLease(ask.lease, timers.renew(ask.lease))
         if isinstance(ask, Revoke):
-            beats.end(ask.lease)
+            timers.end(ask.lease)
             await self._run(end_lease(self._tables, ask.lease), self.limits.timeout_s)
             return GrantedLease(ask.lease, 0.0)
         lease, ttl_s = secrets.randbits(62) | 1, max(ask.ttl_s, self.limits.lease_ttl_s_min)
         await self._run(Job(lambda tables: tables.add_lease(lease, ttl_s)), self.limits.timeout_s)
-        beats.begin(lease, ttl_s)
+        timers.begin(lease, ttl_s)
         self._writer.wake()
         return GrantedLease(lease, ttl_s)
 
@@ -166,19 +165,19 @@ class Sqlite:
         return await self._reader.run(self._reader.status)
 
     async def close(self) -> None:
-        """Does the writes that wait, then lets go of the file."""
+        """Complete the queued writes, then close the file and release the lock."""
         if self._closed:
             return
         self._closed = True
         self._writer.close()
         await asyncio.to_thread(self._writer.join)
-        await asyncio.sleep(0)  # the last answers are on their way through the event loop
+        await asyncio.sleep(0)  # let the event loop deliver the last results
         self._feed.close()
-        await asyncio.to_thread(self._let_go)
+        await asyncio.to_thread(self._close_files)
 
-    def _let_go(self) -> None:
+    def _close_files(self) -> None:
         self._reader.close()
-        self._db.close()  # the last connection moves the write-ahead log into the file
+        self._db.close()  # closing the last connection checkpoints the WAL
         os.close(self._lock)
 
     def _check_open(self) -> None:
@@ -189,7 +188,7 @@ class Sqlite:
         return await self._reader.run(lambda: self._reader.history(prefix, after, upto))
 
     async def _run(self, job: Job, timeout_s: float) -> Any:
-        """Have the writer do it. A caller that stops waiting learns whether it can still happen."""
+        """Run a job on the writer thread. On timeout, the error indicates whether the job may still run."""
         job.answer = asyncio.get_running_loop().create_future()
         self._writer.submit(job)
         try:
@@ -208,16 +207,16 @@ class Sqlite:
             self._writer.withdraw(job)
             raise
 
-    def _deliver(self, answers: Sequence[Answer], batches: Sequence[Batch]) -> None:
-        """In the writer's thread, after each commit."""
+    def _deliver(self, results: Sequence[Answer], batches: Sequence[Batch]) -> None:
+        """Called on the writer thread after each commit."""
         assert self._loop is not None
         try:
-            self._loop.call_soon_threadsafe(self._answer, answers, batches)
+            self._loop.call_soon_threadsafe(self._answer, results, batches)
         except RuntimeError:
             pass  # the event loop has ended, and all callers with it
 
-    def _answer(self, answers: Sequence[Answer], batches: Sequence[Batch]) -> None:
-        for job, value, error in answers:
+    def _answer(self, results: Sequence[Answer], batches: Sequence[Batch]) -> None:
+        for job, value, error in results:
             if job.answer is None or job.answer.done():
                 continue
             if error is None:

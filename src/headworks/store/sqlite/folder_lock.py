@@ -1,10 +1,10 @@
-"""The lock of the store's folder: one process owns it.
+"""The lock that gives one process exclusive ownership of the store's directory.
 
-One owner gives group commits, watches and lease timers one clock, and avoids a known corruption of SQLite files that
-two processes write in WAL mode (fixed in 3.51.3, still widespread).
+A single owner gives group commits, watches and lease timers one clock. It also avoids a known corruption bug when two
+processes write to a SQLite file in WAL mode (fixed in 3.51.3, but still widespread).
 
-After a kill -9 the kernel may need a while to release the lock of the killed owner: its last write has to end first,
-and a busy disk makes that seconds. So opening waits for the lock before it says who holds it.
+After kill -9, the kernel releases the lock only when the owner's last write completes, which can take seconds on a busy
+disk. Opening therefore waits for the lock before it reports the holder.
 
 Next: `tables.py`.
 """
@@ -25,7 +25,7 @@ NETWORK_KINDS = ("nfs", "cifs", "smb", "fuse.sshfs", "fuse.glusterfs", "9p", "af
 
 
 async def lock_folder(folder: Path, timeout_s: float) -> int:
-    """The descriptor of the lock file, locked; closing it releases the folder.
+    """Lock the directory and return the lock's file descriptor. Closing it releases the lock.
 
     Raises `Unavailable` after `timeout_s`.
     """
@@ -41,14 +41,14 @@ async def lock_folder(folder: Path, timeout_s: float) -> int:
             if time.monotonic() >= give_up_at:
                 raise _held(lock, folder, timeout_s)
             await asyncio.sleep(TRY_EVERY_S)
-        _sign(lock)
+        _write_pid(lock)
     except BaseException:
         os.close(lock)
         raise
     return lock
 
 
-def _sign(lock: int) -> None:
+def _write_pid(lock: int) -> None:
     """Write this process's pid into the file, for users. Only the lock matters, so a full disk is ignored."""
     try:
         os.ftruncate(lock, 0)
@@ -65,10 +65,10 @@ def _try_lock(lock: int) -> bool:
     return True
 
 
-def _held(lock: int, folder: Path, timeout_s: float) -> Unavailable:
+def _held(lock: int, directory: Path, timeout_s: float) -> Unavailable:
     pid = os.pread(lock, 32, 0).decode(errors="replace").strip() or "unknown"
     return Unavailable(
-        f"cannot open the store in {folder}: process {pid} has held the lock for more than {timeout_s:g} s",
+        f"cannot open the store in {directory}: process {pid} has held the lock for more than {timeout_s:g} s",
         hint=f"stop that process or access the store through it; identify it with `ps -fp {pid}`",
         code="store_held",
         pid=pid,
@@ -76,8 +76,8 @@ def _held(lock: int, folder: Path, timeout_s: float) -> Unavailable:
 
 
 def network_kind(folder: Path) -> str:
-    """The kind of network file system that holds `folder`, or nothing."""
+    """The type of the network file system that holds `folder`, or an empty string if it is local."""
     device = folder.stat().st_dev
-    wanted = f"{os.major(device)}:{os.minor(device)}"
-    kind = next((one.kind for one in mounts() if one.device == wanted), "")
+    device_id = f"{os.major(device)}:{os.minor(device)}"
+    kind = next((mount.kind for mount in mounts() if mount.device == device_id), "")
     return kind if kind.startswith(NETWORK_KINDS) else ""

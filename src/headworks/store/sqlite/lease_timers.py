@@ -1,8 +1,8 @@
 """The remaining time of each lease, kept in memory only, so that a keepalive needs no write.
 
-After a restart of the owner every lease gets its whole ttl again: it may end late, never early. The instants are of
-CLOCK_BOOTTIME, which cannot be set and which runs while the machine sleeps. The event loop notes beats while the writer
-thread ends leases; the lock makes one of the two come first.
+When the owner restarts, every lease gets its full TTL again, so a lease may expire late but never early. Times are
+CLOCK_BOOTTIME, which cannot be set and includes suspend. The lock serializes keepalives on the event loop with expiry
+on the writer thread.
 
 Next: `writer.py`.
 """
@@ -21,14 +21,14 @@ class LeaseTimers:
         self._lock = threading.Lock()
         now = boottime()
         self._alive = {lease: (ttl_s, now + ttl_s) for lease, ttl_s in ttls_s.items()}  # lease: (ttl, ends at)
-        self._ending: set[int] = set()  # these can no longer be saved, but their keys are still there
+        self._ending: set[int] = set()  # no longer renewable, but their keys still exist
 
     def begin(self, lease: int, ttl_s: float) -> None:
         with self._lock:
             self._alive[lease] = (ttl_s, boottime() + ttl_s)
 
     def renew(self, lease: int) -> float:
-        """Another whole ttl for the lease; returns the ttl."""
+        """Extend the lease by a full TTL, and return the TTL."""
         with self._lock:
             if lease not in self._alive:
                 raise LeaseNotFound(
@@ -43,14 +43,14 @@ class LeaseTimers:
             return lease in self._alive
 
     def next_end(self) -> float | None:
-        """The instant at which the next lease ends unless it is kept; 0 when one has ended already."""
+        """The earliest expiry time, or 0 if a lease has already ended."""
         with self._lock:
             if self._ending:
                 return 0.0
             return min((ends_at for _, ends_at in self._alive.values()), default=None)
 
     def take_ended(self) -> list[int]:
-        """The leases whose keys must go now. They stay in this list until `forget`."""
+        """The leases whose keys must be deleted now. Each is returned until `forget` is called for it."""
         with self._lock:
             now = boottime()
             self._ending.update(lease for lease, (_, ends_at) in self._alive.items() if ends_at <= now)
@@ -59,13 +59,13 @@ class LeaseTimers:
             return sorted(self._ending)
 
     def end(self, lease: int) -> None:
-        """The holder gives it up."""
+        """Mark a lease as revoked."""
         with self._lock:
             if self._alive.pop(lease, None) is None:
                 raise LeaseNotFound(f"cannot revoke lease {lease}: it has already expired or been revoked")
             self._ending.add(lease)
 
     def forget(self, lease: int) -> None:
-        """Its keys are gone, durably."""
+        """Drop a lease once the deletion of its keys is durable."""
         with self._lock:
             self._ending.discard(lease)

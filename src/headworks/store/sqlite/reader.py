@@ -1,8 +1,8 @@
-"""Reads of the embedded engine: the newest state, and the history for watchers.
+"""The embedded engine's reads: the latest state, and the history for watchers.
 
-A second connection in a thread of its own, so that reads do not wait for the writer's sync and the event loop waits
-for no disk. SQLite shows a commit to other connections only after its sync, so nothing that is read here can be lost.
-Each read is one short transaction: long ones would keep the write-ahead log from being emptied.
+Reads use a second connection on a dedicated thread, so they never wait for the writer's sync or block the event loop.
+SQLite exposes a commit to other connections only after its sync, so everything read here is durable. Each read is one
+short transaction, because long ones would block WAL checkpoints.
 
 Next: `engine.py`.
 """
@@ -46,7 +46,7 @@ class Reader:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="store-read")
 
     async def run(self, read: Callable[[], T]) -> T:
-        """Do one of the reads below in the reader's thread."""
+        """Run one of the read methods on the reader thread."""
         try:
             return await asyncio.get_running_loop().run_in_executor(self._thread, read)
         except sqlite3.Error as error:
@@ -57,20 +57,20 @@ class Reader:
         self._db.close()
 
     def get(self, key: str) -> GetResult:
-        with self._snapshot() as place:
+        with self._snapshot() as token:
             row = self._db.execute(f"SELECT {ENTRY} FROM entry WHERE key = ?", (key,)).fetchone()
-            return GetResult(Entry(*row) if row else None, place.rev)
+            return GetResult(Entry(*row) if row else None, token.rev)
 
     def list(self, want: List) -> ListResult:
-        with self._snapshot() as place:
-            return newest(self._db, want, place.rev)
+        with self._snapshot() as token:
+            return newest(self._db, want, token.rev)
 
     def history(self, prefix: str, after: int, upto: int) -> tuple[tuple[Batch, ...], int]:
-        """Some of the batches in (after, upto], and how far they go. A damaged one counts as forgotten."""
+        """A page of the batches in (after, upto], and the last revision covered. A damaged row counts as compacted."""
         start, end = below(prefix)
         batches: list[Batch] = []
         covered, size_bytes = after, 0
-        with self._snapshot(after) as place:
+        with self._snapshot(after) as token:
             rows = self._db.execute(
                 f"SELECT {self._change} FROM history WHERE rev > ? AND rev <= ? ORDER BY rev LIMIT ?",
                 (after, upto, HISTORY_ROWS_MAX),
@@ -79,10 +79,10 @@ class Reader:
                 if rev != covered + 1 or crc not in (None, checksum(rev, body)) or size_bytes >= HISTORY_BYTES_MAX:
                     break
                 covered = rev
-                if start.encode() not in body:  # need not be decoded
+                if start.encode() not in body:  # skip decoding
                     continue
                 if events := tuple(event for event in decode_events(body) if start <= event.key < end):
-                    batches.append(Batch(Token(place.store_id, place.epoch, rev), events))
+                    batches.append(Batch(Token(token.store_id, token.epoch, rev), events))
                     size_bytes += len(body)
             rows.close()
         if covered == after < upto:
@@ -90,13 +90,13 @@ class Reader:
         return tuple(batches), covered
 
     def status(self) -> Status:
-        with self._snapshot() as place:
+        with self._snapshot() as token:
             compact_rev = self._db.execute("SELECT compact_rev FROM meta").fetchone()[0]
-            return Status(place, compact_rev, used_bytes(self._db), self._quota_bytes)
+            return Status(token, compact_rev, used_bytes(self._db), self._quota_bytes)
 
     @contextmanager
     def _snapshot(self, after: int | None = None) -> Iterator[Token]:
-        """One consistent view; refuses to begin `after` a revision that is forgotten."""
+        """Open a read transaction. Raises `Compacted` if the history following `after` has been discarded."""
         self._db.execute("BEGIN")
         try:
             store_id, epoch, rev, compact_rev = self._db.execute(

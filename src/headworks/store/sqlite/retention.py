@@ -1,9 +1,8 @@
-"""How much history the embedded engine keeps: the last hour or the last 10,000 revisions, whichever is more, but at
-most 64 MiB.
+"""History retention of the embedded engine: the last hour or 10,000 revisions, whichever is more, up to 64 MiB.
 
-Time is told by marks set now and then while the store is written to. They outlive their owner (`revision_times.py`), so
-it does not matter how long each one lives. A new owner leaves the first moments to those who wait for its start, and
-sets no mark when the one before it has just done so: many quick restarts cost no more than one long life.
+The age of revisions comes from marks recorded periodically while the store is being written. Marks persist across
+restarts (`revision_times.py`). A new owner delays its first mark so as not to slow startup, and skips it if the
+previous owner has just recorded one, so frequent restarts add no cost.
 
 Next: `writer.py`.
 """
@@ -20,7 +19,7 @@ HISTORY_BYTES_MAX = 64 << 20
 
 
 class Retention:
-    """`ages`: where marks are kept; `now`: when this owner begins."""
+    """`ages` persists the marks. `now` is this owner's start time."""
 
     def __init__(self, keep_s: float, keep_revs: int, ages: RevisionTimes | None = None, now: float = 0.0) -> None:
         self._keep_s = keep_s
@@ -29,14 +28,14 @@ class Retention:
         self._ages = ages
         self._marks = deque(ages.read(now) if ages else ())
         self._every_s = min(MARK_EVERY_S, keep_s / 4)
-        self.first_at = now + min(START_S, self._every_s) if ages else now  # not before this instant is a mark set
+        self.first_at = now + min(START_S, self._every_s) if ages else now  # earliest time for a mark
 
     def is_due(self, now: float) -> bool:
         """Whether it is time for another mark."""
         return now >= self.first_at and (not self._marks or now - self._marks[-1].at >= self._every_s)
 
     def mark(self, now: float, rev: int) -> int:
-        """Note the present; returns how far history may be forgotten."""
+        """Record the current revision, and return the revision up to which history may be compacted."""
         self._marks.append(Mark(now, rev))
         while len(self._marks) > 1 and self._marks[1].at <= now - self._keep_s:
             self._marks.popleft()

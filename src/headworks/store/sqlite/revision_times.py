@@ -1,11 +1,10 @@
 """The ages of revisions, saved beside the store: history expires on time, however often the owner restarts.
 
-A mark says that a revision was the newest at an instant of CLOCK_BOOTTIME, which cannot be set. That clock begins again
-with the machine. Then the newest mark counts as set at its beginning, for it is no younger: history may be kept longer
-than is asked, never shorter. So a file that is missing, damaged or of another store only means to count again, and
-writing it needs no sync.
+A mark records the latest revision at a CLOCK_BOOTTIME instant. That clock cannot be set, but restarts at boot. After a
+reboot, the newest mark is dated to boot time, so history may be kept longer than configured but never shorter. A
+missing, corrupt or foreign file only restarts the count, so writes need no sync.
 
-Who calls this: `retention.py`. Format: docs/contributors/formats/store.md.
+Used by `retention.py`. Format: docs/contributors/formats/store.md.
 """
 
 from __future__ import annotations
@@ -31,12 +30,12 @@ class Mark(NamedTuple):
 
 class _Written(msgspec.Struct, frozen=True):
     store: str
-    machine: str  # which start of it
+    machine: str  # kernel boot ID
     marks: tuple[Mark, ...]
 
 
 class RevisionTimes:
-    """The file in `folder`. `place`: where the store that is there now begins."""
+    """The marks file in `folder`. `place` is the store's token when it was opened."""
 
     def __init__(self, folder: Path, place: Token, machine: bytes | None = None) -> None:
         self._file = folder / FILE
@@ -45,7 +44,7 @@ class RevisionTimes:
         self._machine = (machine or boot_id()).hex()
 
     def read(self, now: float) -> tuple[Mark, ...]:
-        """The marks of earlier owners, the oldest first, on the clock that runs now."""
+        """The marks of earlier owners, oldest first, converted to the current boot's clock."""
         try:
             written = msgspec.json.decode(self._file.read_bytes(), type=_Written)
         except (OSError, msgspec.DecodeError):

@@ -1,21 +1,19 @@
-"""What is in the file, and how a transaction changes it. `docs/contributors/formats/store.md` describes the same for
-other readers.
+"""The schema, and how transactions are applied to it. See also `docs/contributors/formats/store.md`.
 
-    meta     one row: the identity of the history, its newest revision, and the revision up to which it was forgotten
+    meta     one row: the store ID and epoch, the latest revision and the compaction revision
     entry    the newest state: one row for each key
-    history  one row for each revision: its events, each with the entry before it (MessagePack)
+    history  one row for each revision: its events, each with its previous entry (MessagePack)
     lease    the leases and their ttl
 
-History has one row per *revision* because that is what a watch delivers, and one insert is cheaper than a thousand.
-Each event knows what was there before, so an old state is the newest one with the later events undone, and forgetting
-history is deleting the oldest rows, nothing else.
+History has one row per *revision*, because that is the unit a watch delivers and one insert is cheaper than a thousand.
+Each event holds the previous entry, so an old state is the latest one with later events undone, and compaction merely
+deletes the oldest rows.
 
-Each row of `entry` and `history` has a checksum of its other columns, so that a byte that changed on the disk is
-noticed (`damaged_rows.py`). Those of format 1 have none; such a store is kept in that format while an older version may
-have to open it again (`model/home_format.py`).
+Each row of `entry` and `history` has a checksum of its other columns, to detect disk corruption (`damaged_rows.py`).
+Format 1 has none, and is kept while an older version may still need to open the store (`model/home_format.py`).
 
-`Tables` belongs to the writer thread: `begin`, any number of `txn`, `commit`. Every refusal is raised before the
-first write of its transaction, so one refused transaction leaves the others of its group alone.
+`Tables` belongs to the writer thread, which calls `begin`, any number of `txn`, then `commit`. A transaction is
+rejected before its first write, so a rejection does not affect the rest of its group.
 
 Next: `writer.py`.
 """
@@ -71,7 +69,7 @@ CREATE TABLE entry (key TEXT PRIMARY KEY, value BLOB NOT NULL, create_rev INTEGE
 CREATE INDEX entry_lease ON entry (lease) WHERE lease <> 0;
 """
 ENTRY = "key, value, create_rev, mod_rev, version, lease"
-CHANGE = "rev, CAST(events AS BLOB)"  # also if damage has made it text
+CHANGE = "rev, CAST(events AS BLOB)"  # even if corruption has turned it into text
 FROM_FORMAT_1 = """ -- `damaged_rows.py` adds the checksums
 ALTER TABLE history ADD COLUMN crc INTEGER;
 ALTER TABLE entry ADD COLUMN crc INTEGER;
@@ -98,12 +96,12 @@ def row_of(entry: Entry) -> tuple[Any, ...]:
 
 
 def connect(path: Path, *, read_only: bool = False) -> sqlite3.Connection:
-    """A connection that commits only when told, syncs at every commit, and leaves checkpoints to the writer."""
+    """Open a connection with explicit transactions, a sync at every commit, and no automatic checkpoints."""
     db = sqlite3.connect(path, isolation_level=None, check_same_thread=False, timeout=30.0)
     db.create_function("checksum", -1, checksum, deterministic=True)
     try:
         db.execute("PRAGMA journal_mode = WAL")
-        db.execute("PRAGMA synchronous = FULL")  # NORMAL would lose answered commits at a power cut
+        db.execute("PRAGMA synchronous = FULL")  # NORMAL would lose acknowledged commits on power failure
         db.execute("PRAGMA wal_autocheckpoint = 0")
         db.execute(f"PRAGMA query_only = {int(read_only)}")
     except BaseException:
@@ -113,7 +111,7 @@ def connect(path: Path, *, read_only: bool = False) -> sqlite3.Connection:
 
 
 def translated(error: sqlite3.Error | OSError, doing: str) -> Error:
-    """What a reader or an opener is told instead of SQLite's own error."""
+    """Convert a SQLite or OS error from opening or reading into a Headworks error."""
     name = getattr(error, "sqlite_errorname", "")
     if name.startswith(("SQLITE_CORRUPT", "SQLITE_NOTADB")):
         return Corrupt(f"cannot {doing}: {error}", hint="the file is corrupt; restore a backup")
@@ -126,16 +124,14 @@ def has_checksums(db: sqlite3.Connection) -> bool:
 
 
 def prepare(db: sqlite3.Connection, *, keep_format: bool = False) -> None:
-    """Create the tables in a new file, or change those of an older format unless that is to be kept; refuse a newer
-    file, and one that is not ours.
-    """
+    """Create the schema, or migrate an older format unless `keep_format` is set. Rejects newer and foreign files."""
     if db.execute("SELECT count(*) FROM sqlite_master").fetchone() == (0,):
         db.execute("BEGIN IMMEDIATE")
         run(db, SCHEMA + ENTRY_SCHEMA)
         db.execute("INSERT INTO meta VALUES (1, ?, ?, 1, 0, 0)", (FORMAT, uuid.uuid4().hex))
         db.execute("COMMIT")
-    found = db.execute("SELECT format FROM meta").fetchone()
-    format = found[0] if found is not None else 0
+    row = db.execute("SELECT format FROM meta").fetchone()
+    format = row[0] if row is not None else 0
     if format not in range(1, EXTENDED_FORMAT + 1):
         raise Corrupt(
             f"cannot read the store: it has format {format}, but this version supports format {EXTENDED_FORMAT}"
@@ -155,7 +151,7 @@ def run(db: sqlite3.Connection, script: str) -> None:
 
 
 def opened(path: Path, *, keep_format: bool = False) -> sqlite3.Connection:
-    """The writer's connection to a new or an old store. Only the owner may read the files."""
+    """Open or create a store for writing. Only the owner may read the files."""
     path.touch(mode=0o600)
     db = connect(path)
     try:
@@ -175,8 +171,8 @@ def log_bytes(path: Path) -> int:
 class Tables:
     def __init__(self, db: sqlite3.Connection, limits: Limits, quota_bytes: int) -> None:
         self.db = db
-        self.batches: list[Batch] = []  # what the open group has changed
-        self.written_bytes = 0  # since the last checkpoint, about
+        self.batches: list[Batch] = []  # the changes of the current group
+        self.written_bytes = 0  # estimated, since the last checkpoint
         self.history_bytes = 0  # appended since this store was opened
         self._limits = limits
         self._quota_bytes = quota_bytes
@@ -184,10 +180,10 @@ class Tables:
             "SELECT store_id, epoch, rev, compact_rev FROM meta"
         ).fetchone()
         self.place = Token(store_id, epoch, rev)
-        self._columns = None if has_checksums(db) else -1  # in format 1 without the last one, the checksum
+        self._columns = None if has_checksums(db) else -1  # format 1 omits the last column, the checksum
         self._put, self._put_change = (PUT, PUT_CHANGE) if has_checksums(db) else (PUT_1, PUT_CHANGE_1)
         self._place_before = self.place
-        self._size_bytes: int | None = None  # as this group found it, and what it has written; None: not looked yet
+        self._size_bytes: int | None = None  # estimate for the current group; None until measured
         self.beats = LeaseTimers(dict(db.execute("SELECT id, ttl_s FROM lease")))
 
     # One group: begin, work, commit or roll back.
@@ -214,17 +210,17 @@ class Tables:
     # Work.
 
     def txn(self, txn: Txn) -> TxnResult:
-        found = self.entries([compare.key for compare in txn.cmp])
-        ok = all(holds(compare, found.get(compare.key)) for compare in txn.cmp)
+        compared = self.entries([compare.key for compare in txn.cmp])
+        ok = all(holds(compare, compared.get(compare.key)) for compare in txn.cmp)
         branch = txn.then if ok else txn.orelse
         self._check_puts([op for op in branch if type(op) is Put])
-        answers = {at: self._read(op) for at, op in enumerate(branch) if isinstance(op, (Get, List))}
+        reads = {i: self._read(op) for i, op in enumerate(branch) if isinstance(op, (Get, List))}
         writes = [op for op in branch if isinstance(op, (Put, Delete))]
         events, counts = plan_changes(writes, self.entries([op.key for op in writes]), self.place.rev + 1)
         if events:
             self._write(events)
-        done = iter(counts)
-        results: tuple[Result, ...] = tuple(answers[at] if at in answers else next(done) for at in range(len(branch)))
+        write_counts = iter(counts)
+        results: tuple[Result, ...] = tuple(reads[i] if i in reads else next(write_counts) for i in range(len(branch)))
         return TxnResult(ok, self.place.rev, results)
 
     def add_lease(self, lease: int, ttl_s: float) -> None:
@@ -244,8 +240,8 @@ class Tables:
         )
 
     def compact(self, rev: int) -> None:
-        """Forget history up to `rev`; `tidy` removes the rows later, some at a time. All at once is quick, and also
-        removes rows whose damaged number is at the wrong place.
+        """Compact the history up to `rev`, leaving `tidy` to delete the rows in batches. Deleting all rows at once is
+        fast, and also removes those that a corrupted revision has put out of order.
         """
         if rev >= self.place.rev:
             self.db.execute("DELETE FROM history")
@@ -253,31 +249,31 @@ class Tables:
         self.db.execute("UPDATE meta SET compact_rev = ?", (self.compact_rev,))
 
     def tidy(self) -> None:
-        """Remove some rows of forgotten history."""
+        """Delete a batch of compacted history rows."""
         first = self.db.execute("SELECT min(rev) FROM history").fetchone()[0]
         self.db.execute("DELETE FROM history WHERE rev <= ?", (min(self.compact_rev, first + ROWS_PER_TIDY),))
 
-    # Facts.
+    # Queries.
 
     def entries(self, keys: Sequence[str]) -> dict[str, Entry]:
-        """The entries under those of the keys that exist."""
+        """The entries for those of `keys` that exist."""
         if len(keys) > ONE_BY_ONE_MAX:
-            many = f"SELECT {ENTRY} FROM entry WHERE key IN (SELECT value FROM json_each(?))"
+            batch_query = f"SELECT {ENTRY} FROM entry WHERE key IN (SELECT value FROM json_each(?))"
             rows: Iterable[tuple[str, bytes, int, int, int, int]] = self.db.execute(
-                many, (msgspec.json.encode(keys).decode(),)
+                batch_query, (msgspec.json.encode(keys).decode(),)
             )
         else:
-            one = f"SELECT {ENTRY} FROM entry WHERE key = ?"
-            rows = [row for key in keys for row in self.db.execute(one, (key,))]
+            single_query = f"SELECT {ENTRY} FROM entry WHERE key = ?"
+            rows = [row for key in keys for row in self.db.execute(single_query, (key,))]
         return {row[0]: Entry(*row) for row in rows}
 
     def is_untidy(self) -> bool:
-        """Whether there are rows of forgotten history."""
+        """Whether compacted history rows remain to be deleted."""
         first = self.db.execute("SELECT min(rev) FROM history").fetchone()[0]
         return first is not None and first <= self.compact_rev
 
     def rev_beyond(self, size_bytes: int) -> int:
-        """The revision up to which history must go so that the rest fits into this size; never the newest one."""
+        """The revision to compact up to so that the remaining history fits in `size_bytes`. Never the latest."""
         query = "SELECT rev, length(events) FROM history WHERE rev < ? ORDER BY rev DESC"
         with closing(self.db.execute(query, (self.place.rev,))) as rows:
             for rev, length in rows:
@@ -287,7 +283,7 @@ class Tables:
         return 0
 
     def size_bytes(self) -> int:
-        """What is in use; pages that were freed do not count."""
+        """The bytes in use, excluding free pages."""
         return used_bytes(self.db)
 
     def _check_puts(self, puts: Sequence[Put]) -> None:
@@ -321,11 +317,11 @@ class Tables:
         return GetResult(self.entries([op.key]).get(op.key), self.place.rev)
 
     def _write(self, events: Sequence[Event]) -> None:
-        """Give the events the next revision and put them into the tables."""
-        gone = [(event.key,) for event in events if event.deleted]
+        """Apply the events to the tables at the next revision."""
+        deleted = [(event.key,) for event in events if event.deleted]
         rows = [row_of(event.entry) for event in events if not event.deleted]
-        if gone:
-            self.db.executemany("DELETE FROM entry WHERE key = ?", gone)
+        if deleted:
+            self.db.executemany("DELETE FROM entry WHERE key = ?", deleted)
         if rows:
             self.db.executemany(self._put, [row[: self._columns] for row in rows])
         rev = self.place.rev + 1
@@ -339,7 +335,7 @@ class Tables:
 
 
 def used_bytes(db: sqlite3.Connection) -> int:
-    """The bytes of all pages that hold something."""
+    """The total size of the pages in use."""
     pages, free, size = (
         db.execute(f"PRAGMA {name}").fetchone()[0] for name in ("page_count", "freelist_count", "page_size")
     )

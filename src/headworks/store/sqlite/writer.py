@@ -1,15 +1,14 @@
-"""The one thread that writes. It takes all that waits, does it in one SQLite transaction, and syncs once for all.
+"""The writer thread, which runs all queued jobs in one SQLite transaction with a single sync (group commit).
 
-A disk syncs some hundred or thousand times a second; what makes the store fast is how many transactions share a sync.
-While one sync runs the next group gathers by itself, so there is nothing to tune and a lone writer never waits for
-company.
+A disk manages hundreds or thousands of syncs per second, so throughput depends on how many transactions share each. The
+next group accumulates during the current sync, so there is nothing to tune and a lone write is never delayed.
 
-What an error means:
-* before the commit, or a full disk at the commit: rolled back, nothing happened. The group is done again one by one,
-  so that a big write which does not fit takes no small one with it;
-* any other error of the commit: the outcome is unknown, and says so;
-* a failed sync: unknown, and the end. The kernel forgets what it could not write, so trying again would lie; the
-  process that owns the store has to start again and read what is really there.
+Error handling:
+* An error before the commit, or a full disk during it, rolls the group back. Its jobs are retried individually, so that
+  a large write that does not fit cannot fail a small one.
+* Any other commit error is reported as an unknown outcome.
+* A failed sync is also unknown, and is fatal. The kernel discards the pages it could not write, so a retry would
+  falsely succeed. The owning process must restart and read what is on disk.
 
 Next: `engine.py`.
 """
@@ -38,11 +37,11 @@ JOBS_PER_COMMIT_MAX = 512
 WEIGHT_PER_COMMIT_MAX = 20_000
 RETRY_S = 1.0
 SOFT_QUOTA = 0.8
-HISTORY_SLACK = 0.125  # history is measured each time that it has grown by this share of its limit
+HISTORY_SLACK = 0.125  # history is measured whenever it has grown by this fraction of its limit
 
 
 class Job(Struct, eq=False):
-    """One thing to do with the tables. `weight` is about its number of operations; `after` runs once it is durable."""
+    """A unit of work on the tables. `weight` approximates its operation count. `after` runs once it is durable."""
 
     work: Callable[[Tables], Any]
     answer: asyncio.Future[Any] | None = None
@@ -72,12 +71,12 @@ class Writer(threading.Thread):
         self._closing = False
         self._broken: str | None = None
         self._untidy = False
-        self._leases_at = 0.0  # not before this instant are ended leases looked for again
+        self._leases_at = 0.0  # earliest time to check for expired leases again
 
     # Called by the event loop.
 
     def submit(self, job: Job) -> None:
-        """Queue the job; raises `NotSent` when it will not be done."""
+        """Queue a job. Raises `NotSent` if it cannot be accepted."""
         with self._changed:
             if self._broken:
                 raise self._refusal()
@@ -89,7 +88,7 @@ class Writer(threading.Thread):
             self._changed.notify()
 
     def withdraw(self, job: Job) -> bool:
-        """Whether the job was still waiting: then it will never be done."""
+        """Remove a job from the queue. Returns True if it had not started, and so will never run."""
         with self._changed:
             try:
                 self._waiting.remove(job)
@@ -98,12 +97,12 @@ class Writer(threading.Thread):
             return True
 
     def wake(self) -> None:
-        """A lease began that may end sooner than what the writer waits for."""
+        """Recompute the idle timeout, since a new lease may expire before it."""
         with self._changed:
             self._changed.notify()
 
     def close(self) -> None:
-        """Do what waits, then end. `join` tells when."""
+        """Stop the thread after the queued jobs. Use `join` to wait for it."""
         with self._changed:
             self._closing = True
             self._changed.notify()
@@ -116,15 +115,15 @@ class Writer(threading.Thread):
                 jobs += self._ended_leases()
                 if jobs:
                     self._do(jobs)
-                self._keep_house()
-            except Exception as bug:  # all later callers get this error; without a thread they would wait
+                self._maintain()
+            except Exception as bug:  # fail later callers, who would hang if the thread died
                 self._broken = f"the writer thread failed ({bug!r})"
 
     def _refusal(self) -> NotSent:
         return NotSent(f"cannot write to the store: {self._broken}", hint="restart the process that owns the store")
 
     def _take(self) -> list[Job] | None:
-        """The next group; empty when something else is due; None at the end."""
+        """Wait for the next group. Returns an empty list if other work is due, and None on shutdown."""
         with self._changed:
             if not self._waiting and not self._closing and not self._untidy:
                 self._changed.wait(self._idle_s())
@@ -138,14 +137,14 @@ class Writer(threading.Thread):
             return jobs
 
     def _idle_s(self) -> float | None:
-        """How long nothing is due; None: until there is a job."""
+        """The time until other work is due, or None to wait indefinitely for a job."""
         if self._broken:
             return None
         now, first_at, ends_at = boottime(), self._retention.first_at, self._tables.beats.next_end()
-        instants = [first_at] if first_at > now else []  # who writes only at its start forgets, too
+        deadlines = [first_at] if first_at > now else []  # compact even if the owner writes only at startup
         if ends_at is not None:
-            instants.append(max(ends_at, self._leases_at))
-        return max(0.0, min(instants) - now) if instants else None
+            deadlines.append(max(ends_at, self._leases_at))
+        return max(0.0, min(deadlines) - now) if deadlines else None
 
     def _ended_leases(self) -> list[Job]:
         if self._broken or boottime() < self._leases_at:
@@ -153,21 +152,21 @@ class Writer(threading.Thread):
         return [end_lease(self._tables, lease) for lease in self._tables.beats.take_ended()]
 
     def _do(self, jobs: list[Job]) -> None:
-        """One commit for all jobs."""
+        """Run the jobs in a single commit."""
         if self._broken:
             self._deliver([(job, None, self._refusal()) for job in jobs], [])
             return
         tables = self._tables
-        answers: list[Answer] = []
+        results: list[Answer] = []
         committing = False
         try:
             self._space.before_commit()
             tables.begin()
             for job in jobs:
                 try:
-                    answers.append((job, job.work(tables), None))
+                    results.append((job, job.work(tables), None))
                 except Error as refusal:  # raised before anything was written
-                    answers.append((job, None, refusal))
+                    results.append((job, None, refusal))
             committing = True
             tables.commit()
         except Exception as error:
@@ -176,10 +175,10 @@ class Writer(threading.Thread):
         for job in jobs:
             if job.after:
                 job.after()
-        self._deliver(answers, tables.batches)
+        self._deliver(results, tables.batches)
 
     def _undo(self, jobs: list[Job], error: Exception, committing: bool) -> None:
-        """The group failed: tell what is sure, and try one by one where that may help."""
+        """Roll back a failed group. Retry its jobs individually if that may help, or else report the error."""
         name = getattr(error, "sqlite_errorname", "")
         unknown = committing and name != "SQLITE_FULL"
         if name in ("SQLITE_IOERR_FSYNC", "SQLITE_IOERR_DIR_FSYNC"):
@@ -195,8 +194,8 @@ class Writer(threading.Thread):
         self._leases_at = boottime() + RETRY_S
         self._deliver([(job, None, _outcome(error, name, unknown)) for job in jobs], [])
 
-    def _keep_house(self) -> None:
-        """After the answers are out: forget old history, and move the write-ahead log into the file."""
+    def _maintain(self) -> None:
+        """Compact old history and checkpoint the WAL. Runs after the results have been delivered."""
         if self._broken:
             self._untidy = False
             return
@@ -218,7 +217,7 @@ class Writer(threading.Thread):
             self._undo([], error, committing=False)
 
     def _forget(self, now: float) -> None:
-        """Move the beginning of the history forward, if it is old enough or the room is needed."""
+        """Compact the history if it is old enough or the space is needed."""
         tables = self._tables
         rev = tables.place.rev
         upto = 0
@@ -240,7 +239,7 @@ class Writer(threading.Thread):
 
 
 def end_lease(tables: Tables, lease: int, answer: asyncio.Future[Any] | None = None) -> Job:
-    """Delete the lease and its keys; only then is it forgotten."""
+    """A job that deletes a lease and its keys, and drops its timer once that is durable."""
     return Job(lambda tables: tables.end_lease(lease), answer, after=lambda: tables.beats.forget(lease))
 
 
@@ -255,4 +254,4 @@ def _outcome(error: Exception, name: str, unknown: bool) -> Exception:
         return DiskFull("cannot write to the store: the disk is full", hint="free some disk space; nothing was written")
     if isinstance(error, sqlite3.Error):
         return Unavailable(f"cannot write to the store: {error}", hint="check the disk; nothing was written")
-    return error  # a bug of this program
+    return error  # a bug in Headworks
