@@ -1,11 +1,10 @@
-"""Connections to the database, and what their errors mean.
+"""The connection pool, and the translation of database errors.
 
-Each request is one statement, which is a transaction of its own, on whichever connection is free. So it does not matter
-whether PgBouncer gives the next one to another connection of the server, and the store is never locked while it waits
-for this process. At rest a node has one connection.
+Each request is a single autocommitted statement on any free connection. It therefore works with PgBouncer's transaction
+pooling, and the store is never locked while waiting for this process. An idle node keeps one connection.
 
-The address is asked for each time a connection is made, so a new password is used from then on. Errors name the server
-and the database only.
+The address is re-read for each new connection, so a rotated password takes effect. Error messages include only the
+server and database.
 
 Next: `reader.py`, `writer.py`.
 """
@@ -34,16 +33,16 @@ LOCKERS = "SELECT pid, query FROM pg_stat_activity WHERE state LIKE 'idle in%' O
 FAILOVER_FUNCTIONS = re.compile("pg_control_system|pg_current_wal_lsn|pg_walfile_name")  # see lineage_1 in tables.sql
 NO_TABLES = (errors.UndefinedTable, errors.UndefinedFunction, errors.InvalidSchemaName)
 STANDBY = (errors.ReadOnlySqlTransaction, errors.ObjectNotInPrerequisiteState)
-ENDED = ("08", "57P")  # of the connection, not of the statement: it may have been committed before
-GIVES_UP = ("FATAL", "PANIC")  # the same, whatever the reason: a commit that could not be synced may be in the log
+ENDED = ("08", "57P")  # connection errors; the statement may already have been committed
+GIVES_UP = ("FATAL", "PANIC")  # likewise: a commit that failed to sync may still be in the WAL
 
 
 class ConnectionLost(Unavailable):
-    """The connection ended while something was read."""
+    """The connection was lost during a read."""
 
 
 class Connections:
-    """`address`: gives the `postgresql://…` with its password."""
+    """`address` returns the `postgresql://…` URL, including the password."""
 
     def __init__(self, address: Callable[[], str]) -> None:
         self._address = address
@@ -53,7 +52,9 @@ class Connections:
         self.name = name_of(parsed(address()))
 
     async def ask(self, statement: str, values: Sequence[Any] = (), *, writes: bool = False) -> list[Row]:
-        """The rows of one statement. A write whose answer is lost ends with `Unknown`; a read is tried once more."""
+        """Run one statement and return its rows. If the connection is lost, a write raises `Unknown` and a read is
+        retried once.
+        """
         if not writes:
             with suppress(ConnectionLost):
                 return await self._ask(statement, values, writes=False)
@@ -64,7 +65,7 @@ class Connections:
         try:
             rows = await connection.ask(statement, values, ANSWER_S)
         except psycopg.Error as error:
-            if connection.is_aborted or isinstance(error, STANDBY):  # the others lead to the same server
+            if connection.is_aborted or isinstance(error, STANDBY):  # idle connections go to the same server
                 await connection.close()
                 await self._close_idle()
             else:
@@ -82,7 +83,7 @@ class Connections:
         return rows
 
     async def run(self, script: str) -> None:
-        """Several statements as one transaction."""
+        """Run several statements as one transaction."""
         connection = await self._take()
         try:
             await connection.execute(script.encode())
@@ -92,11 +93,11 @@ class Connections:
             await self._give_back(connection)
 
     async def ready(self) -> None:
-        """Have a free connection. An error here means that nothing was sent."""
+        """Ensure that a connection is available. An error here means that nothing was sent."""
         await self._give_back(await self._take())
 
     async def close(self) -> None:
-        """Close the idle ones; the others follow when they are given back."""
+        """Close the idle connections. The others are closed when they are released."""
         self._closed = True
         await self._close_idle()
 
@@ -105,7 +106,7 @@ class Connections:
             await self._idle.pop().close()
 
     async def _take(self) -> ServerConnection:
-        """Nothing was sent when this fails."""
+        """Get an idle connection or open a new one. If this fails, nothing was sent."""
         if self._closed:
             raise NotSent("cannot use the store: it is closed")
         while self._idle:
@@ -128,16 +129,16 @@ class Connections:
         while self._idle and self._idle[0].idle_since < now - IDLE_S:
             await self._idle.pop(0).close()
 
-    def _lost(self, why: str, *, writes: bool) -> Error:
+    def _lost(self, reason: str, *, writes: bool) -> Error:
         if writes:
             return Unknown(
-                f"cannot determine whether the write was committed to {self.name}: {why}",
+                f"cannot determine whether the write was committed to {self.name}: {reason}",
                 hint="read the affected keys to check",
             )
-        return Unavailable(f"cannot reach {self.name}: {why}")
+        return Unavailable(f"cannot reach {self.name}: {reason}")
 
     def _translated(self, error: psycopg.Error, *, writes: bool) -> Error:
-        """Errors of the server's answer mean that the statement was undone."""
+        """Translate a driver error. An ordinary error response means that the statement was rolled back."""
         text = first_line(error)
         if writes and error.diag.severity_nonlocalized in GIVES_UP:
             return self._lost(text, writes=True)
@@ -171,12 +172,12 @@ class Connections:
 
 
 def parsed(address: str) -> dict[str, Any]:
-    """The options in an address."""
+    """Parse an address into connection options."""
     try:
         options = conninfo_to_dict(address)
-    except (psycopg.ProgrammingError, UnicodeDecodeError):  # whose text may show a part of the password
+    except (psycopg.ProgrammingError, UnicodeDecodeError):  # their messages may reveal part of the password
         options = {"host": "@"}
-    if any("@" in str(options.get(part, "")) for part in ("host", "port", "dbname")):  # a part of the password
+    if any("@" in str(options.get(part, "")) for part in ("host", "port", "dbname")):  # part of an unescaped password
         hint = "use the form postgresql://USER@HOST/DATABASE; in the password, encode % as %25, @ as %40 and / as %2F"
         raise Refused("cannot parse the address of the cluster store", hint=hint)
     return options
@@ -186,14 +187,14 @@ def name_of(options: dict[str, Any]) -> str:
     """Server and database, for messages."""
     hosts = str(options.get("host") or options.get("hostaddr") or "localhost").split(",")
     ports = str(options.get("port") or "").split(",")
-    places = [
+    servers = [
         f"{host}:{port}" if port else host for host, port in zip(hosts, [*ports, *[""] * len(hosts)], strict=False)
     ]
-    return f"postgresql://{','.join(places)}/{options.get('dbname') or options.get('user') or ''}"
+    return f"postgresql://{','.join(servers)}/{options.get('dbname') or options.get('user') or ''}"
 
 
 async def closed(task: asyncio.Task[None]) -> None:
-    """End this task, whatever it does."""
+    """Cancel a task and wait for it to finish."""
     task.cancel()
     with suppress(asyncio.CancelledError):
         await task

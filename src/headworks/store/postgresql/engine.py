@@ -1,10 +1,10 @@
-"""The engine for the shared store in PostgreSQL, put together.
+"""The cluster store engine for PostgreSQL.
 
-    txn ─► writer ─► one statement and one commit for all that waits ─► headworks.commit_1 ─► answers
-    get, list ─► reader                                   follower ─► where the store stands ─► feed, leases
+    txn ─► writer ─► one statement and one commit per group ─► headworks.commit_1 ─► results
+    get, list ─► reader                                   follower ─► polls the revision ─► feed, leases
 
-The promises are in `store/engine.py`; why the tables keep them is said in `tables.sql`. While the database is away,
-requests fail, watches wait, and leases do not end.
+The guarantees are in `store/engine.py`, and `tables.sql` explains how the schema provides them. While the database is
+unavailable, requests fail, watches wait, and leases do not expire.
 
 Next: `tables.sql`.
 """
@@ -51,9 +51,9 @@ TABLES = Path(__file__).with_name("tables.sql")
 ABOUT = """
 SELECT current_setting('server_encoding'),
        to_regprocedure('headworks.commit_1(jsonb,bytea[],int,text,bigint,bigint)') IS NOT NULL"""
-# A session that waits for an absent standby does not notice that its client has gone, and keeps its locks. So a renewal
-# waits for the row of its lease, and a grant for a lock that all grants share, and both give up soon: else each attempt
-# would leave one more session behind, until the server has none left.
+# A session waiting for an absent standby does not notice that its client has disconnected, and keeps its locks. So a
+# renewal waits for its lease's row and a grant for a common advisory lock, both with a short timeout. Otherwise each
+# attempt would leak a session until the server ran out of connections.
 BEAT = """
 WITH asked AS MATERIALIZED (
   SELECT %s::bigint AS lease, %s::bigint AS beat, %s::float8 AS ttl_s, set_config('lock_timeout', '2s', true)
@@ -63,7 +63,7 @@ WITH asked AS MATERIALIZED (
 
 
 class PostgresqlOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """History is kept for `history_s` and `history_revs`, the longer. `clock`: for the ends of leases."""
+    """History is kept for `history_s` or `history_revs`, whichever is longer. `clock` times lease expiry."""
 
     history_s: float = 3600.0
     history_revs: int = 10_000
@@ -72,7 +72,7 @@ class PostgresqlOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Postgresql:
-    """See `store.engine.Engine`. Open one with `await Postgresql.open(address)`."""
+    """The PostgreSQL `Engine`. Create it with `await Postgresql.open(address)`."""
 
     def __init__(self, connections: Connections, reader: TableReader, options: PostgresqlOptions) -> None:
         self.limits = Limits("postgresql", lease_ttl_s_min=options.lease_ttl_s_min)
@@ -87,21 +87,21 @@ class Postgresql:
 
     @classmethod
     async def open(cls, address: Callable[[], str], options: PostgresqlOptions | None = None) -> Self:
-        """Connect, and make the tables if they are missing. `address`: gives the `postgresql://…` with its password."""
+        """Connect, and create the tables if they are missing. `address` returns the URL, including the password."""
         connections = Connections(address)
         try:
-            ((encoding, is_there),) = await connections.ask(ABOUT)
+            ((encoding, has_schema),) = await connections.ask(ABOUT)
             if encoding != "UTF8":
-                told = f"cannot use {connections.name}: the encoding {encoding} is not supported"
-                raise Refused(told, hint="createdb --encoding=UTF8 --template=template0")
-            if not is_there:
+                message = f"cannot use {connections.name}: the encoding {encoding} is not supported"
+                raise Refused(message, hint="createdb --encoding=UTF8 --template=template0")
+            if not has_schema:
                 await connections.run(TABLES.read_text())
             ((format,),) = await connections.ask("SELECT format FROM headworks.meta")
             if format > FORMAT:
-                told = (
+                message = (
                     f"cannot use {connections.name}: it has format {format}, but this version supports format {FORMAT}"
                 )
-                raise Refused(told, hint="update Headworks on this node")
+                raise Refused(message, hint="update Headworks on this node")
             await connections.ask(LOCK, ("", 0, 0), writes=True)  # proves that this user may write
             reader = TableReader(connections)
             await reader.status()
@@ -132,11 +132,11 @@ class Postgresql:
                 raise LeaseNotFound(f"cannot revoke lease {ask.lease}: it has already expired or been revoked")
             return GrantedLease(ask.lease, 0.0)
         if isinstance(ask, Grant):
-            lease, wanted_s = secrets.randbits(62) | 1, max(ask.ttl_s, self.limits.lease_ttl_s_min)
+            lease, requested_s = secrets.randbits(62) | 1, max(ask.ttl_s, self.limits.lease_ttl_s_min)
         else:
-            lease, wanted_s = ask.lease, None
+            lease, requested_s = ask.lease, None
         async with self._leasing:
-            ((ttl_s,),) = await self._connections.ask(BEAT, (lease, secrets.randbits(62), wanted_s), writes=True)
+            ((ttl_s,),) = await self._connections.ask(BEAT, (lease, secrets.randbits(62), requested_s), writes=True)
         if ttl_s is None:
             raise LeaseNotFound(
                 f"cannot renew lease {lease}: it has expired or was revoked", hint="request a new lease"
@@ -144,14 +144,14 @@ class Postgresql:
         return GrantedLease(lease, ttl_s)
 
     async def compact(self, rev: int) -> None:
-        place = self._reader.place
-        await self._connections.ask(COMPACT, (rev, place.store_id, place.epoch, place.rev), writes=True)
+        token = self._reader.place
+        await self._connections.ask(COMPACT, (rev, token.store_id, token.epoch, token.rev), writes=True)
 
     async def status(self) -> Status:
         return await self._reader.status()
 
     async def close(self) -> None:
-        """Does the writes that wait, then ends the connections."""
+        """Complete the queued writes, then close the connections."""
         if self._closed:
             return
         self._closed = True

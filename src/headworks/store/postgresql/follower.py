@@ -1,13 +1,12 @@
-"""What a node does with the store by itself: it follows the commits of all nodes, ends leases that are not kept, and
-forgets old history.
+"""Each node's background task: it follows the commits of all nodes, expires leases and compacts the history.
 
-It asks where the store stands, every 20 ms while there are commits and four times a second at rest. A notification of
-the server (LISTEN) would not arrive through PgBouncer, and says nothing that this question does not answer.
+It polls the current revision every 20 ms while there are commits, and four times a second when idle. LISTEN does not
+work through PgBouncer, and would provide nothing that polling does not.
 
-**Leases.** Clocks of machines differ, so none is compared with another. Each node notes when, on its own clock, it saw
-the newest beat of a lease first, and ends the lease when the ttl has passed without another one. The store compares the
-beat once more, so a keepalive that comes at the same moment either saves the lease or finds it ended. While this node
-had no answers, the holders may have had none either: then each lease gets its whole ttl again.
+**Leases.** Clocks of different machines are never compared. Each node records, on its own clock, when it first saw a
+lease's latest keepalive, and expires the lease after a TTL without another. The store rechecks the keepalive, so a
+concurrent one either saves the lease or finds it expired. If this node could not reach the store, the holders may have
+been cut off too, so every lease gets its full TTL again.
 
 Next: `engine.py`.
 """
@@ -34,8 +33,8 @@ from headworks.store.watches import Feed
 
 BUSY_S, REST_S, UNWATCHED_S = 0.02, 0.25, 0.5
 RETRY_S, RETRY_S_MAX = 0.1, 2.0
-ABSENT_S = 3.0  # without an answer for so long, this node cannot tell whether leases were kept
-DRIFT = 0.01  # how much faster than the holder's clock this one may be
+ABSENT_S = 3.0  # after this long without a response, this node cannot tell whether leases were renewed
+DRIFT = 0.01  # allowed clock rate error relative to the holder
 TIMEOUT_S = 10.0
 LEASES = "SELECT json_agg(json_build_array(id, ttl_s, beat)) FROM headworks.lease"
 STATE = f"{PLACE} SELECT p.*, ({LEASES}) FROM place p"
@@ -48,7 +47,7 @@ class Beat(NamedTuple):
 
 
 class Follower:
-    """`clock`: seconds that run as fast as everywhere, whatever they begin with."""
+    """`clock` returns monotonic seconds from an arbitrary origin."""
 
     def __init__(
         self, connections: Connections, reader: TableReader, retention: Retention, clock: Callable[[], float]
@@ -67,12 +66,12 @@ class Follower:
         self._bug: Exception | None = None
 
     def on_commit(self) -> None:
-        """This node has written something."""
+        """Poll immediately after a local write, if there are watchers."""
         if self._feed.is_watched:
             self._poke.set()
 
     async def watch(self, prefix: str, since: Token) -> AsyncGenerator[Batch, None]:
-        """See `engine.Engine.watch`. Answers may be ahead of the feed, which then has to catch up first."""
+        """Implements `Engine.watch`. If `since` is ahead of the feed, the feed must catch up first."""
         known_rev = min(since.rev, self._reader.place.rev)
         while self._feed.place.rev < known_rev and not self._closed:
             self._poke.set()
@@ -84,7 +83,7 @@ class Follower:
             raise self._bug
 
     async def run(self, writer: GroupCommit) -> None:
-        """Follow until cancelled. An error that is a bug of this program ends the watches, which raise it."""
+        """Poll until cancelled. An unexpected exception ends the watches, which re-raise it."""
         failures, delay_s = 0, BUSY_S
         while True:
             rev = self._feed.place.rev
@@ -92,7 +91,7 @@ class Follower:
                 await self._poll(writer)
                 failures = 0
             except Error:
-                failures += 1  # those who ask for something learn why
+                failures += 1  # callers see the error in their own requests
             except Exception as bug:
                 self._bug = bug
                 self.close()
@@ -119,19 +118,19 @@ class Follower:
     async def _poll(self, writer: GroupCommit) -> None:
         store_id, epoch, rev, _, compact_rev, leases = (await self._reader.rows(STATE))[0]
         now = self._clock()
-        place, behind = Token(store_id, epoch, rev), self._feed.place
-        if (behind.store_id, behind.epoch) != (store_id, epoch):
-            self._feed.restart(place)
-            self._beats.clear()  # a beat may be among the lost commits
-        elif behind.rev < compact_rev:
-            self._feed.restart(place)
+        latest, published = Token(store_id, epoch, rev), self._feed.place
+        if (published.store_id, published.epoch) != (store_id, epoch):
+            self._feed.restart(latest)
+            self._beats.clear()  # a keepalive may be among the lost commits
+        elif published.rev < compact_rev:
+            self._feed.restart(latest)
         while self._feed.place.rev < rev:
             if self._feed.is_watched:
                 batches, covered_rev = await self._reader.history("/", self._feed.place, rev)
                 self._feed.publish(batches)
                 self._feed.place = Token(store_id, epoch, covered_rev)
             else:
-                self._feed.place = place
+                self._feed.place = latest
         self._followed.set()
         self._followed = asyncio.Event()
         await self._end_leases(writer, leases or [], now)
@@ -143,10 +142,10 @@ class Follower:
             self._beats.clear()
         self._answered_at = now
         self._next_end_s = REST_S if leases else UNWATCHED_S
-        before, self._beats = self._beats, {}
+        previous, self._beats = self._beats, {}
         ended = []
         for lease, ttl_s, number in leases:
-            beat = before.get(lease)
+            beat = previous.get(lease)
             if beat is None or beat.number != number:
                 beat = Beat(number, now)
             self._beats[lease] = beat
@@ -158,16 +157,16 @@ class Follower:
         await asyncio.gather(*ended)
 
     async def _forget(self, upto: int) -> None:
-        place = self._reader.place
-        while (await self._connections.ask(COMPACT, (upto, place.store_id, place.epoch, place.rev), writes=True))[0][0]:
+        token = self._reader.place
+        while (await self._connections.ask(COMPACT, (upto, token.store_id, token.epoch, token.rev), writes=True))[0][0]:
             pass
 
     async def _history(self, prefix: str, after: int, upto: int) -> tuple[tuple[Batch, ...], int]:
-        """For a watch that reads on from its token. It waits while the store is away."""
-        place, failures = self._feed.place, 0
+        """Read history for a resuming watch, retrying while the store is unavailable."""
+        token, failures = self._feed.place, 0
         while not self._closed:
             try:
-                return await self._reader.history(prefix, Token(place.store_id, place.epoch, after), upto)
+                return await self._reader.history(prefix, Token(token.store_id, token.epoch, after), upto)
             except Unavailable:
                 failures += 1
                 await asyncio.sleep(backoff_s(failures, RETRY_S, RETRY_S_MAX))

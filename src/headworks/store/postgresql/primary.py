@@ -1,7 +1,7 @@
-"""A connection to the primary: to that server of an address which accepts writes.
+"""Finds the primary, the writable one among the servers in an address, and connects to it.
 
-A server counts only when it has answered a question. libpq's own choice goes by what it is told at the login; but a
-PgBouncer accepts logins without its server, and tells each client what that server was at the first login.
+A server is accepted only after it has responded to a query. libpq's own selection relies on parameters sent at login,
+but PgBouncer accepts logins while its server is down, and reports the parameters cached from the first login.
 
 Next: `connections.py`.
 """
@@ -23,7 +23,7 @@ from headworks import polling
 from headworks.store.postgresql.requests import Row
 
 READ_ONLY = "SELECT current_setting('transaction_read_only')"
-USUAL: dict[str, Any] = {  # unless the address says otherwise
+USUAL: dict[str, Any] = {  # defaults, which the address can override
     "application_name": "headworks",
     "connect_timeout": 5,
     "tcp_user_timeout": 10_000,
@@ -41,25 +41,27 @@ class ServerConnection(psycopg.AsyncConnection[Row]):
     idle_since = 0.0
 
     def notice(self, notice: errors.Diagnostic) -> None:
-        """What the server says beside its answers."""
+        """Detect the warning that the server has stopped waiting for a synchronous standby."""
         if notice.source_function == "SyncRepWaitForLSN":
             self.in_doubt = True
 
     async def ask(self, statement: str, values: Sequence[Any], timeout_s: float) -> list[Row]:
-        """The rows of one statement. The connection is aborted when they are late, and closed when the caller stops
-        waiting. The driver would then wait some seconds for a silent server; so it gets a task of its own.
+        """Run one statement and return its rows. A timeout aborts the connection, and cancellation also closes it.
+
+        The query runs in its own task, because a cancelled driver would wait several seconds for an unresponsive
+        server.
         """
-        answer = asyncio.create_task(self._rows(statement, values))
-        answer.add_done_callback(lambda done: done.cancelled() or done.exception())
-        late = asyncio.get_running_loop().call_later(timeout_s, self.abort)
+        query = asyncio.create_task(self._rows(statement, values))
+        query.add_done_callback(lambda done: done.cancelled() or done.exception())
+        timer = asyncio.get_running_loop().call_later(timeout_s, self.abort)
         try:
-            return await asyncio.shield(answer)
+            return await asyncio.shield(query)
         except asyncio.CancelledError:
             self.abort()
-            answer.add_done_callback(lambda _: self.pgconn.finish())
+            query.add_done_callback(lambda _: self.pgconn.finish())
             raise
         finally:
-            late.cancel()
+            timer.cancel()
 
     async def _rows(self, statement: str, values: Sequence[Any]) -> list[Row]:
         cursor = self.cursor(binary=True)
@@ -67,11 +69,11 @@ class ServerConnection(psycopg.AsyncConnection[Row]):
         return await cursor.fetchall()
 
     def abort(self) -> None:
-        """End what is under way: it fails at once, without a word to the server."""
+        """Shut down the socket, so that the current statement fails immediately without involving the server."""
         if not self.closed:
             self.is_aborted = True
-            with socket.socket(fileno=os.dup(self.fileno())) as line, suppress(OSError):
-                line.shutdown(socket.SHUT_RDWR)
+            with socket.socket(fileno=os.dup(self.fileno())) as sock, suppress(OSError):
+                sock.shutdown(socket.SHUT_RDWR)
 
     def is_usable(self) -> bool:
         """Whether the next request may use it."""
@@ -79,25 +81,25 @@ class ServerConnection(psycopg.AsyncConnection[Row]):
         return is_idle and not (self.in_doubt or self.is_aborted)
 
     def is_stale(self) -> bool:
-        """Whether the server has said something unasked: most likely that it ends the connection."""
+        """Whether the server has sent unsolicited data, which usually means that it is closing the connection."""
         return polling.is_readable(self)
 
 
 class Primary:
-    """Tries first the server that was the primary last. After a failover each new connection would otherwise wait for a
-    machine that may be switched off, longer than the renewal of a lease may take.
+    """Tries the last known primary first. After a failover, each new connection would otherwise wait for a machine that
+    may be off, for longer than a lease renewal may take.
     """
 
     def __init__(self) -> None:
         self._last: tuple[object, ...] = ()
 
     async def connect(self, address: dict[str, Any]) -> ServerConnection:
-        """Raises `psycopg.Error`, which says of each server why it does not do."""
+        """Connect to the primary. Raises `psycopg.Error` with the reason that each server was rejected."""
         options = {**USUAL, **address, "client_encoding": "UTF8"}
         if "service" in options:  # only libpq knows the servers in that file
             options.setdefault("target_session_attrs", "read-write")
         reasons: list[str] = []
-        for attempt in sorted(await conninfo_attempts_async(options), key=lambda one: _server(one) != self._last):
+        for attempt in sorted(await conninfo_attempts_async(options), key=lambda host: _server(host) != self._last):
             try:
                 connection = await _connect(attempt)
             except psycopg.Error as error:
@@ -109,7 +111,7 @@ class Primary:
 
 
 def first_line(error: psycopg.Error) -> str:
-    """What an error says, for a message."""
+    """The first line of a driver error, tidied for use in a message."""
     return " ".join(str(error).split("\n")[0].split()).removeprefix("connection failed: ")
 
 

@@ -1,11 +1,11 @@
-"""Reads the store, and notices when it is not the one that it was.
+"""Reads the store, and detects when its history has diverged.
 
-Each answer tells where the store stood (its history and revision), in the same snapshot as what was read. A store that
-is behind a place that this node knows, or whose tables are a copy, has lost commits: a backup was restored, or a
-standby took over that did not have them all. Then the reader begins a new epoch before it answers, so that no token and
-no leader of the lost commits is taken for one of the new history.
+Each query returns the store's ID, epoch and revision from the same snapshot as the data. A store that is behind a token
+this node has seen, or whose tables are a copy, has lost commits: a backup was restored or a lagging standby was
+promoted. The reader then starts a new epoch before it returns, which invalidates the tokens and leaders of the lost
+commits.
 
-Next: `writer.py`, which passes the known place to each commit for the same reason.
+Next: `writer.py`, which passes the latest known token to each commit for the same reason.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from headworks.store.postgresql.requests import Row, batches_of, bounds, entries
 from headworks.store.types import Batch, GetResult, List, ListResult, Status, Token
 from headworks.store.validation import below
 
-READS_MAX = 2  # at a time; each needs a connection
+READS_MAX = 2  # concurrent reads; each needs a connection
 ATTEMPTS = 3
 PAGE_REVS = 5_000
 PAGE_BYTES = 4 << 20
@@ -50,7 +50,7 @@ LOCK = "SELECT headworks.lock_1(%s, %s::bigint, %s::bigint)"
 
 
 class TableReader:
-    """`place`: the newest that an answer has named."""
+    """`place` is the latest token seen in any response."""
 
     def __init__(self, connections: Connections) -> None:
         self._connections = connections
@@ -58,12 +58,12 @@ class TableReader:
         self.place = Token("", 0, 0)
 
     def note(self, store_id: str, epoch: int, rev: int) -> None:
-        """An answer named this place. Answers may overtake each other."""
+        """Record the token from a response. Responses may arrive out of order."""
         if store_id != self.place.store_id or (epoch, rev) > (self.place.epoch, self.place.rev):
             self.place = Token(store_id, epoch, rev)
 
     async def rows(self, statement: str, values: Sequence[Any] = ()) -> list[Row]:
-        """The rows of a statement that begins with `PLACE`: of the true history."""
+        """Run a statement that begins with `PLACE`. If the history has diverged, start a new epoch and retry."""
         for _ in range(ATTEMPTS):
             known = self.place
             rows = await self._connections.ask(statement, values)
@@ -72,8 +72,8 @@ class TableReader:
                 self.note(store_id, epoch, rev)
                 return rows
             await self._connections.ask(LOCK, (known.store_id, known.epoch, known.rev), writes=True)
-        told = f"cannot use {self._connections.name}: its revision history keeps changing"
-        raise Unavailable(told, hint="make sure that only one server accepts writes")
+        message = f"cannot use {self._connections.name}: its revision history keeps changing"
+        raise Unavailable(message, hint="make sure that only one server accepts writes")
 
     async def get(self, key: str) -> GetResult:
         async with self._reading:
@@ -91,7 +91,7 @@ class TableReader:
         return Status(Token(store_id, epoch, rev), compact_rev, size_bytes)
 
     async def history(self, prefix: str, after: Token, upto: int) -> tuple[tuple[Batch, ...], int]:
-        """Some of the batches in (after, upto], and how far they go."""
+        """A page of the batches in (after, upto], and the last revision covered."""
         end = min(upto, after.rev + PAGE_REVS)
         async with self._reading:
             rows = await self.rows(HISTORY, (after.rev, end, *below(prefix)))

@@ -1,9 +1,9 @@
-"""Transactions as `headworks.commit_1` in `tables.sql` reads them, and its rows as results.
+"""Encodes transactions for `headworks.commit_1` in `tables.sql`, and decodes the rows that it returns.
 
     {"if": [["create_rev", key, 0], …], "then": [["put", key, 1, lease], …], "else": […], "leases": true}
-    {"end": lease, "beat": 123}            ends the lease if its last beat is this one; null: in any case
+    {"end": lease, "beat": 123}            ends the lease if this is its last keepalive; null: always
 
-Values do not stand in the JSON but in an array beside it, and a put names its place there, from 1.
+Values are passed in a separate array rather than in the JSON. A put refers to its value by 1-based index.
 
 Next: `writer.py`.
 """
@@ -42,7 +42,7 @@ Request: TypeAlias = dict[str, Any]
 
 
 def txn_request(txn: Txn, contents: list[bytes]) -> Request:
-    """`contents` gets the values of the puts."""
+    """Encode a transaction, appending the values of its puts to `contents`."""
     request: Request = {"if": [_condition(compare) for compare in txn.cmp]}
     request["then"] = [_step(op, contents) for op in txn.then]
     request["else"] = [_step(op, contents) for op in txn.orelse]
@@ -57,22 +57,22 @@ def end_request(lease: int, beat: int | None, _: list[bytes]) -> Request:
 
 
 def bounds(want: List) -> tuple[str, str, str, int | None]:
-    """From, to and after which key is listed, and how many rows are read: one more tells whether there are more."""
+    """The start, end, `after` key and row limit of a list. One extra row reveals whether there are more."""
     return *below(want.prefix), want.after or "", want.limit and want.limit + 1
 
 
 def entries_of(rows: Iterable[Row]) -> tuple[Entry, ...]:
-    """The entries in the last columns of rows; a row without one stands for none."""
+    """Decode entries from the trailing columns of the rows, skipping rows where these are NULL."""
     return tuple(Entry(*row[-6:]) for row in rows if row[-6] is not None)
 
 
 def listed(want: List, entries: tuple[Entry, ...], rev: int) -> ListResult:
-    """The answer of a list from what `bounds` has selected."""
+    """Build a list result from the entries selected with `bounds`."""
     return ListResult(entries[: want.limit], rev, want.limit is not None and len(entries) > want.limit)
 
 
 def txn_result(txn: Txn, rows: Sequence[Row], lease_keys_max: int) -> TxnResult:
-    """From the rows of one job; the last one says what came of it."""
+    """Decode the rows of one job. The last row holds the outcome."""
     *read, (_, _, rev, _, _, outcome, counts, *_) = rows
     if outcome == "no lease":
         raise LeaseNotFound(
@@ -80,24 +80,24 @@ def txn_result(txn: Txn, rows: Sequence[Row], lease_keys_max: int) -> TxnResult:
         )
     if outcome == "too many keys":
         raise TooLarge("cannot attach this many keys to one lease", hint=f"the limit is {lease_keys_max}")
-    found = defaultdict[int, list[Row]](list)
+    rows_by_op = defaultdict[int, list[Row]](list)
     for row in read:
-        found[row[4]].append(row)
+        rows_by_op[row[4]].append(row)
     before_rev = rev - any(counts)
     writes = iter(counts)
     results = list[Result]()
-    for at, op in enumerate(txn.then if outcome == "then" else txn.orelse):
+    for index, op in enumerate(txn.then if outcome == "then" else txn.orelse):
         if isinstance(op, List):
-            results.append(listed(op, entries_of(found[at]), before_rev))
+            results.append(listed(op, entries_of(rows_by_op[index]), before_rev))
         elif isinstance(op, Get):
-            results.append(GetResult(next(iter(entries_of(found[at])), None), before_rev))
+            results.append(GetResult(next(iter(entries_of(rows_by_op[index])), None), before_rev))
         else:
             results.append(next(writes))
     return TxnResult(outcome == "then", rev, tuple(results))
 
 
 def batches_of(store_id: str, epoch: int, rows: Iterable[Row]) -> list[Batch]:
-    """Rows of the table `history`, in their order, as one batch for each revision."""
+    """Group ordered rows of the `history` table into one batch per revision."""
     return [
         Batch(Token(store_id, epoch, rev), tuple(map(_event, changes)))
         for rev, changes in groupby(rows, key=lambda row: int(row[0]))
@@ -106,10 +106,10 @@ def batches_of(store_id: str, epoch: int, rows: Iterable[Row]) -> list[Batch]:
 
 def _event(row: Row) -> Event:
     rev, _, key, value, create_rev, version, lease, *old = row
-    was = None if old[0] is None else Entry(key, *old)
+    prev = None if old[0] is None else Entry(key, *old)
     if version == 0:
-        return Event(Entry(key, b"", 0, rev, 0), was, deleted=True)
-    return Event(Entry(key, value, create_rev, rev, version, lease), was)
+        return Event(Entry(key, b"", 0, rev, 0), prev, deleted=True)
+    return Event(Entry(key, value, create_rev, rev, version, lease), prev)
 
 
 def _condition(compare: Compare) -> list[str | int]:

@@ -1,10 +1,10 @@
-"""Writes to the store: all that waits goes into one statement and one commit.
+"""Group commit: all queued writes are sent in one statement and one commit.
 
-A commit costs a sync of the server's disk and a round trip, and the commits of all nodes follow each other. So what
-makes the store fast is how many transactions share a commit. While one is under way the next group gathers by itself.
+A commit costs a round trip and a sync on the server, and the commits of all nodes are serialized. Throughput therefore
+depends on how many transactions share a commit. The next group accumulates while one is in progress.
 
-An error of the server means that the group was undone. When the disk is full, each transaction is then tried alone, so
-that a big one takes no small one with it. A lost answer is `Unknown` to all of them.
+A server error means that the group was rolled back. If the disk is full, the transactions are retried individually, so
+that a large one cannot fail a small one. A lost response raises `Unknown` for the whole group.
 
 Next: `follower.py`.
 """
@@ -30,7 +30,7 @@ COMMIT = "SELECT * FROM headworks.commit_1(%s::jsonb, %b::bytea[], %s::int, %s, 
 
 
 class WaitingWrite(msgspec.Struct, eq=False):
-    """`write`: makes the request and adds its values to the list that the commit has."""
+    """`write` builds the request and appends its values to the commit's list."""
 
     write: Callable[[list[bytes]], Request]
     answer: asyncio.Future[list[Row]]
@@ -53,7 +53,7 @@ class GroupCommit:
         self._task = asyncio.create_task(self._run(), name="cluster store: write")
 
     async def do(self, write: Callable[[list[bytes]], Request], size_bytes: int, timeout_s: float) -> list[Row]:
-        """The rows of one job. A caller that stops waiting learns whether it can still happen."""
+        """Run one job and return its rows. On timeout, the error indicates whether the job may still be applied."""
         if self._closing:
             raise NotSent("cannot use the store: it is closed")
         if len(self._waiting) >= JOBS_WAITING_MAX:
@@ -66,25 +66,25 @@ class GroupCommit:
                 return await job.answer
         except TimeoutError:
             if self._withdraw(job):
-                told = f"cannot write to {self._connections.name}: it was busy for {timeout_s:g} s"
-                raise NotSent(told, hint="nothing was written") from None
-            told = (
+                message = f"cannot write to {self._connections.name}: it was busy for {timeout_s:g} s"
+                raise NotSent(message, hint="nothing was written") from None
+            message = (
                 f"cannot determine whether the write was committed to {self._connections.name}: no response "
                 f"within {timeout_s:g} s"
             )
-            raise Unknown(told, hint="read the affected keys to check") from None
+            raise Unknown(message, hint="read the affected keys to check") from None
         except asyncio.CancelledError:
             self._withdraw(job)
             raise
 
     async def close(self) -> None:
-        """Do what waits, then end."""
+        """Complete the queued writes, then stop."""
         self._closing = True
         self._more.set()
         await self._task
 
     def _withdraw(self, job: WaitingWrite) -> bool:
-        """Whether the job was still waiting: then it will never be done."""
+        """Remove a job from the queue. Returns True if it had not been sent, and so will never be applied."""
         try:
             self._waiting.remove(job)
         except ValueError:
@@ -98,12 +98,12 @@ class GroupCommit:
                 await self._more.wait()
                 continue
             try:
-                await self._connections.ready()  # until then a caller may withdraw
+                await self._connections.ready()  # callers can still withdraw during this wait
             except Exception as error:
                 self._fail(self._waiting, error)
                 self._waiting.clear()
             else:
-                if jobs := self._take():  # else all were withdrawn
+                if jobs := self._take():  # empty if all were withdrawn
                     await self._commit(jobs)
 
     def _take(self) -> list[WaitingWrite]:
@@ -115,12 +115,12 @@ class GroupCommit:
         return jobs
 
     async def _commit(self, jobs: list[WaitingWrite]) -> None:
-        """One commit for all jobs. Errors go to the callers, also those that are bugs of this program."""
+        """Commit the jobs together. All exceptions, including unexpected ones, go to the callers."""
         contents: list[bytes] = []
-        place = self._reader.place
+        token = self._reader.place
         try:
             requests = msgspec.json.encode([job.write(contents) for job in jobs]).decode()
-            values = (requests, contents, self._lease_keys_max, place.store_id, place.epoch, place.rev)
+            values = (requests, contents, self._lease_keys_max, token.store_id, token.epoch, token.rev)
             rows = await self._connections.ask(COMMIT, values, writes=True)
         except DiskFull as error:
             if len(jobs) == 1:
@@ -133,10 +133,10 @@ class GroupCommit:
             self._fail(jobs, error)
             return
         self._reader.note(*rows[-1][:3])
-        for number, answer in groupby(rows, key=lambda row: int(row[3])):
+        for number, job_rows in groupby(rows, key=lambda row: int(row[3])):
             if not jobs[number].answer.done():
-                jobs[number].answer.set_result(list(answer))
-        if self._reader.place != place:
+                jobs[number].answer.set_result(list(job_rows))
+        if self._reader.place != token:
             self._on_commit()
 
     def _fail(self, jobs: Iterable[WaitingWrite], error: Exception) -> None:
