@@ -1,16 +1,16 @@
-"""Where an etcd cluster is, and how to log in: what the address of the shared store says.
+"""Parses a cluster store address into etcd endpoints, credentials and options.
 
     etcd://[USER:PASSWORD@]HOST[:PORT][,HOST[:PORT]…][/PREFIX][?OPTION=VALUE&…]
 
 All keys are kept below the prefix, so that several platforms and other programs can share a cluster. Options:
 
     tls=true                     encrypt; the next three imply it
-    ca=FILE                      who may have signed the certificates of the members; default: as the system says
-    certificate=FILE, key=FILE   our own certificate, for clusters that ask for one
+    ca=FILE                      the CA for the members' certificates; default: the system CAs
+    certificate=FILE, key=FILE   the client certificate, for clusters that require one
     check_host=false             accept certificates that do not name the host
-    compact=false                leave it to others to remove the old history of the cluster
+    compact=false                never compact the cluster's history
 
-The text has its passwords in place: `config/secrets.py` puts them there. Next: `gateway.py`.
+`config/secrets.py` has already expanded secret references. Next: `gateway.py`.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class EtcdMember(Struct, frozen=True):
 
 
 class EtcdAddress(Struct, frozen=True):
-    """`root` is what all keys begin with: empty, or a path without a slash at its end."""
+    """`root` is the prefix of all keys: empty, or a path without a trailing slash."""
 
     members: tuple[EtcdMember, ...]
     root: str = ""
@@ -64,12 +64,12 @@ class EtcdAddress(Struct, frozen=True):
 
     @classmethod
     def parse(cls, text: str) -> EtcdAddress:
-        """Raises Refused, without the password, when the text cannot be understood."""
-        login, _, place = text.removeprefix(SCHEME).rpartition("@")
-        if "/" in login or "?" in login:  # the rest may be a part of the password, which no message may show
+        """Parse an address. Raises `Refused` if it is invalid, without revealing the password."""
+        login, _, location = text.removeprefix(SCHEME).rpartition("@")
+        if "/" in login or "?" in login:  # the rest may be part of the password, so it must not be shown
             raise Refused("cannot parse the etcd address", hint="in values, encode / as %2F, ? as %3F and @ as %40")
-        place, _, query = place.partition("?")
-        hosts, slash, root = place.partition("/")
+        location, _, query = location.partition("?")
+        hosts, slash, root = location.partition("/")
         user, _, password = login.partition(":")
         options = dict(parse_qsl(query, keep_blank_values=True))
         files = {name: options.pop(name, "") for name in ("ca", "certificate", "key")}
@@ -88,7 +88,7 @@ class EtcdAddress(Struct, frozen=True):
         return cls(members, (slash + unquote(root)).rstrip("/"), unquote(user), unquote(password), **settings)
 
     def tls_context(self) -> ssl.SSLContext | None:
-        """How to encrypt, or None."""
+        """The TLS context, or None for plaintext."""
         if not self.tls:
             return None
         return client_context("etcd", self.ca, self.certificate, self.key, check_host=self.check_host)

@@ -1,14 +1,14 @@
-"""The history of the store as etcd's watches give it: one batch for each revision, in order.
+"""Converts an etcd watch into the store's history: one batch per revision, in order.
 
-A watch gives whole revisions. It begins at the revision *before* the first one that is wanted. So etcd itself finds out
-whether something between them is forgotten, even if it is forgotten at this moment. A watch that cannot begin is told
-so in a message of its own, after one that says it was created.
+A watch delivers whole revisions. It starts at the revision *before* the first one needed, so that etcd itself detects a
+gap, even one from a concurrent compaction. A watch that cannot start gets a separate cancellation message after the one
+confirming its creation.
 
-A watch that is behind gets up to 1,000 revisions in one message, and hears nothing while etcd prepares that. Giving up
-then would begin the same work again, for ever. To cut such a message costs etcd time in the square of its events, so it
-is asked for that only after one was too long.
+A lagging watch gets up to 1,000 revisions in one message, and is silent while etcd prepares it. Timing out then would
+restart the same work indefinitely. Fragmenting a message takes etcd time quadratic in its events, so fragments are
+requested only after a message was too large.
 
-Next: `history.py`, which follows this for all watchers together.
+Next: `history.py`, which shares one such watch among all watchers.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from headworks.store.etcd.keys import Keys
 from headworks.store.etcd.messages import Change, Changes, WatchCreation, WatchRequest, WatchResponse
 from headworks.store.types import Batch, Token
 
-SILENCE_S = 15.0  # the record is written every 5 s, so a watch that is silent for longer is dead
-REVISION_S, REVISIONS_MAX = 0.1, 1000  # it may be silent so much longer for each revision of the next message
-REVISION_S_MAX = 0.8  # after watches that were given up
+SILENCE_S = 15.0  # the identity record is written every 5 s, so a longer silence means a dead watch
+REVISION_S, REVISIONS_MAX = 0.1, 1000  # extra silence allowed per revision of the next message
+REVISION_S_MAX = 0.8  # upper bound after repeated timeouts
 MESSAGE_BYTES_MAX = 64 << 20
-EXHAUSTED = 8  # the code of gRPC for a message that is too long
+EXHAUSTED = 8  # gRPC status code for an oversized message
 
 
 class _Manner(NamedTuple):
@@ -44,11 +44,11 @@ class _Manner(NamedTuple):
 async def changes(
     gateway: Gateway, keys: Keys, after: Token, *, live: bool = False, silences: int = 0
 ) -> AsyncGenerator[Batch, None]:
-    """Every batch after this place, for as long as the connection lasts; that of the record has no events. Raises
-    `Compacted` or `Unavailable`.
+    """Yield each batch following `after` while the connection lasts. Raises `Compacted` or `Unavailable`.
 
-    `live` ends when the store gets another history. What is older may name former ones: a backup has them, too.
-    `silences`: the watches before this one that were given up in a row. A busy etcd gets more time after each.
+    A write of the identity record yields an empty batch. With `live`, the stream ends when that record names another
+    history; older records may do so legitimately, since a backup contains them. `silences` counts the preceding
+    consecutive timeouts, each of which gives a busy etcd more time.
     """
     revision_s = backoff_s(silences + 1, REVISION_S, REVISION_S_MAX)
     for in_parts in (False, True):
@@ -63,21 +63,24 @@ async def changes(
                 raise Unavailable(error.message) from error
 
 
-async def _watched(gateway: Gateway, keys: Keys, after: Token, manner: _Manner) -> AsyncGenerator[Batch, None]:
-    live, in_parts, revision_s = manner
+async def _watched(gateway: Gateway, keys: Keys, after: Token, options: _Manner) -> AsyncGenerator[Batch, None]:
+    live, in_parts, revision_s = options
     request = WatchRequest(WatchCreation(keys.first, keys.end, max(1, after.rev), prev_kv=True, fragment=in_parts))
-    revision: list[Change] = []  # those of one revision
-    at = newest = after.rev
+    revision: list[Change] = []  # the changes of the current revision
+    position = newest = after.rev
 
     def silence_s() -> float:
-        return SILENCE_S + revision_s * min(max(0, newest - at), REVISIONS_MAX)
+        return SILENCE_S + revision_s * min(max(0, newest - position), REVISIONS_MAX)
 
     async with aclosing(gateway.follow("/v3/watch", request, silence_s, MESSAGE_BYTES_MAX)) as lines:
         async for line in lines:
             message = _message(line)
-            at, newest = message.events[-1].kv.mod_revision if message.events else at, message.header.revision
+            position, newest = (
+                message.events[-1].kv.mod_revision if message.events else position,
+                message.header.revision,
+            )
             for change in message.events:
-                if live and change.kv.key == keys.identity and not _is_of(change, after):
+                if live and change.kv.key == keys.identity and not _keeps_history(change, after):
                     return
                 if revision and change.kv.mod_revision != revision[0].kv.mod_revision:
                     yield _batch(revision, keys, after)
@@ -90,29 +93,29 @@ async def _watched(gateway: Gateway, keys: Keys, after: Token, manner: _Manner) 
 
 
 def _message(line: bytes) -> Changes:
-    """What the next line says, or the error that it reports."""
+    """Decode a line of the watch stream, or raise the error that it reports."""
     try:
-        answer = msgspec.json.decode(line, type=WatchResponse, strict=False)
+        response = msgspec.json.decode(line, type=WatchResponse, strict=False)
     except msgspec.MsgspecError as error:
         raise Unavailable("cannot watch etcd: the server is not an etcd JSON gateway") from error
-    if answer.error and answer.error.code == EXHAUSTED:
-        raise TooLarge(f"cannot watch etcd: {answer.error.message}")
-    if answer.error or not answer.result:
-        raise Unavailable(f"cannot watch etcd: {answer.error.message if answer.error else 'the stream was closed'}")
-    found = answer.result
-    if found.compact_revision:
-        begin = found.compact_revision
+    if response.error and response.error.code == EXHAUSTED:
+        raise TooLarge(f"cannot watch etcd: {response.error.message}")
+    if response.error or not response.result:
+        raise Unavailable(f"cannot watch etcd: {response.error.message if response.error else 'the stream was closed'}")
+    result = response.result
+    if result.compact_revision:
+        begin = result.compact_revision
         raise Compacted(f"cannot watch from a compacted revision: history begins at {begin}", compact_rev=begin)
-    if found.canceled:
-        raise Denied(f"cannot watch etcd: {found.cancel_reason or 'the request was rejected'}")
-    return found
+    if result.canceled:
+        raise Denied(f"cannot watch etcd: {result.cancel_reason or 'the request was rejected'}")
+    return result
 
 
-def _is_of(change: Change, place: Token) -> bool:
-    """Whether the record still names the history that this place is in."""
-    return change.type != "DELETE" and is_same(token_of(change.kv), place)
+def _keeps_history(change: Change, token: Token) -> bool:
+    """Whether the changed identity record still names the history of `token`."""
+    return change.type != "DELETE" and is_same(token_of(change.kv), token)
 
 
-def _batch(revision: Sequence[Change], keys: Keys, place: Token) -> Batch:
+def _batch(revision: Sequence[Change], keys: Keys, token: Token) -> Batch:
     events = tuple(keys.event(change) for change in revision if change.kv.key != keys.identity)
-    return Batch(Token(place.store_id, place.epoch, revision[0].kv.mod_revision), events)
+    return Batch(Token(token.store_id, token.epoch, revision[0].kv.mod_revision), events)

@@ -1,7 +1,7 @@
-"""HTTP/1.1 to one member of an etcd cluster: one request at a time, on a connection that stays open.
+"""A persistent HTTP/1.1 connection to one etcd member, carrying one request at a time.
 
-It understands what etcd's gateway answers: a body with a length, or in chunks. After any error the connection is
-useless, and `gateway.py`, which sends the requests, closes it.
+It supports what etcd's gateway sends: bodies with a content length or chunked encoding. The connection is unusable
+after any error, and `gateway.py` closes it.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from headworks.http_client import ANSWER_BYTES_MAX, is_chunked, receive_chunks, 
 from headworks.store.errors import TooLarge
 from headworks.store.etcd.address import EtcdMember
 
-NEXT_ADDRESS_S = 0.25  # until the next address of a name is tried beside one that is silent
+NEXT_ADDRESS_S = 0.25  # Happy Eyeballs delay before the host's next address is tried
 BUFFER_BYTES = 1 << 20
 
 
 class EtcdConnection:
-    """Raises OSError or EOFError when it breaks, and ValueError when the other end does not speak HTTP."""
+    """Raises OSError or EOFError if the connection breaks, and ValueError if the peer does not speak HTTP."""
 
     def __init__(self, member: EtcdMember, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.member = member
         self._reader, self._writer = reader, writer
-        self._length: int | None = None  # of the body that comes next; None: in chunks
+        self._length: int | None = None  # length of the next body; None if chunked
 
     @classmethod
     async def open(cls, member: EtcdMember, tls: ssl.SSLContext | None) -> EtcdConnection:
@@ -37,7 +37,7 @@ class EtcdConnection:
 
     @property
     def is_usable(self) -> bool:
-        """Whether the next request can go here. The kernel knows before the event loop that the other end closed it."""
+        """Whether the connection can be reused. Polls the kernel, which sees a close before the event loop does."""
         if self._reader.at_eof() or self._writer.is_closing():
             return False
         poll = select.poll()
@@ -48,7 +48,7 @@ class EtcdConnection:
         self._writer.close()
 
     async def send(self, path: str, body: bytes, token: str) -> int:
-        """Send a request and return the status of the answer. `body` or `lines` must read the rest."""
+        """Send a request and return the response status. Read the rest with `body` or `lines`."""
         login = {"Authorization": token} if token else {}
         head = request_head("POST", path, {"Host": self.member, **login, "Content-Length": len(body)})
         self._writer.write(head + body)
@@ -68,7 +68,7 @@ class EtcdConnection:
         return await self._reader.readexactly(self._length)
 
     async def lines(self, line_bytes_max: int) -> AsyncGenerator[bytes, None]:
-        """The body of an answer that goes on for as long as both ends like. Raises `TooLarge` for a longer line."""
+        """Yield the lines of a streaming response. Raises `TooLarge` if one exceeds `line_bytes_max`."""
         rest = bytearray()
         async for part in receive_chunks(self._reader, BUFFER_BYTES):
             *ends, begin = part.split(b"\n")

@@ -1,11 +1,11 @@
-"""The engine on etcd: requests become etcd's own, and what etcd does not say is found out.
+"""The etcd engine: maps requests to etcd's API, and derives the information that etcd does not report.
 
     engine = await Etcd.open(lambda: "etcd://k1:2379,k2:2379,k3:2379")
 
-A quorum of the members confirms each read. Leases have connections of their own, so that a queue of large writes does
-not delay a keepalive. The guarantees are in `store/engine.py`; what the address may say is in `address.py`.
+Each read is confirmed by a quorum. Lease requests use separate connections, so that queued large writes cannot delay a
+keepalive. See `store/engine.py` for the guarantees and `address.py` for the address syntax.
 
-Next: `gateway.py` for what happens when a member dies, `history.py` for the watches.
+Next: `gateway.py` for failover, `history.py` for watches.
 """
 
 from __future__ import annotations
@@ -61,9 +61,9 @@ from headworks.store.validation import below
 
 REQUESTS_MAX, LEASE_REQUESTS_MAX = 32, 4
 READ_S, VERSION_S = 10.0, 2.0
-# The versions that no longer answer reads with an old state after a member was suspended, nor renew revoked leases.
+# The first patch releases that neither serve stale reads after a member was suspended nor renew revoked leases.
 SOUND = {"3.4": 42, "3.5": 28, "3.6": 9}
-# The gateway of a member is a client of that member, and shows the member's certificate.
+# A member's gateway connects to that member as a client, presenting the member's own certificate.
 OWN_CLIENT = (
     "if this persists, check that the etcd members' certificates allow clientAuth and are signed by a CA they trust"
 )
@@ -72,24 +72,24 @@ log = logging.getLogger("headworks")
 
 
 class Etcd:
-    """See `store.engine.Engine`. Made by `open`."""
+    """The etcd `Engine`. Create it with `open`."""
 
     def __init__(self, gateway: Gateway, lease_gateway: Gateway, keys: Keys, place: Token, compact: bool) -> None:
         self.limits = Limits("etcd")
         self._keys = keys
         self._gateway, self._lease_gateway = gateway, lease_gateway
         self._history = EtcdHistory(gateway, keys, place)
-        self._compact_revs: dict[int, int] = defaultdict(lambda: 1)  # of each epoch
+        self._compact_revs: dict[int, int] = defaultdict(lambda: 1)  # by epoch
         upkeep = (self._history.follow(), self._history.keep_up(compact=compact))
         self._tasks = [asyncio.create_task(work) for work in upkeep]
         self._is_closed = False
 
     @classmethod
     async def open(cls, address: Callable[[], str], scope: str = "/") -> Self:
-        """Connect to a cluster. Raises `Unavailable` when it does not answer.
+        """Connect to a cluster. Raises `Unavailable` if it does not respond.
 
-        `address` is called for each login, so that a new password is used from then on. `scope`: all keys that this
-        engine is asked for are below this one, so it need not follow what other programs keep beside them.
+        `address` is called for each login, so a rotated password takes effect. All keys used must be below `scope`,
+        which spares the engine from watching other programs' keys.
         """
 
         def read() -> EtcdAddress:
@@ -97,17 +97,17 @@ class Etcd:
 
         gateway, keys = Gateway(read, REQUESTS_MAX), Keys(read().root, scope)
         try:
-            place = await identify(gateway, keys.identity, None, write=True)
+            token = await identify(gateway, keys.identity, None, write=True)
         except Unavailable as error:
             error.hint = error.hint or (OWN_CLIENT if read().certificate else "")
             raise
         if fault := version_fault((await status_of(gateway)).version):
             log.warning("%s", fault)
-        return cls(gateway, Gateway(read, LEASE_REQUESTS_MAX), keys, place, read().compact)
+        return cls(gateway, Gateway(read, LEASE_REQUESTS_MAX), keys, token, read().compact)
 
     async def get(self, key: str) -> GetResult:
-        asked = Get(key)
-        result = self._keys.found(asked, await self._range(self._keys.reading(asked)))
+        op = Get(key)
+        result = self._keys.found(op, await self._range(self._keys.reading(op)))
         assert isinstance(result, GetResult)
         return result
 
@@ -121,20 +121,20 @@ class Etcd:
         await self._check_leases(txn)
         compares = [self._keys.compare(compare) for compare in txn.cmp]
         request = TxnRequest(compares, self._keys.branch(txn.then), self._keys.branch(txn.orelse))
-        if not txn.then and not txn.orelse:  # without any operation, a member would not ask the others
+        if not txn.then and not txn.orelse:  # a member would evaluate an empty transaction without a quorum
             request.success = [Operation(request_range=Range(self._keys.identity, keys_only=True))]
         try:
-            done = await self._gateway.send("/v3/kv/txn", request, TxnResponse, timeout_s)
-        except QuotaExceeded as error:  # etcd does a write that still had room when it arrived, and then says this
-            told = "cannot determine whether the write was committed: the etcd database is full"
-            raise Unknown(told, hint=error.hint) from error
-        self._history.see(done.header.revision)
-        ops = txn.then if done.succeeded else txn.orelse
-        results = self._keys.results(ops, done.responses) if ops else ()
-        return TxnResult(done.succeeded, done.header.revision, results)
+            response = await self._gateway.send("/v3/kv/txn", request, TxnResponse, timeout_s)
+        except QuotaExceeded as error:  # etcd can apply a write that fitted on arrival and still report this
+            message = "cannot determine whether the write was committed: the etcd database is full"
+            raise Unknown(message, hint=error.hint) from error
+        self._history.see(response.header.revision)
+        ops = txn.then if response.succeeded else txn.orelse
+        results = self._keys.results(ops, response.responses) if ops else ()
+        return TxnResult(response.succeeded, response.header.revision, results)
 
     def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
-        """See `Engine.watch`. Without `since` it may begin with what others committed a moment before the call."""
+        """Without `since`, the watch may include what others committed just before the call."""
         assert self._keys.first <= self._keys.encode(below(prefix)[0]) < self._keys.end, "the prefix is out of scope"
         return self._watch(prefix, since or self._history.now)
 
@@ -144,33 +144,33 @@ class Etcd:
         match ask:
             case Grant(ttl_s):
                 request = LeaseRequest(TTL=math.ceil(ttl_s))
-                answer = await gateway.repeat("/v3/lease/grant", request, LeaseResponse, READ_S)
+                response = await gateway.repeat("/v3/lease/grant", request, LeaseResponse, READ_S)
             case KeepAlive(lease):
                 request = LeaseRequest(lease)
-                answer = (await gateway.repeat("/v3/lease/keepalive", request, KeepAliveResponse, READ_S)).result
-                if not answer.TTL:  # etcd's way to say no
+                response = (await gateway.repeat("/v3/lease/keepalive", request, KeepAliveResponse, READ_S)).result
+                if not response.TTL:  # etcd reports a missing lease as a TTL of 0
                     raise LeaseNotFound(
                         f"cannot find lease {lease}", hint="request a new lease; this one has expired or was revoked"
                     )
             case Revoke(lease):
                 await gateway.send("/v3/lease/revoke", LeaseRequest(lease), EtcdResponse, self.limits.timeout_s)
                 return GrantedLease(lease, 0.0)
-        return GrantedLease(answer.ID, answer.TTL)
+        return GrantedLease(response.ID, response.TTL)
 
     async def compact(self, rev: int) -> None:
-        """For the whole cluster, also for what other programs keep there."""
+        """Compact the whole etcd cluster, including the history of other programs' keys."""
         newest = (await self._range(Range(self._keys.identity))).header.revision
-        with suppress(Compacted):  # further than that already
+        with suppress(Compacted):  # already compacted further
             await self._gateway.repeat("/v3/kv/compaction", Compaction(min(rev, newest)), EtcdResponse, READ_S)
         self._history.forget(min(rev, newest))
 
     async def status(self) -> Status:
-        found, status = await asyncio.gather(self._range(Range(self._keys.identity)), status_of(self._gateway))
-        if not found.kvs:
+        identity, status = await asyncio.gather(self._range(Range(self._keys.identity)), status_of(self._gateway))
+        if not identity.kvs:
             raise NotSent(
                 "cannot find the store in etcd: its identity record was deleted", hint="try again in a few seconds"
             )
-        token = msgspec.structs.replace(token_of(found.kvs[0]), rev=found.header.revision)
+        token = msgspec.structs.replace(token_of(identity.kvs[0]), rev=identity.header.revision)
         return Status(token, await self._compact_rev(token), status.dbSize, status.dbSizeQuota)
 
     async def close(self) -> None:
@@ -192,35 +192,35 @@ class Etcd:
 
     async def _range(self, request: Range) -> RangeResponse:
         self._check_open()
-        answer = await self._gateway.repeat("/v3/kv/range", request, RangeResponse, READ_S)
-        self._history.see(answer.header.revision)
-        return answer
+        response = await self._gateway.repeat("/v3/kv/range", request, RangeResponse, READ_S)
+        self._history.see(response.header.revision)
+        return response
 
     async def _compact_rev(self, now: Token) -> int:
-        """etcd only refuses to read what it has forgotten. A watch that begins there is told how much that is."""
+        """Find the compaction revision. A failed read does not report it, but a rejected watch does."""
         known = self._compact_revs[now.epoch]
         try:
             await self._range(Range(self._keys.identity, revision=known, keys_only=True))
         except Compacted:
             try:
-                async with aclosing(changes(self._gateway, self._keys, Token(now.store_id, now.epoch, known))) as found:
-                    await anext(found, None)
-            except Compacted as gone:
-                self._compact_revs[now.epoch] = gone.detail["compact_rev"]
+                async with aclosing(changes(self._gateway, self._keys, Token(now.store_id, now.epoch, known))) as watch:
+                    await anext(watch, None)
+            except Compacted as error:
+                self._compact_revs[now.epoch] = error.detail["compact_rev"]
         return self._compact_revs[now.epoch]
 
     async def _check_leases(self, txn: Txn) -> None:
-        """Count the keys of the leases in this transaction: etcd has no limit, and would delete any number at once."""
+        """Enforce the limit on keys per lease. etcd has none, and would delete any number at once."""
         leased = defaultdict[int, set[str]](set)
         for op in (*txn.then, *txn.orelse):
             if isinstance(op, Put) and op.lease:
                 leased[op.lease].add(op.key)
-        most = self.limits.lease_keys_max
+        limit = self.limits.lease_keys_max
         for lease, keys in leased.items():
             request = LeaseRequest(lease, keys=True)
-            answer = await self._gateway.repeat("/v3/lease/timetolive", request, LeaseResponse, READ_S)
-            if (count := len(keys.union(map(self._keys.decode, answer.keys)))) > most:
-                raise TooLarge(f"cannot attach {count} keys to one lease", hint=f"the limit is {most}")
+            response = await self._gateway.repeat("/v3/lease/timetolive", request, LeaseResponse, READ_S)
+            if (count := len(keys.union(map(self._keys.decode, response.keys)))) > limit:
+                raise TooLarge(f"cannot attach {count} keys to one lease", hint=f"the limit is {limit}")
 
     def _check_open(self) -> None:
         if self._is_closed:
@@ -228,13 +228,13 @@ class Etcd:
 
 
 def version_fault(version: str) -> str:
-    """Why a version of etcd is not to be trusted; empty for those that are, and for unknown ones."""
+    """A warning if this etcd version has known consistency bugs. Empty for fixed and unknown versions."""
     series, _, patch = version.rpartition(".")
-    sound = SOUND.get(series, 0)
-    if not patch.isdecimal() or int(patch) >= sound:
+    fixed_patch = SOUND.get(series, 0)
+    if not patch.isdecimal() or int(patch) >= fixed_patch:
         return ""
-    what = f"etcd {version} may return stale data and renew expired leases"
-    return f"{what}; install {series}.{sound} or newer"
+    problem = f"etcd {version} may return stale data and renew expired leases"
+    return f"{problem}; install {series}.{fixed_patch} or newer"
 
 
 async def version_faults(address: str) -> list[str]:

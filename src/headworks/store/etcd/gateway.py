@@ -1,12 +1,12 @@
-"""Requests to an etcd cluster: to one member as long as it answers, then to the next.
+"""Sends requests to one etcd member for as long as it responds, then fails over to the next.
 
-Each request ends in one of three ways, as `store/errors.py` says. A write whose bytes may have reached a member is
-never sent again: if its answer is lost, that is `Unknown`. Reads are repeated until their time is over.
+Each request has one of the three outcomes in `store/errors.py`. A write that may have reached a member is never resent;
+a lost response raises `Unknown`. Reads are retried until their timeout.
 
-A member that does not answer in time may be suspended or cut off from the others. It is left for the next one, also
-when the caller has stopped waiting.
+A member that does not respond in time may be suspended or partitioned. The gateway moves on to the next one, even if
+the caller has stopped waiting.
 
-Next: `changes.py`, which reads the answer that never ends.
+Next: `changes.py`, which reads the watch stream.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ from headworks.store.etcd.connection import EtcdConnection
 from headworks.store.etcd.messages import EtcdRequest, Login, LoginNeeded, LoginResponse, NoAccounts, error_of
 from headworks.store.tls import reason_of
 
-ATTEMPT_S = 2.0  # for a connection, and for an answer that can also be had from another member
+ATTEMPT_S = 2.0  # timeout for connecting, and for a request that can be retried on another member
 LOGIN = "/v3/auth/authenticate"
 PAUSE_S = 0.1  # after none of the members could be reached
-# What breaks a connection, or says that no gateway is there. A TimeoutError is an OSError.
+# Errors that indicate a broken connection or a peer that is not a gateway. TimeoutError is an OSError.
 BROKEN = (OSError, EOFError, ValueError, asyncio.LimitOverrunError, msgspec.MsgspecError)
 A = TypeVar("A")
 
 
 class Gateway:
-    """`requests_max` are on their way at the same time; the others wait.
+    """At most `requests_max` requests are in flight, and the others wait.
 
-    `address` is called again for each login, and when certificates are refused: new ones are used from then on.
+    `address` is called again for each login and after a certificate is rejected, to pick up new credentials.
     """
 
     def __init__(self, address: Callable[[], EtcdAddress], requests_max: int) -> None:
@@ -50,7 +50,7 @@ class Gateway:
         self._token: str | None = None  # empty: there is no user, or etcd has no accounts
 
     async def repeat(self, path: str, request: EtcdRequest, kind: type[A], timeout_s: float) -> A:
-        """The answer to a request that may be repeated. Raises `Unavailable` when no member gives one in time."""
+        """Send a request that is safe to retry. Raises `Unavailable` if no member responds in time."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
         while True:
@@ -62,7 +62,7 @@ class Gateway:
             await asyncio.sleep(PAUSE_S)
 
     async def send(self, path: str, request: EtcdRequest, kind: type[A], timeout_s: float) -> A:
-        """The answer to a request that is sent once. Raises `Unknown` when its answer is lost."""
+        """Send a request at most once. Raises `Unknown` if the response is lost."""
         deadline = asyncio.get_running_loop().time() + timeout_s
         try:
             async with asyncio.timeout_at(deadline):
@@ -75,7 +75,7 @@ class Gateway:
             self._token = None
             if not self._address().user:
                 raise
-            # The login was too old, or etcd has had no accounts so far, and the request did nothing.
+            # The token has expired or authentication was just enabled. The request had no effect.
             return await self._exchange(path, msgspec.json.encode(request), kind, deadline)
         finally:
             self._free.release()
@@ -83,15 +83,15 @@ class Gateway:
     async def follow(
         self, path: str, request: EtcdRequest, silence_s: Callable[[], float], line_bytes_max: int
     ) -> AsyncGenerator[bytes, None]:
-        """The lines of an answer that never ends. Raises `Unavailable` when it breaks or is silent for so long."""
+        """Yield the lines of a streaming response. Raises `Unavailable` if it breaks or is silent for `silence_s()`."""
         loop = asyncio.get_running_loop()
         connection = await self._connect(loop.time() + ATTEMPT_S)
         lines = connection.lines(line_bytes_max)
         try:
-            async with self._unbroken(connection, loop.time() + ATTEMPT_S):
+            async with self._failover_on_error(connection, loop.time() + ATTEMPT_S):
                 await self._begin(connection, path, msgspec.json.encode(request))
             while True:
-                async with self._unbroken(connection, loop.time() + silence_s()):
+                async with self._failover_on_error(connection, loop.time() + silence_s()):
                     line = await anext(lines, None)
                 if line is None:
                     return
@@ -103,23 +103,23 @@ class Gateway:
             connection.close()
 
     def close(self) -> None:
-        """Close the connections that no request uses."""
+        """Close the idle connections."""
         while self._idle:
             self._idle.pop().close()
 
     async def _exchange(self, path: str, body: bytes, kind: type[A], deadline: float) -> A:
         connection = await self._connect(deadline)
-        async with self._unbroken(connection, deadline):
+        async with self._failover_on_error(connection, deadline):
             await self._begin(connection, path, body)
             text = await connection.body()
             if text.startswith(b'{"error"'):  # a stream, such as that of keepalives, may fail after its status
                 raise error_of(200, text)
-            answer = msgspec.json.decode(text, type=kind, strict=False)
+            response = msgspec.json.decode(text, type=kind, strict=False)
         self._idle.append(connection)
-        return answer
+        return response
 
     async def _begin(self, connection: EtcdConnection, path: str, body: bytes) -> None:
-        """Send a request, so that its answer can be read from the connection. Raises what etcd answers instead."""
+        """Send a request and check the status, leaving the body to be read. Raises any error that etcd returns."""
         token = self._token
         if token is None:
             token = self._token = await self._log_in(connection, self._address())
@@ -140,7 +140,7 @@ class Gateway:
             raise error_of(status, await connection.body())
 
     async def _connect(self, deadline: float) -> EtcdConnection:
-        """A connection to the present member, or to the next one that can be reached."""
+        """A connection to the current member, or to the next reachable one."""
         loop, failures = asyncio.get_running_loop(), 0
         while True:
             while self._idle:
@@ -156,7 +156,7 @@ class Gateway:
                 self._next(member)
                 failures += 1
                 if isinstance(error, ssl.SSLError) and failures >= len(self._members):
-                    raise self._distrusted(member, error) from error
+                    raise self._certificate_error(member, error) from error
                 if loop.time() + PAUSE_S >= deadline:
                     reason = str(error) or "no response"
                     raise NotSent(
@@ -166,8 +166,8 @@ class Gateway:
                 await asyncio.sleep(PAUSE_S)
 
     @asynccontextmanager
-    async def _unbroken(self, connection: EtcdConnection, deadline: float) -> AsyncIterator[None]:
-        """After anything but a plain refusal the connection is closed and its member left."""
+    async def _failover_on_error(self, connection: EtcdConnection, deadline: float) -> AsyncIterator[None]:
+        """Apply a deadline. On any error but a definite rejection, close the connection and switch members."""
         try:
             async with asyncio.timeout_at(deadline):
                 yield
@@ -177,23 +177,22 @@ class Gateway:
                 raise
             connection.close()
             self._next(connection.member)
-            self._token = None  # a cluster that was restored answers nothing to a token that is newer than its log
+            self._token = None  # a restored cluster never responds to a token that is newer than its log
             if isinstance(error, ssl.SSLError) and "ALERT" in (error.reason or ""):
-                raise self._distrusted(
-                    connection.member, error
-                ) from error  # TLS 1.3 tells it instead of the first answer
+                # TLS 1.3 reports a rejected certificate in place of the first response.
+                raise self._certificate_error(connection.member, error) from error
             if isinstance(error, BROKEN):
                 reason = "timed out" if isinstance(error, TimeoutError) else "the connection was lost"
                 raise Unknown(f"cannot determine the outcome of an etcd request: {reason}") from error
             raise
 
     def _next(self, member: EtcdMember) -> None:
-        """Send the next requests to another member than this one."""
+        """Switch to the following member, if `member` is still the current one."""
         if member == self._member:
             self._member = self._members[(self._members.index(member) + 1) % len(self._members)]
 
-    def _distrusted(self, member: EtcdMember, error: ssl.SSLError) -> Denied:
-        """One end does not accept the certificate of the other."""
+    def _certificate_error(self, member: EtcdMember, error: ssl.SSLError) -> Denied:
+        """Reload the certificates after either side has rejected one, and return the error."""
         self._tls = self._address().tls_context()
-        told = f"cannot connect to etcd at {member}: {reason_of(error)}"
-        return Denied(told, hint="check the certificates in the etcd address")
+        message = f"cannot connect to etcd at {member}: {reason_of(error)}"
+        return Denied(message, hint="check the certificates in the etcd address")

@@ -1,13 +1,13 @@
-"""Follows the history of the store for all watchers of this process, with one watch of etcd.
+"""Serves all watchers of this process from a single etcd watch.
 
-    etcd ─► changes ─► feed ─► watchers            a watcher that begins earlier reads the newest batches, which are
-               └─► the newest batches              kept here, or the history in etcd
+    etcd ─► changes ─► feed ─► watchers            a watcher that starts in the past reads from this cache,
+               └─► cache of recent batches         or from etcd's history
 
-The task that follows never gives up: it goes to the next member, continues after the last revision that it has
-published, and looks first whether that is still the same history.
+The `follow` task retries indefinitely. It fails over to the next member, checks that the history is still the same,
+and resumes after the last published revision.
 
-Another task writes the record of `identity.py` when none of the engines has done so for some seconds, and lets etcd
-forget what is older than an hour: by itself it forgets nothing, until it is full and refuses all writes.
+A second task writes the identity record (`identity.py`) if no engine has done so for a few seconds, and compacts
+history older than an hour. By default etcd never compacts, and rejects all writes once it is full.
 
 Next: `engine.py`.
 """
@@ -33,7 +33,7 @@ from headworks.store.types import Batch, Token
 from headworks.store.validation import below
 from headworks.store.watches import Feed, size_of
 
-RECORD_S = 4.0  # and up to a second more, so that usually one engine writes it
+RECORD_S = 4.0  # plus up to a second of jitter, so that usually only one engine writes it
 PAUSE_S, PAUSE_S_MAX = 0.1, 1.0
 NEWEST_MAX, NEWEST_BYTES_MAX = 10_000, 16 << 20
 PAGE_BYTES = 4 << 20
@@ -43,7 +43,7 @@ log = logging.getLogger("headworks")
 
 
 class EtcdHistory:
-    """`feed` has the watchers. The engine starts `follow` and `keep_up` and ends them."""
+    """`feed` holds the watchers. The engine starts and cancels the `follow` and `keep_up` tasks."""
 
     def __init__(self, gateway: Gateway, keys: Keys, place: Token) -> None:
         self.feed = Feed(place, self._read)
@@ -53,26 +53,26 @@ class EtcdHistory:
         self._newest_after = self._seen_rev = place.rev
         self._moved = asyncio.Event()
         self._is_closed = False
-        self._records: deque[tuple[float, int]] = deque()  # when they were seen, and their revisions
+        self._records: deque[tuple[float, int]] = deque()  # time seen and revision of each identity write
         self._recorded_at = self._forgot_at = boottime()
 
     def see(self, rev: int) -> None:
-        """An answer has named this revision."""
+        """Record a revision seen in a response."""
         self._seen_rev = max(self._seen_rev, rev)
 
     @property
     def now(self) -> Token:
-        """The newest place that this process knows of. The feed may be a moment behind."""
-        place = self.feed.place
-        return Token(place.store_id, place.epoch, max(place.rev, self._seen_rev))
+        """The latest token known to this process. The feed may lag slightly."""
+        token = self.feed.place
+        return Token(token.store_id, token.epoch, max(token.rev, self._seen_rev))
 
     async def reach(self, place: Token) -> None:
-        """Wait until the feed is there."""
+        """Wait until the feed has reached `place`."""
         while self.feed.place.rev < place.rev and is_same(self.feed.place, place) and not self._is_closed:
             await self._moved.wait()
 
     def forget(self, rev: int) -> None:
-        """No watch may begin before this revision any more."""
+        """Drop the cached batches up to `rev`, so that no watch can start before it."""
         while self._newest and self._newest[0][0].rev <= rev:
             self._drop()
         self._newest_after = max(self._newest_after, rev)
@@ -98,7 +98,7 @@ class EtcdHistory:
                     async for batch in batches:
                         self._publish(batch)
                         failures, silences, heard_at = 0, 0, boottime()
-            except Compacted:  # this process was away for long
+            except Compacted:  # this process was disconnected for too long
                 failures, has_gap = failures + 1, True
             except Exception as error:
                 failures, silences = failures + 1, silences + (boottime() > heard_at + SILENCE_S)
@@ -107,7 +107,7 @@ class EtcdHistory:
             await asyncio.sleep(backoff_s(failures, PAUSE_S, PAUSE_S_MAX) * random.random())
 
     async def keep_up(self, *, compact: bool) -> None:
-        """Write the record if no other engine does, and forget old history."""
+        """Write the identity record if no other engine does, and compact old history."""
         while True:
             period_s = RECORD_S + random.random()
             while (left_s := self._recorded_at + period_s - boottime()) > 0:
@@ -119,10 +119,10 @@ class EtcdHistory:
                     self._forgot_at = self._recorded_at
                     await self._forget()
             except Error:
-                continue  # `follow` finds out what is wrong
+                continue  # `follow` handles the failure
 
     async def _forget(self) -> None:
-        """An hour is kept, and so many revisions."""
+        """Compact the history, keeping at least `HISTORY_S` and `HISTORY_REVS`."""
         rev = 0
         while self._records and self._records[0][0] < boottime() - HISTORY_S:
             rev = self._records.popleft()[1]
@@ -147,14 +147,14 @@ class EtcdHistory:
         self._newest_after = batch.rev
         self._newest_bytes -= size_bytes
 
-    def _restart(self, place: Token) -> None:
-        """Go on at another place: watchers from before it read the history themselves, and are told what is missing."""
-        if not is_same(place, self.feed.place):
-            self._seen_rev = place.rev
+    def _restart(self, token: Token) -> None:
+        """Continue from another token. Watchers behind it read the history, or get an error if it is gone."""
+        if not is_same(token, self.feed.place):
+            self._seen_rev = token.rev
         self._newest.clear()
         self._records.clear()
-        self._newest_bytes, self._newest_after = 0, place.rev
-        self.feed.restart(place)
+        self._newest_bytes, self._newest_after = 0, token.rev
+        self.feed.restart(token)
         self._wake()
 
     def _wake(self) -> None:
@@ -162,24 +162,24 @@ class EtcdHistory:
         self._moved = asyncio.Event()
 
     async def _read(self, prefix: str, after: int, upto: int) -> tuple[tuple[Batch, ...], int]:
-        """See `watches.History`."""
+        """The feed's `watches.History` callback: reads from the cache if possible, and otherwise from etcd."""
         if after >= self._newest_after:
             newest = [batch for batch, _ in self._newest if after < batch.rev <= upto]
             return _matching(newest, prefix), upto
-        place = self.feed.place
-        while is_same(self.feed.place, place):
-            found, at, size_bytes = list[Batch](), after, 0
+        token = self.feed.place
+        while is_same(self.feed.place, token):
+            page, covered, size_bytes = list[Batch](), after, 0
             try:
                 async with aclosing(
-                    changes(self._gateway, self._keys, Token(place.store_id, place.epoch, after))
-                ) as all_:
-                    async for batch in all_:
+                    changes(self._gateway, self._keys, Token(token.store_id, token.epoch, after))
+                ) as batches:
+                    async for batch in batches:
                         if batch.rev <= upto:
-                            found.append(batch)
+                            page.append(batch)
                             size_bytes += size_of(batch.events)
-                        at = min(batch.rev, upto)
-                        if at == upto or size_bytes > PAGE_BYTES:
-                            return _matching(found, prefix), at
+                        covered = min(batch.rev, upto)
+                        if covered == upto or size_bytes > PAGE_BYTES:
+                            return _matching(page, prefix), covered
             except Compacted:
                 raise
             except Error:
@@ -188,7 +188,7 @@ class EtcdHistory:
 
 
 def _matching(batches: list[Batch], prefix: str) -> tuple[Batch, ...]:
-    """What of these batches is below the prefix."""
+    """Filter the batches to the events below `prefix`."""
     start, end = below(prefix)
-    found = ((batch, tuple(event for event in batch.events if start <= event.key < end)) for batch in batches)
-    return tuple(Batch(batch.token, events) for batch, events in found if events)
+    filtered = ((batch, tuple(event for event in batch.events if start <= event.key < end)) for batch in batches)
+    return tuple(Batch(batch.token, events) for batch, events in filtered if events)

@@ -1,7 +1,7 @@
-"""The store's keys, entries and operations in the words of etcd, and back.
+"""Translates the store's keys, entries and operations to and from etcd's.
 
-All keys of a store begin with its root. One more key lies among them, which no user of the store sees: `identity`, that
-of the record of `identity.py`. It has a character that other keys cannot have, and comes before all of them.
+All keys of a store begin with its root. Among them is the hidden key `identity`, which holds the record of
+`identity.py`. It contains a character that is invalid in other keys, and sorts before all of them.
 
 Next: `engine.py`.
 """
@@ -40,7 +40,7 @@ from headworks.store.validation import below
 
 
 class Keys:
-    """The store's keys as those of etcd, which begin with `root`. Below `scope` are those from `first` to `end`."""
+    """Maps store keys to etcd keys under `root`. The keys below `scope` range from `first` to `end`."""
 
     def __init__(self, root: str, scope: str) -> None:
         self._root = root.encode()
@@ -78,31 +78,34 @@ class Keys:
                 return Condition(key, "LEASE", lease=lease)
 
     def reading(self, op: Get | List) -> Range:
-        """The entries that this asks for."""
+        """The etcd range for a read."""
         if isinstance(op, Get):
             return Range(self.encode(op.key))
         first, end = map(self.encode, below(op.prefix))
         if first == self.first:
-            first += b" "  # after `identity`: no key has anything before a space
+            first += b" "  # skip `identity`; no valid key has a character below the space
         if op.after is not None:
             first = max(first, self.encode(op.after) + b"\0")
         return Range(first, end, op.limit or 0)
 
     def found(self, op: Get | List, answer: RangeResponse) -> GetResult | ListResult:
-        """The result of a read."""
+        """Convert a range response to the result of a read."""
         entries = tuple(map(self.entry, answer.kvs))
         if isinstance(op, Get):
             return GetResult(entries[0] if entries else None, answer.header.revision)
         return ListResult(entries, answer.header.revision, answer.more)
 
     def branch(self, ops: Sequence[Op]) -> list[Operation]:
-        """The operations of a transaction in the order in which etcd has to do them."""
-        return [self._operation(ops[at]) for at in _reads_first(ops)]
+        """Convert a transaction's operations, in the order in which etcd must run them."""
+        return [self._operation(ops[index]) for index in _reads_first(ops)]
 
     def results(self, ops: Sequence[Op], answers: Sequence[OperationResponse]) -> tuple[Result, ...]:
         """The results of a `branch`, in the order of the transaction."""
-        results = {at: self._result(ops[at], answer) for at, answer in zip(_reads_first(ops), answers, strict=True)}
-        return tuple(results[at] for at in range(len(ops)))
+        results = {
+            index: self._result(ops[index], response)
+            for index, response in zip(_reads_first(ops), answers, strict=True)
+        }
+        return tuple(results[index] for index in range(len(ops)))
 
     def _operation(self, op: Op) -> Operation:
         match op:
@@ -113,16 +116,16 @@ class Keys:
             case Delete(key):
                 return Operation(request_delete_range=Range(self.encode(key)))
 
-    def _result(self, op: Op, answer: OperationResponse) -> Result:
+    def _result(self, op: Op, response: OperationResponse) -> Result:
         match op:
             case Get() | List():
-                return self.found(op, answer.response_range or RangeResponse())
+                return self.found(op, response.response_range or RangeResponse())
             case Delete():
-                return answer.response_delete_range.deleted if answer.response_delete_range else 0
+                return response.response_delete_range.deleted if response.response_delete_range else 0
             case Put():
                 return 1
 
 
 def _reads_first(ops: Sequence[Op]) -> list[int]:
-    """The places of the operations, reads first: they see the state before the writes. etcd goes by the order."""
-    return sorted(range(len(ops)), key=lambda at: not isinstance(ops[at], Get | List))
+    """The operations' indexes with reads first. etcd runs them in order, and reads must not see the writes."""
+    return sorted(range(len(ops)), key=lambda index: not isinstance(ops[index], Get | List))

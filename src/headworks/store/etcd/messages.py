@@ -1,7 +1,7 @@
-"""What is sent to etcd's gateway and what it answers: the messages of etcd's API as JSON, with its names.
+"""The JSON requests and responses of etcd's gateway, with etcd's field names.
 
-etcd writes 64-bit numbers as text and bytes as base64, and leaves out what has its default. Next: `keys.py`, which
-puts the store's types into these messages.
+etcd encodes 64-bit integers as strings and bytes as base64, and omits default values. Next: `keys.py`, which converts
+the store's types to these messages.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from headworks.store.errors import Compacted, InvalidTxn, LeaseNotFound, NotSent
 
 
 class EtcdRequest(Struct, omit_defaults=True):
-    """Anything that is sent. The fields of each kind follow below."""
+    """The base class of all requests."""
 
 
 class Header(Struct, frozen=True):
-    """`revision` is the newest one when the request was carried out."""
+    """`revision` is the latest revision at the time the request was executed."""
 
     cluster_id: int = 0
     member_id: int = 0
@@ -59,7 +59,7 @@ class PutRequest(EtcdRequest):
 
 
 class Condition(EtcdRequest):
-    """That the entry of a key has this number; a missing key has zeros. `target`: CREATE, MOD or LEASE."""
+    """Tests the field selected by `target` (CREATE, MOD or LEASE) for equality. A missing key has all zeros."""
 
     key: bytes
     target: str
@@ -69,7 +69,7 @@ class Condition(EtcdRequest):
 
 
 class Operation(EtcdRequest):
-    """One of them."""
+    """Exactly one field is set."""
 
     request_range: Range | None = None
     request_put: PutRequest | None = None
@@ -97,7 +97,7 @@ class TxnResponse(EtcdResponse):
 
 
 class LeaseRequest(EtcdRequest):
-    """`TTL`: for a new one. `keys`: whether to list them."""
+    """`TTL` applies to a grant. `keys` requests the attached keys."""
 
     ID: int = 0
     TTL: int = 0
@@ -105,7 +105,7 @@ class LeaseRequest(EtcdRequest):
 
 
 class LeaseResponse(EtcdResponse):
-    """Without a TTL the lease does not exist. That is no error for etcd."""
+    """etcd reports a missing lease by omitting the TTL, not as an error."""
 
     ID: int = 0
     TTL: int = 0
@@ -143,7 +143,7 @@ class LoginResponse(EtcdResponse):
 
 
 class WatchCreation(EtcdRequest):
-    """`prev_kv`: with the entries as they were. `fragment`: cut long messages, so that none exceeds what gRPC takes."""
+    """`prev_kv` includes the previous entries. `fragment` splits messages that exceed gRPC's size limit."""
 
     key: bytes
     range_end: bytes
@@ -174,7 +174,7 @@ class Changes(EtcdResponse):
 
 
 class Fault(Struct):
-    """The fault of a stream is inside `error`; before etcd 3.6 its code is `grpc_code`."""
+    """An error response. A stream nests it in `error`, with the code in `grpc_code` before etcd 3.6."""
 
     message: str = ""
     code: int = 2
@@ -191,59 +191,60 @@ class WatchResponse(Struct):
 
 
 class LoginNeeded(Denied):
-    """etcd does not know this login any more, or there was none. Nothing happened."""
+    """The authentication token is missing or no longer valid. The request had no effect."""
 
 
 class NoAccounts(Refused):
-    """etcd needs no login."""
+    """etcd has authentication disabled."""
 
 
 def error_of(status: int, body: bytes) -> Error:
-    """What an answer with a fault means. Everything but `Unknown` and `QuotaExceeded` says that nothing happened."""
+    """Translate an error response. All errors but `Unknown` and `QuotaExceeded` mean that nothing was written."""
     try:
         fault = msgspec.json.decode(body, type=Fault)
     except msgspec.MsgspecError:
         return _error_of_text(status, body.decode(errors="replace").strip()[:200])
     fault = fault.error if isinstance(fault.error, Fault) else fault
-    said = fault.message.removeprefix("etcdserver: ")
+    message = fault.message.removeprefix("etcdserver: ")
     match fault.code:
-        case 3 if "too large" in said or "too many" in said:
+        case 3 if "too large" in message or "too many" in message:
             return TooLarge(
-                f"cannot write a transaction of this size to etcd: {said}",
+                f"cannot write a transaction of this size to etcd: {message}",
                 hint="raise the request limits in the etcd configuration",
             )
-        case 3 if "password" in said:
-            return Denied(f"cannot log in to etcd: {said}", hint="check the user and password in the store address")
-        case 3 if "user name" in said or "auth store" in said:
-            return LoginNeeded(f"cannot use etcd: {said}", hint="add a user and password to the store address")
+        case 3 if "password" in message:
+            return Denied(f"cannot log in to etcd: {message}", hint="check the user and password in the store address")
+        case 3 if "user name" in message or "auth store" in message:
+            return LoginNeeded(f"cannot use etcd: {message}", hint="add a user and password to the store address")
         case 3:
-            return InvalidTxn(f"cannot send the request to etcd: {said}")
+            return InvalidTxn(f"cannot send the request to etcd: {message}")
         case 5:
             return LeaseNotFound(
                 "cannot find the lease", hint="request a new lease; this one has expired or was revoked"
             )
         case 16:
-            return LoginNeeded(f"cannot use etcd: {said}", hint="add a user and password to the store address")
+            return LoginNeeded(f"cannot use etcd: {message}", hint="add a user and password to the store address")
         case 7:
             return Denied(
-                f"cannot use etcd: {said}", hint="check that the user has read and write access to the store's prefix"
+                f"cannot use etcd: {message}",
+                hint="check that the user has read and write access to the store's prefix",
             )
-        case 8 if "space" in said:
+        case 8 if "space" in message:
             hint = "compact and defragment it, then run: etcdctl alarm disarm"
             return QuotaExceeded("cannot write: the etcd database is full", hint=hint)
         case 8:
-            return NotSent(f"cannot write to etcd: {said}")
-        case 11 if "compacted" in said:
-            return Compacted(f"cannot read that revision: {said}")
-        case 9 if "authentication is not enabled" in said:
-            return NoAccounts(f"cannot log in to etcd: {said}")
+            return NotSent(f"cannot write to etcd: {message}")
+        case 11 if "compacted" in message:
+            return Compacted(f"cannot read that revision: {message}")
+        case 9 if "authentication is not enabled" in message:
+            return NoAccounts(f"cannot log in to etcd: {message}")
         case 9 | 11:
-            return Refused(f"cannot use etcd: {said}")
-    return Unknown(f"cannot determine the outcome of an etcd request: {said}")
+            return Refused(f"cannot use etcd: {message}")
+    return Unknown(f"cannot determine the outcome of an etcd request: {message}")
 
 
 def _error_of_text(status: int, text: str) -> Error:
-    """Answers of the HTTP server around the gateway, and of proxies."""
+    """Translate a non-JSON error from the gateway's HTTP server or from a proxy."""
     if "CommonName" in text:
         hint = "use a certificate without a common name, or log in with only a user and password"
         return Denied("cannot use a certificate with a common name: etcd has authentication enabled", hint=hint)
