@@ -1,14 +1,14 @@
-"""The address of a ZooKeeper ensemble, as one text.
+"""Parses the address of a ZooKeeper ensemble.
 
     zookeeper://zk1:2181,zk2:2181,zk3:2181                   the tree begins at the root
     zookeeper://zk1,zk2,zk3/plant                            … below /plant
-    zookeeper://headworks:PASSWORD@zk1,zk2,zk3               ZooKeeper's own digest, which needs no settings of servers
+    zookeeper://headworks:PASSWORD@zk1,zk2,zk3               built-in digest scheme; needs no server configuration
     zookeeper://headworks:PASSWORD@zk1,zk2,zk3?auth=sasl     SASL with DIGEST-MD5
     zookeeper://zk1,zk2,zk3?tls=true&ca=FILE&certificate=FILE&key=FILE
 
-`ca`, `certificate` and `key` are PEM files; each of them implies `tls`. `check_host=false` accepts certificates that do
-not name the host. With a name and password all that we write belongs to this name: no other client can read it.
-ZooKeeper 3.9 and later take DIGEST-MD5 only with the Java property `zookeeper.fips-mode=false`.
+`ca`, `certificate` and `key` are PEM files, and each implies `tls`. `check_host=false` disables hostname verification.
+With credentials, the znodes we create are accessible only to that user. ZooKeeper 3.9 and later accept DIGEST-MD5 only
+with the Java property `zookeeper.fips-mode=false`.
 
 Next: `session.py`.
 """
@@ -45,15 +45,15 @@ class ZookeeperAddress(Struct, frozen=True):
 
     @classmethod
     def parse(cls, text: str) -> ZookeeperAddress:
-        """Raises `Refused` and does not repeat the password."""
+        """Parse an address. Raises `Refused` if it is invalid, without revealing the password."""
         rest, _, query = text.removeprefix(SCHEME).partition("?")
-        login, _, place = rest.rpartition("@")
-        hosts, _, root = place.partition("/")
+        login, _, location = rest.rpartition("@")
+        hosts, _, root = location.partition("/")
         user, _, password = login.partition(":")
         settings = dict(parse_qsl(query, keep_blank_values=True))
         if not text.startswith(SCHEME) or not all(map(_is_host, hosts.split(","))):
             raise Refused("cannot parse the ZooKeeper address: a host is missing or invalid", hint=HINT)
-        if settings.keys() - SETTINGS:  # the name is not repeated: it may be a part of a password
+        if settings.keys() - SETTINGS:  # the name is not shown, as it may be part of a password
             hint = f"allowed: {', '.join(sorted(SETTINGS))}"
             raise Refused("cannot parse the ZooKeeper address: unknown setting", hint=hint)
         if "key" in settings and "certificate" not in settings:
@@ -64,14 +64,14 @@ class ZookeeperAddress(Struct, frozen=True):
         return cls(hosts, f"/{root}" if root else "", unquote(user), unquote(password), settings)
 
     def tls_context(self) -> ssl.SSLContext | None:
-        """How to encrypt, or None."""
+        """The TLS context, or None for plaintext."""
         ca, certificate, key = (self.settings.get(name, "") for name in FILES)
         if self.settings.get("tls") != "true" and self.settings.keys().isdisjoint(FILES):
             return None
         return client_context("ZooKeeper", ca, certificate, key, check_host=self.settings.get("check_host") != "false")
 
     def options(self) -> dict[str, Any]:
-        """What kazoo's client takes. Not TLS: kazoo would trust the authorities of the system beside `ca`."""
+        """The options for kazoo's client. TLS is excluded, because kazoo would trust the system CAs as well as `ca`."""
         options: dict[str, Any] = {"hosts": self.hosts}
         if not self.user:
             return options
@@ -83,9 +83,9 @@ class ZookeeperAddress(Struct, frozen=True):
 
 
 def _is_host(text: str) -> bool:
-    """As kazoo takes it: with or without a port."""
+    """Whether kazoo accepts this as a host with an optional port."""
     try:
-        found = urlsplit(f"//{text}")
-        return bool(found.hostname) and found.port != 0
+        url = urlsplit(f"//{text}")
+        return bool(url.hostname) and url.port != 0
     except ValueError:
         return False

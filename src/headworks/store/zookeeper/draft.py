@@ -1,8 +1,7 @@
-"""What a group of requests would change, worked out on the replica before ZooKeeper is asked.
+"""The uncommitted changes of a group of requests, computed on the replica before they are sent to ZooKeeper.
 
-The requests of a group are done one after the other, each at a revision of its own, and reach ZooKeeper as one `multi`.
-Every refusal is raised before the first change of its request. When ZooKeeper declines the `multi`, `undo` brings the
-replica back.
+The requests run in sequence, each at its own revision, and are sent as one `multi`. A request is rejected before it
+changes anything. If ZooKeeper rejects the `multi`, `undo` rolls the replica back.
 
 Next: `sequencer.py`.
 """
@@ -37,7 +36,7 @@ from headworks.store.zookeeper.replica import Replica
 
 
 class LeaseEnd(Struct, eq=False):
-    """Ends a lease: at once, or only if its last beat was that of `version`. `renewed`: there was another."""
+    """Ends a lease, optionally only if its znode is still at `version`. `renewed` is set if it was not."""
 
     lease: int
     version: int = -1
@@ -50,36 +49,36 @@ class Rules(Struct, frozen=True):
 
 
 class Draft:
-    """`ended`: leases that are known to be over."""
+    """`ended` holds the leases known to have ended."""
 
     def __init__(self, replica: Replica, head: Head, rules: Rules, ended: Container[int]) -> None:
         self.head = head
         self.batches: list[tuple[Event, ...]] = []
-        self.leases: set[int] = set()  # must still be there
+        self.leases: set[int] = set()  # must still exist at commit time
         self.ends: list[LeaseEnd] = []
         self._replica = replica
         self._rules = rules
         self._ended = ended
-        self._znodes: dict[str, bool] = {}  # those that these changes can touch, and whether they were there
+        self._znodes: dict[str, bool] = {}  # the affected znodes, and whether each existed before
 
     # Requests.
 
     def txn(self, txn: Txn) -> TxnResult:
-        """Do a transaction. See `store.engine.Engine`."""
+        """Apply a transaction to the replica, with the semantics of `Engine.txn`."""
         entries = self._replica.entries
         ok = all(holds(compare, entries.get(compare.key)) for compare in txn.cmp)
         branch = txn.then if ok else txn.orelse
         self._check_puts([op for op in branch if type(op) is Put])
-        answers = {at: self._read(op) for at, op in enumerate(branch) if isinstance(op, (Get, List))}
+        reads = {i: self._read(op) for i, op in enumerate(branch) if isinstance(op, (Get, List))}
         writes = [op for op in branch if isinstance(op, (Put, Delete))]
         events, counts = plan_changes(writes, entries, self.head.rev + 1)
         self._write(events)
-        done = iter(counts)
-        results: tuple[Result, ...] = tuple(answers[at] if at in answers else next(done) for at in range(len(branch)))
+        write_counts = iter(counts)
+        results: tuple[Result, ...] = tuple(reads[i] if i in reads else next(write_counts) for i in range(len(branch)))
         return TxnResult(ok, self.head.rev, results)
 
     def end_lease(self, end: LeaseEnd) -> bool:
-        """Delete a lease with all its entries, at one revision. False: it was renewed."""
+        """Delete a lease and all its entries at one revision. Returns False if it was renewed."""
         if end.renewed:
             return False
         if self._is_ended(end.lease):
@@ -90,7 +89,7 @@ class Draft:
 
     @property
     def size_bytes(self) -> int:
-        """Of all entries."""
+        """The total size of all entries."""
         return self._replica.size_bytes
 
     def entries(self) -> tuple[Entry, ...]:
@@ -98,19 +97,20 @@ class Draft:
         return self._replica.list(List("/"), self.head.rev).entries
 
     def compact(self, rev: int) -> None:
-        """Forget the history up to `rev`."""
+        """Discard the history up to `rev`."""
         self.head = msgspec.structs.replace(self.head, compact_rev=max(min(rev, self.head.rev), self.head.compact_rev))
 
     def set_checkpoint(self, stored: Stored) -> bool:
-        """Let new processes begin there. False: there is a newer one."""
+        """Set the checkpoint that new processes load. Returns False if the current one is at least as new."""
         if self.head.checkpoint is not None and self.head.checkpoint.rev >= stored.rev:
             return False
         self.head = msgspec.structs.replace(self.head, checkpoint=stored)
         return True
 
     def begin_epoch(self, rev: int) -> None:
-        """Begin another history at this revision, since clients have seen one that is lost. The entries of leases count
-        as new, so that a leader from the lost history cannot take the present one for itself.
+        """Start a new epoch at `rev`, because clients have seen a history that is now lost.
+
+        Leased entries get a new creation revision, which fences off leaders from the lost history.
         """
         events = []
         for entry in self._replica.all_leased():
@@ -119,32 +119,32 @@ class Draft:
         self.batches.append(tuple(events))
         self.head = msgspec.structs.replace(self.head, epoch=self.head.epoch + 1, rev=rev, compact_rev=rev)
 
-    # What it comes to.
+    # Results.
 
     def finish(self) -> None:
-        """Note in the head where the log has these commits."""
+        """Record the first revision of these commits in the head, which locates them in the log."""
         if self.batches:
             first = self.head.rev - len(self.batches) + 1
             commits = (*self.head.commits, first)[-COMMITS_IN_HEAD:]
             self.head = msgspec.structs.replace(self.head, commits=commits)
 
     def undo(self) -> None:
-        """Bring the replica back to where it was."""
+        """Roll the replica back to its state before this draft."""
         for events in reversed(self.batches):
             self._replica.undo(events)
 
     def tree(self) -> dict[str, bytes | None]:
-        """The znodes of the readable tree that change, parents first, and their new data; None: they go."""
-        found: dict[str, bytes | None] = {}
+        """The changed znodes of the readable tree, parents first, with their new data or None for a deletion."""
+        changed: dict[str, bytes | None] = {}
         touched = {event.key for events in self.batches for event in events}
         for path in sorted(self._znodes):
-            stays = self._replica.has_znode(path)
-            if stays and (path in touched or not self._znodes[path]):
+            exists = self._replica.has_znode(path)
+            if exists and (path in touched or not self._znodes[path]):
                 entry = self._replica.entries.get(path)
-                found[path] = entry.value if entry else b""
-            elif self._znodes[path] and not stays:
-                found[path] = None
-        return found
+                changed[path] = entry.value if entry else b""
+            elif self._znodes[path] and not exists:
+                changed[path] = None
+        return changed
 
     def existed(self, path: str) -> bool:
         """Whether the readable tree had this znode before."""

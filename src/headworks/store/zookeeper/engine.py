@@ -1,12 +1,12 @@
-"""The store on Apache ZooKeeper, put together. `log.py` tells what is where, and why.
+"""The cluster store engine for Apache ZooKeeper. `log.py` explains the storage layout.
 
-    txn, get, list ─► sequencer ─► one `multi` for all that waits ─► answers, then the feed
+    txn, get, list ─► sequencer ─► one `multi` per group ─► results, then the feed
     commits of other processes ─► log ─► sequencer ─► feed
-    beats of leases ─► ZooKeeper, directly
+    lease keepalives ─► ZooKeeper, directly
 
-Each process has all entries in memory. That suits what the nodes of a platform share, and not large data.
+Each process holds all entries in memory, which suits cluster state but not large data sets.
 
-The promises are in `store/engine.py`. Next: `sequencer.py`.
+The guarantees are in `store/engine.py`. Next: `sequencer.py`.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ from headworks.store.zookeeper.sequencer import Request, Sequencer
 from headworks.store.zookeeper.session import Create, Rejected, SetData, ZookeeperSession, refusal
 
 CANCEL_AGAIN_S = 0.1
-TIMEOUT_S = 15.0  # long enough for an ensemble that elects another leader
+TIMEOUT_S = 15.0  # long enough for a leader election in the ensemble
 RETRY_S = 0.02
 UNPROTECTED = (
     "the store in ZooKeeper was created without authentication, so any client can modify it; to protect it, change "
@@ -60,9 +60,7 @@ T = TypeVar("T")
 
 
 class ZookeeperOptions(Struct, frozen=True, kw_only=True):
-    """`folder`: below it is what the store does not show to people. `timeout_s`: how long to wait for the first
-    connection.
-    """
+    """`folder` is the parent of the store's internal znodes. `timeout_s` limits the wait for the first connection."""
 
     folder: str = ""
     timeout_s: float = TIMEOUT_S
@@ -71,7 +69,7 @@ class ZookeeperOptions(Struct, frozen=True, kw_only=True):
 
 
 class Zookeeper:
-    """See `store.engine.Engine`. Open one with `await Zookeeper.open(lambda: "zookeeper://…")`."""
+    """The ZooKeeper `Engine`. Create it with `await Zookeeper.open(lambda: "zookeeper://…")`."""
 
     def __init__(self, address: Callable[[], ZookeeperAddress], options: ZookeeperOptions) -> None:
         self.limits = Limits("zookeeper", lease_ttl_s_min=options.lease_ttl_s_min, timeout_s=TIMEOUT_S)
@@ -84,8 +82,8 @@ class Zookeeper:
 
     @classmethod
     async def open(cls, address: Callable[[], str], options: ZookeeperOptions | None = None) -> Self:
-        """Connect, and open or create the store. `address.py` describes the address, which is asked for again when
-        ZooKeeper refuses the password.
+        """Connect, and open or create the store. `address` (see `address.py`) is called again if the password is
+        rejected.
         """
         options = options or ZookeeperOptions()
         engine = cls(lambda: ZookeeperAddress.parse(address()), options)
@@ -98,29 +96,29 @@ class Zookeeper:
             await engine.close()
             if isinstance(error, TimeoutError):
                 hint = f"check that ZooKeeper is running at {engine._session.hosts} and is reachable from this machine"
-                told = engine._silence(options.timeout_s)
-                raise Unavailable(f"cannot open the store: {told}", hint=hint) from None
+                reason = engine._silence(options.timeout_s)
+                raise Unavailable(f"cannot open the store: {reason}", hint=hint) from None
             raise
         housekeeper = Housekeeper(engine._session, engine._log, engine._sequencer)
         engine._housekeeping = asyncio.create_task(housekeeper.run(), name="store housekeeper")
         return engine
 
     async def get(self, key: str) -> GetResult:
-        done = await self._read(lambda draft: draft.txn(Txn(then=(Get(key),))).results[0])
-        assert isinstance(done, GetResult)
-        return done
+        result = await self._read(lambda draft: draft.txn(Txn(then=(Get(key),))).results[0])
+        assert isinstance(result, GetResult)
+        return result
 
     async def list(self, want: List) -> ListResult:
-        done = await self._read(lambda draft: draft.txn(Txn(then=(want,))).results[0])
-        assert isinstance(done, ListResult)
-        return done
+        result = await self._read(lambda draft: draft.txn(Txn(then=(want,))).results[0])
+        assert isinstance(result, ListResult)
+        return result
 
     async def txn(self, txn: Txn, timeout_s: float) -> TxnResult:
         size_bytes = sum(len(op.key) + len(op.value) for op in (*txn.then, *txn.orelse) if isinstance(op, Put))
         return await self._do(lambda draft: draft.txn(txn), timeout_s, size_bytes)
 
     def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
-        """Without a token it begins where this process is: with what others have committed in the last moment."""
+        """Without a token, start at this process's revision, which may include others' most recent commits."""
         return self._sequencer.history.watch(prefix, since)
 
     async def lease(self, ask: Grant | KeepAlive | Revoke) -> GrantedLease:
@@ -141,16 +139,16 @@ class Zookeeper:
 
     async def status(self) -> Status:
         head, size_bytes = await self._read(lambda draft: (draft.head, draft.size_bytes))
-        place = Token(head.store_id, head.epoch, head.rev)
-        return Status(place, head.compact_rev, size_bytes, self._quota_bytes)
+        token = Token(head.store_id, head.epoch, head.rev)
+        return Status(token, head.compact_rev, size_bytes, self._quota_bytes)
 
     async def close(self) -> None:
-        """Does the writes that wait, if ZooKeeper answers, then ends the session."""
+        """Complete the queued writes if ZooKeeper responds, then end the session."""
         if self._closed:
             return
         self._closed = True
         if self._housekeeping is not None:
-            while self._housekeeping.cancel():  # a TaskGroup drops a cancellation that meets an error of its tasks
+            while self._housekeeping.cancel():  # a TaskGroup loses a cancellation that races with a task's error
                 await asyncio.wait([self._housekeeping], timeout=CANCEL_AGAIN_S)
             await asyncio.gather(self._housekeeping, return_exceptions=True)
         await self._sequencer.close(self.limits.timeout_s)
@@ -161,7 +159,7 @@ class Zookeeper:
             raise NotSent("cannot use the store: it is closed")
 
     async def _read(self, work: Callable[[Draft], T]) -> T:
-        """As `_do`, for what writes nothing."""
+        """Like `_do`, for a read-only request."""
         try:
             return await self._do(work, self.limits.timeout_s)
         except (NotSent, Unknown) as error:
@@ -170,25 +168,25 @@ class Zookeeper:
             raise Unavailable(f"cannot read the store: {self._silence(self.limits.timeout_s)}") from error
 
     async def _do(self, work: Callable[[Draft], T], timeout_s: float, size_bytes: int = 0) -> T:
-        """Have the sequencer do it. A caller that stops waiting learns whether it can still happen."""
+        """Run a request on the sequencer. On timeout, the error indicates whether it may still be applied."""
         self._check_open()
         request = Request(work, asyncio.get_running_loop().create_future(), size_bytes)
         self._sequencer.submit(request)
         try:
             async with asyncio.timeout(timeout_s):
-                answer: T = await request.answer
-                return answer
+                result: T = await request.answer
+                return result
         except TimeoutError:
             if self._sequencer.withdraw(request):
                 raise NotSent(f"cannot write: {self._silence(timeout_s)}", hint="nothing was written") from None
-            told = f"cannot determine whether the write was committed: {self._silence(timeout_s)}"
-            raise Unknown(told, hint="read the affected keys to check") from None
+            message = f"cannot determine whether the write was committed: {self._silence(timeout_s)}"
+            raise Unknown(message, hint="read the affected keys to check") from None
         except asyncio.CancelledError:
             self._sequencer.withdraw(request)
             raise
 
     async def _beat(self, ask: Grant | KeepAlive) -> GrantedLease:
-        """Write the znode of a lease: both may be repeated until there is an answer."""
+        """Create or touch a lease's znode. Both are idempotent, so they are retried until ZooKeeper responds."""
         lease = secrets.randbits(62) | 1 if isinstance(ask, Grant) else ask.lease
         path = self._log.lease_path(lease)
         while True:
@@ -206,7 +204,7 @@ class Zookeeper:
                 await asyncio.sleep(RETRY_S)
             except (NoNodeError, Rejected) as error:
                 reason = error.reason if isinstance(error, Rejected) else error
-                if isinstance(reason, NodeExistsError):  # the answer was lost
+                if isinstance(reason, NodeExistsError):  # an earlier attempt succeeded
                     return GrantedLease(lease, ttl_s)
                 if not isinstance(reason, NoNodeError):
                     raise refusal(reason) from None
@@ -215,7 +213,7 @@ class Zookeeper:
                 ) from None
 
     async def _check_protection(self) -> None:
-        """A znode gets its permissions when it is created, so a later login protects nothing."""
+        """Warn if the store is world-writable. ACLs are set at creation, so adding a login later protects nothing."""
         with suppress(ConnectionLoss):
             if await self._session.is_open_to_all(self._log.head_path):
                 log.warning("%s", UNPROTECTED)

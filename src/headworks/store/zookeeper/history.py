@@ -1,4 +1,4 @@
-"""What watchers are given: new commits from the feed, older ones from memory or from ZooKeeper's log.
+"""The batches for watchers: new commits from the feed, and older ones from memory or ZooKeeper's log.
 
 Next: `watches.py`, which distributes them.
 """
@@ -24,17 +24,17 @@ RECENT_REVS = 10_000
 RECENT_BYTES = 8 << 20
 REVS_PER_READ = 1000
 
-# How much ZooKeeper keeps: the last hour or so many revisions, whichever is more, but no more bytes, since it keeps all
-# in memory.
+# Log retention: an hour or KEEP_REVS revisions, whichever is more, but at most KEEP_BYTES, because ZooKeeper holds
+# everything in memory.
 KEEP_S = 3600.0
 KEEP_REVS = 10_000
 KEEP_BYTES = 64 << 20
 MARK_EVERY_S = 60.0
-MARKS_MAX = 120  # twice as many as an hour has
+MARKS_MAX = 120  # two hours' worth
 
 
 class LogMark(Struct, frozen=True):
-    """Where the log was at some instant."""
+    """The position of the log at a point in time."""
 
     at: float
     rev: int
@@ -42,50 +42,48 @@ class LogMark(Struct, frozen=True):
 
 
 class ZookeeperHistory:
-    """Follows one history after the other: `begin` is called when the store is loaded, and again when it is not the
-    same any more.
-    """
+    """`begin` is called when the store is loaded, and again whenever it has to be reloaded."""
 
     def __init__(self, session: ZookeeperSession, log: ZookeeperLog) -> None:
         self._session = session
         self._log = log
         self._feed: Feed | None = None
-        self._recent: dict[int, Batch] = {}  # without gaps up to the newest revision
+        self._recent: dict[int, Batch] = {}  # contiguous up to the latest revision
         self._recent_bytes = 0
-        self._logged_bytes = 0  # by all processes, since this one began
+        self._logged_bytes = 0  # written by all processes since this one started
         self._marks: deque[LogMark] = deque(maxlen=MARKS_MAX)
         self._head = Head("")
         self._error: Error | None = None
 
     def begin(self, head: Head, batches: Iterable[Batch]) -> None:
-        """Continue from this head, of which these are the last batches. Watches of another history end, and those that
-        need more than there is.
+        """Continue from `head`, given its most recent batches. Watches end if their history is different or
+        unavailable.
         """
         self._marks.clear()
         self._recent, self._recent_bytes = {}, 0
         for batch in batches:
             self._keep(batch)
         self._head = head
-        place = Token(head.store_id, head.epoch, head.rev)
+        token = Token(head.store_id, head.epoch, head.rev)
         if self._feed is None:
-            self._feed = Feed(place, self._read)
+            self._feed = Feed(token, self._read)
         else:
-            self._feed.restart(place)
+            self._feed.restart(token)
 
     def publish(self, head: Head, batches: Sequence[tuple[Event, ...]]) -> None:
-        """Give the events of the next revisions, which end at this head, to their watchers."""
+        """Deliver the events of the next revisions, up to `head`, to their watchers."""
         assert self._feed is not None
-        found = numbered(head, head.rev - len(batches) + 1, batches)
-        for batch in found:
+        committed = numbered(head, head.rev - len(batches) + 1, batches)
+        for batch in committed:
             self._keep(batch)
         self._head = head
-        self._feed.publish(found)
+        self._feed.publish(committed)
         now = boottime()
-        if found and (not self._marks or now - self._marks[-1].at >= MARK_EVERY_S):
+        if committed and (not self._marks or now - self._marks[-1].at >= MARK_EVERY_S):
             self._marks.append(LogMark(now, head.rev, self._logged_bytes))
 
     def forgettable(self, now: float) -> int:
-        """Up to which revision the log may be forgotten."""
+        """The revision up to which the log may be compacted."""
         assert self._feed is not None
         last = self._feed.place.rev
         old = [mark.rev for mark in self._marks if mark.at <= now - KEEP_S and mark.rev <= last - KEEP_REVS]
@@ -93,16 +91,16 @@ class ZookeeperHistory:
         return max(old + large, default=0)
 
     def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
-        """See `store.engine.Engine`."""
+        """Implements `Engine.watch`."""
         assert self._feed is not None
         return self._feed.watch(prefix, since)
 
     def end(self, error: Error) -> None:
-        """All watches fail from now on."""
+        """Fail all current and future watches with `error`."""
         assert self._feed is not None
         self._error = error
-        place = self._feed.place
-        self._feed.restart(Token(place.store_id, place.epoch, place.rev + 1))  # they read what they seem to lack
+        token = self._feed.place
+        self._feed.restart(Token(token.store_id, token.epoch, token.rev + 1))  # a fake gap forces a `_read`
 
     def close(self) -> None:
         """End all watches."""
@@ -118,7 +116,7 @@ class ZookeeperHistory:
             self._recent_bytes -= size_of(self._recent.pop(next(iter(self._recent))).events)
 
     async def _read(self, prefix: str, after: int, upto: int) -> tuple[tuple[Batch, ...], int]:
-        """Some of the batches in (after, upto], and how far they go."""
+        """A page of the batches in (after, upto], and the last revision covered."""
         if self._error is not None:
             raise self._error
         if after < self._head.compact_rev:
@@ -127,18 +125,18 @@ class ZookeeperHistory:
         if after + 1 in self._recent:
             batches = [self._recent[rev] for rev in range(after + 1, upto + 1)]
         else:
-            found = [
+            loaded = [
                 batch
                 for commits in await self._load(after)
                 for batch in numbered(self._head, commits.first, commits.batches)
             ]
-            batches = [batch for batch in found if after < batch.rev <= upto]
+            batches = [batch for batch in loaded if after < batch.rev <= upto]
         start, end = below(prefix)
-        chosen = []
+        matching = []
         for batch in batches:
             if events := tuple(event for event in batch.events if start <= event.key < end):
-                chosen.append(Batch(batch.token, events))
-        return tuple(chosen), batches[-1].rev
+                matching.append(Batch(batch.token, events))
+        return tuple(matching), batches[-1].rev
 
     async def _load(self, after: int) -> list[Commits]:
         while True:
@@ -152,10 +150,10 @@ class ZookeeperHistory:
 
 
 def numbered(head: Head, first: int, batches: Sequence[tuple[Event, ...]]) -> list[Batch]:
-    """The events of one revision after the other, from `first` on."""
-    return [Batch(Token(head.store_id, head.epoch, first + at), events) for at, events in enumerate(batches)]
+    """Turn event tuples into batches with consecutive revisions, starting at `first`."""
+    return [Batch(Token(head.store_id, head.epoch, first + offset), events) for offset, events in enumerate(batches)]
 
 
 def compacted(after: int, compact_rev: int) -> Compacted:
-    """The error for those who want to continue from where the history was forgotten."""
+    """The error for a watch that starts before the compaction revision."""
     return Compacted(f"cannot watch from revision {after}: history begins at {compact_rev}", compact_rev=compact_rev)

@@ -1,11 +1,11 @@
-"""What one process does for all: it ends the leases without beats, writes checkpoints and forgets old history.
+"""Maintenance that one process performs for all: expiring leases, writing checkpoints and compacting the history.
 
-A lease is a znode, and a beat sets it again. The housekeeper looks at each lease once per beat. When it has seen no
-other beat for the ttl, by its own clock, it ends the lease with a `multi` that names the version of the last beat. So a
-beat that comes in the last moment wins, and no two clocks are ever compared. After a lost connection every lease gets
-its whole ttl again, since its holder could not reach ZooKeeper either.
+A lease is a znode that each keepalive rewrites and the housekeeper then rereads. After a TTL without a keepalive, by
+its own clock, the housekeeper ends the lease with a `multi` conditional on the znode's version. A last-moment keepalive
+therefore wins, and clocks are never compared. After a lost connection every lease gets its full TTL again, since its
+holder may have been cut off too.
 
-The housekeeper is the process whose session owns an ephemeral znode. Two at a time would do no harm.
+The housekeeper is the process whose session owns an ephemeral znode. Two concurrent housekeepers would be harmless.
 
 Next: `engine.py`.
 """
@@ -25,13 +25,13 @@ from headworks.store.zookeeper.log import ZookeeperLog
 from headworks.store.zookeeper.sequencer import Sequencer
 from headworks.store.zookeeper.session import Create, Rejected, ZookeeperSession
 
-CHECKPOINT_REVS = 2_000  # a new process reads as many commits
+CHECKPOINT_REVS = 2_000  # bounds the log that a new process must replay
 CLEAN_EVERY_S = 30.0
 RETRY_S = 1.0
 
 
 class Housekeeper:
-    """`run` waits until this process is the one, and then does the work."""
+    """`run` waits until this process is elected, then performs the maintenance."""
 
     def __init__(self, session: ZookeeperSession, log: ZookeeperLog, sequencer: Sequencer) -> None:
         self._session = session
@@ -41,7 +41,7 @@ class Housekeeper:
         self._removed_rev = 0
 
     async def run(self) -> None:
-        """Until it is cancelled."""
+        """Compete for the role and perform it, until cancelled."""
         while True:
             await self._session.ready()
             try:
@@ -50,36 +50,36 @@ class Housekeeper:
                 await asyncio.sleep(RETRY_S)
 
     async def _serve(self) -> None:
-        """One turn: it ends when the connection does, or when there is another housekeeper."""
+        """Serve or wait for one term, which ends when the connection is lost or the housekeeper changes."""
         try:
             await self._session.multi([Create(self._path, ephemeral=True)])
         except Rejected as rejected:
             if not isinstance(rejected.reason, NodeExistsError):
                 raise rejected.reason from None
-        over = asyncio.Event()
-        _, stat = await self._session.get(self._path, over.set)
+        term_ended = asyncio.Event()
+        _, stat = await self._session.get(self._path, term_ended.set)
         if stat.ephemeralOwner != self._session.id:
-            await over.wait()
+            await term_ended.wait()
             return
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._end_leases(tasks))
             tasks.create_task(self._clean())
-            await over.wait()
-            raise ConnectionLoss  # it ends the other tasks
+            await term_ended.wait()
+            raise ConnectionLoss  # cancels the other tasks
 
     async def _end_leases(self, tasks: asyncio.TaskGroup) -> None:
-        """Watch each lease, also those to come."""
+        """Start an expiry task for each current and future lease."""
         watched: set[int] = set()
         while True:
             changed = asyncio.Event()
             leases = {int(name, 16) for name in await self._session.children(f"{self._log.folder}/leases", changed.set)}
             for lease in leases - watched:
-                tasks.create_task(self._end_in_time(lease))
+                tasks.create_task(self._expire_when_due(lease))
             watched = leases
             await changed.wait()
 
-    async def _end_in_time(self, lease: int) -> None:
-        """Wait for one beat after the other, and end the lease when none comes."""
+    async def _expire_when_due(self, lease: int) -> None:
+        """Wait for each keepalive in turn, and end the lease when one is overdue."""
         while True:
             beat = asyncio.Event()
             try:
@@ -97,7 +97,7 @@ class Housekeeper:
                     return
 
     async def _clean(self) -> None:
-        """Write a checkpoint and forget old history now and then, if there is something new."""
+        """Periodically write a checkpoint and compact the history, if needed."""
         while True:
             await asyncio.sleep(CLEAN_EVERY_S)
             head, history = self._sequencer.head, self._sequencer.history
@@ -111,7 +111,7 @@ class Housekeeper:
                 self._removed_rev = upto
 
     async def write_checkpoint(self) -> None:
-        """Let new processes begin with the present state."""
+        """Checkpoint the current state, so that new processes can load it."""
         rev, entries = await self._sequencer.request(lambda draft: (draft.head.rev, draft.entries()))
         stored = await self._log.store_checkpoint(entries, rev)
         await self._sequencer.request(lambda draft: draft.set_checkpoint(stored))

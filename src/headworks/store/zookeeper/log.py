@@ -1,18 +1,18 @@
-"""What is in ZooKeeper, beside the readable tree: the log of all commits, from which every process has the same state.
+"""The storage layout in ZooKeeper: a commit log, from which every process derives the same state, and a readable tree.
 
     <root>/app/shop/version/1.4                 an entry, as ZooKeeper's own client shows it
-    <root>/.store/head                          the newest revision; each commit sets it, in the version it has read
+    <root>/.store/head                          the latest revision; each commit updates it with a version check
     <root>/.store/log/00000000000000000017      the commits from revision 17 on that were written together
-    <root>/.store/parts/…                       what is too large for one znode; a checkpoint of all entries
-    <root>/.store/leases/<id>                   a lease: its ttl; each beat sets it again
-    <root>/.store/turn                          not empty: one process writes now, and the others wait
-    <root>/.store/housekeeper                   the process that ends leases and forgets old history
+    <root>/.store/parts/…                       checkpoints, and commits too large for one znode
+    <root>/.store/leases/<id>                   a lease's TTL; rewritten by each keepalive
+    <root>/.store/turn                          non-empty while one process has write priority
+    <root>/.store/housekeeper                   the process that expires leases and compacts the history
 
-ZooKeeper itself keeps no history, and its watches do not tell what happened while a client was away. So a commit is
-one `multi`: it changes the readable tree and adds to the log, or neither. The state is the last checkpoint and the log
-since then. The tree is only shown: a change that a person makes there has no effect.
+ZooKeeper keeps no history, and its watches miss the changes made while a client is disconnected. So each commit is one
+`multi` that atomically updates the readable tree and appends to the log. The state is the last checkpoint plus the log
+since then. The tree is for display only, and manual changes to it have no effect.
 
-The revisions are our own, not those of ZooKeeper, so a copy of these znodes in another ensemble is a working store.
+Revisions are independent of ZooKeeper's own, so a copy of these znodes in another ensemble is a working store.
 
 Next: `sequencer.py`, which writes all this.
 """
@@ -37,16 +37,16 @@ from headworks.store.zookeeper.session import Create, Rejected, Remove, Zookeepe
 
 FORMAT = 1
 FOLDER = ".store"
-PART_BYTES = 900_000  # ZooKeeper takes 1,048,575 in one request (jute.maxbuffer)
+PART_BYTES = 900_000  # ZooKeeper accepts 1,048,575 bytes per request (jute.maxbuffer)
 CHECKPOINT = "checkpoint"
 COMMITS_PER_READ = 64
-COMMITS_BYTES = 100  # beside the batches
+COMMITS_BYTES = 100  # overhead in addition to the batches
 COMMITS_IN_HEAD = 32
 CHANGES_PER_REMOVAL = 500
 
 
 class Stored(Struct, frozen=True):
-    """Bytes in several znodes, which are written before anything refers to them. `rev`: up to which they matter."""
+    """A blob split across znodes, which are written before anything refers to them. `rev` is its last revision."""
 
     rev: int
     name: str
@@ -54,7 +54,7 @@ class Stored(Struct, frozen=True):
 
 
 class Head(Struct, frozen=True):
-    """The newest state in short. `commits`: the first revisions of the last ones."""
+    """A summary of the latest state. `commits` holds the first revision of each recent log znode."""
 
     store_id: str
     epoch: int = 1
@@ -66,15 +66,16 @@ class Head(Struct, frozen=True):
 
 
 class Commits(Struct, frozen=True, array_like=True):
-    """What one `multi` has committed: the events of one revision after the other, from `first` on. `after`: the newest
-    revision before. `writer` tells it from what another process has tried at the same time.
+    """The events committed by one `multi`, at consecutive revisions from `first`.
+
+    `after` is the preceding revision. `writer` distinguishes this commit from another process's concurrent attempt.
     """
 
     after: int
     first: int
     writer: int
     batches: tuple[tuple[Event, ...], ...] = ()
-    stored: Stored | None = None  # where the batches are instead
+    stored: Stored | None = None  # set if the batches are stored separately
 
     @property
     def last(self) -> int:
@@ -88,9 +89,7 @@ _entries = msgspec.msgpack.Decoder(tuple[Entry, ...])
 
 
 class ZookeeperLog:
-    """Reads and writes these znodes. Raises `ConnectionLoss` when the connection ends meanwhile. `folder`: where they
-    are below the root, if not directly.
-    """
+    """Reads and writes the store's internal znodes, under `root` + `folder`. Methods may raise `ConnectionLoss`."""
 
     def __init__(self, session: ZookeeperSession, root: str, folder: str = "") -> None:
         self.root = root
@@ -105,9 +104,9 @@ class ZookeeperLog:
         return f"{self.folder}/leases/{lease:016x}"
 
     def lease_at(self, path: str) -> int:
-        """The lease of this znode; 0 for others."""
-        folder, _, name = path.rpartition("/")
-        return int(name, 16) if folder == f"{self.folder}/leases" else 0
+        """The ID of the lease at `path`, or 0 if it is not a lease's znode."""
+        parent, _, name = path.rpartition("/")
+        return int(name, 16) if parent == f"{self.folder}/leases" else 0
 
     async def head(self, changed: Callable[[], None] | None = None) -> tuple[Head, int]:
         """The head and the version of its znode. Creates an empty store where there is none."""
@@ -120,8 +119,8 @@ class ZookeeperLog:
             try:
                 head = msgspec.json.decode(data, type=Head)
             except msgspec.MsgspecError as error:
-                told = f"{self.head_path} contains unexpected data ({error})"
-                raise Corrupt(f"cannot read the store in ZooKeeper: {told}") from error
+                problem = f"{self.head_path} contains unexpected data ({error})"
+                raise Corrupt(f"cannot read the store in ZooKeeper: {problem}") from error
             if head.format > FORMAT:
                 raise Corrupt(
                     f"cannot read the store in ZooKeeper: it has format {head.format}, but this version supports "
@@ -131,13 +130,13 @@ class ZookeeperLog:
             return head, stat.version
 
     async def _create(self) -> None:
-        """Of several processes that do this at the same time, one succeeds."""
+        """Create an empty store. If several processes race, one succeeds."""
         for path in parents(self.folder):
-            if path != "/" and not await self._session.exists(path):  # its parent may be closed to this user
+            if path != "/" and not await self._session.exists(path):  # this user may lack access to its parent
                 await self._ignore_existing(Create(path, shared=path != self.root))
-        folders = [Create(f"{self.folder}/{name}") for name in ("log", "parts", "leases", "turn")]
+        children = [Create(f"{self.folder}/{name}") for name in ("log", "parts", "leases", "turn")]
         head = Create(self.head_path, msgspec.json.encode(Head(uuid.uuid4().hex)))
-        await self._ignore_existing(Create(self.folder), *folders, head)
+        await self._ignore_existing(Create(self.folder), *children, head)
 
     async def _ignore_existing(self, *changes: Create) -> None:
         try:
@@ -149,33 +148,33 @@ class ZookeeperLog:
     # The log.
 
     async def read(self, head: Head, after: int) -> list[Commits]:
-        """Some commits up to this head, the first with the revision that follows `after`. Raises `NoNodeError` when it
-        is gone.
+        """A page of commits up to `head`, starting with the revision following `after`. Raises `NoNodeError` if it is
+        gone.
         """
         names: Sequence[int] = head.commits
         if not names or names[0] > after + 1:
             names = await self.names()
-        at = max(0, bisect_right(names, after + 1) - 1)
-        wanted = [name for name in names[at : at + COMMITS_PER_READ] if name <= head.rev]
-        found = await asyncio.gather(*(self._read_one(name) for name in wanted))
-        found = [commits for commits in found if commits.last > after]
-        if not found or found[0].after > after:
+        start = max(0, bisect_right(names, after + 1) - 1)
+        page = [name for name in names[start : start + COMMITS_PER_READ] if name <= head.rev]
+        loaded = await asyncio.gather(*(self._read_one(name) for name in page))
+        loaded = [commits for commits in loaded if commits.last > after]
+        if not loaded or loaded[0].after > after:
             raise NoNodeError
-        return found
+        return loaded
 
     async def names(self) -> list[int]:
-        """The first revisions of all commits that are kept."""
+        """The first revision of each retained log znode."""
         return sorted(int(name) for name in await self._session.children(f"{self.folder}/log"))
 
     async def _read_one(self, first: int) -> Commits:
         data, _ = await self._session.get(self.path(first))
-        found = _commits.decode(data)
-        if found.stored is None:
-            return found
-        return msgspec.structs.replace(found, batches=_batches.decode(await self._load(found.stored)), stored=None)
+        commits = _commits.decode(data)
+        if commits.stored is None:
+            return commits
+        return msgspec.structs.replace(commits, batches=_batches.decode(await self._load(commits.stored)), stored=None)
 
     async def encode(self, commits: Commits, room_bytes: int) -> bytes:
-        """The data of their znode. What does not fit into the room is written beforehand, elsewhere."""
+        """Encode a log znode. Batches that exceed `room_bytes` are first written to separate parts."""
         body = encode(commits.batches)
         if len(body) + COMMITS_BYTES <= room_bytes:
             return encode(commits)
@@ -183,7 +182,7 @@ class ZookeeperLog:
         return encode(msgspec.structs.replace(commits, batches=(), stored=stored))
 
     async def has(self, commits: Commits) -> bool:
-        """Whether these are in the log."""
+        """Whether this exact commit is in the log."""
         try:
             data, _ = await self._session.get(self.path(commits.first))
         except NoNodeError:
@@ -193,33 +192,31 @@ class ZookeeperLog:
     # Checkpoints.
 
     async def load_checkpoint(self, head: Head) -> tuple[Entry, ...]:
-        """All entries as they were at the last checkpoint. Raises `NoNodeError` when there is a newer one meanwhile."""
+        """The entries of the last checkpoint. Raises `NoNodeError` if it has since been replaced."""
         return () if head.checkpoint is None else _entries.decode(await self._load(head.checkpoint))
 
     async def store_checkpoint(self, entries: Sequence[Entry], rev: int) -> Stored:
-        """Write a checkpoint, which counts as soon as the head names it."""
+        """Write a checkpoint. It takes effect once the head refers to it."""
         return await self._store(CHECKPOINT, encode(entries), rev)
 
     async def _store(self, kind: str, body: bytes, rev: int) -> Stored:
-        parts = [body[at : at + PART_BYTES] for at in range(0, len(body), PART_BYTES)]
+        parts = [body[start : start + PART_BYTES] for start in range(0, len(body), PART_BYTES)]
         stored = Stored(rev, f"{kind}-{rev:020}-{secrets.token_hex(4)}", len(parts))
         for path, part in zip(self._paths(stored), parts, strict=True):
             await self._session.multi([Create(path, part)])
         return stored
 
     async def _load(self, stored: Stored) -> bytes:
-        found = await asyncio.gather(*(self._session.get(path) for path in self._paths(stored)))
-        return b"".join(data for data, _ in found)
+        parts = await asyncio.gather(*(self._session.get(path) for path in self._paths(stored)))
+        return b"".join(data for data, _ in parts)
 
     def _paths(self, stored: Stored) -> list[str]:
-        return [f"{self.folder}/parts/{stored.name}-{at:04}" for at in range(stored.parts)]
+        return [f"{self.folder}/parts/{stored.name}-{index:04}" for index in range(stored.parts)]
 
-    # Forgetting.
+    # Compaction.
 
     async def remove(self, head: Head, upto: int) -> None:
-        """Remove the commits up to a revision, oldest first, with the parts that belonged to them, and checkpoints that
-        were replaced.
-        """
+        """Delete the commits up to `upto`, oldest first, along with their parts and any superseded checkpoints."""
         names = await self.names()
         old = [self.path(first) for first, following in pairwise(names) if following <= upto + 1]
         newest = head.checkpoint or Stored(0, "", 0)
@@ -228,8 +225,8 @@ class ZookeeperLog:
             is_old = int(rev) <= (newest.rev if kind == CHECKPOINT else upto)
             if is_old and not (newest.parts and name.startswith(newest.name)):
                 old.append(f"{self.folder}/parts/{name}")
-        for at in range(0, len(old), CHANGES_PER_REMOVAL):
+        for start in range(0, len(old), CHANGES_PER_REMOVAL):
             try:
-                await self._session.multi([Remove(path) for path in old[at : at + CHANGES_PER_REMOVAL]])
+                await self._session.multi([Remove(path) for path in old[start : start + CHANGES_PER_REMOVAL]])
             except Rejected:
-                return  # another process has removed some: the next time will do
+                return  # another process has deleted some; retry next time

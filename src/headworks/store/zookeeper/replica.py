@@ -1,10 +1,9 @@
 """All entries of the store at one revision, in memory.
 
-Reads and decisions need no request for each key: ZooKeeper is only asked whether this is still the newest state. A
-commit, of this or of another process, moves it from one revision to the next; each event knows what was there before,
-so a commit that did not happen can be undone.
+Reads and comparisons need no per-key requests, because ZooKeeper only has to confirm that the replica is current. Each
+commit, local or remote, advances it by one revision. Events carry the previous entry, so a failed commit can be undone.
 
-It also knows which znodes the readable tree has: those of the entries, and the folders above them.
+The replica also determines which znodes the readable tree has: the entries and their ancestors.
 
 Next: `draft.py`.
 """
@@ -19,7 +18,7 @@ from headworks.store.types import Entry, Event, List, ListResult
 from headworks.store.validation import below
 from headworks.store.watches import parents
 
-ENTRY_BYTES = 300  # what an entry needs in memory, beside its key and value
+ENTRY_BYTES = 300  # memory overhead per entry, in addition to its key and value
 
 
 class Replica:
@@ -28,7 +27,7 @@ class Replica:
         self.size_bytes = 0
         self._keys: list[str] = []
         self._leased: defaultdict[int, set[str]] = defaultdict(set)
-        self._below: Counter[str] = Counter()  # folder: how many entries are below it
+        self._below: Counter[str] = Counter()  # the number of entries below each prefix
         for entry in entries:
             self._set(entry.key, entry)
 
@@ -51,42 +50,42 @@ class Replica:
         return [entry for lease in self._leased for entry in self.leased(lease)]
 
     def has_znode(self, path: str) -> bool:
-        """Whether the readable tree has this path, as an entry or as a folder."""
+        """Whether the readable tree has this path, as an entry or as an ancestor of one."""
         return path in self.entries or self._below[path] > 0
 
     def apply(self, events: Iterable[Event]) -> None:
-        """Take over the events of the next revision."""
+        """Apply the events of the next revision."""
         for event in events:
             self._set(event.key, None if event.deleted else event.entry)
 
     def undo(self, events: Sequence[Event]) -> None:
-        """Go back to where these events were applied."""
+        """Revert previously applied events."""
         for event in reversed(events):
             self._set(event.key, event.prev)
 
     def _set(self, key: str, entry: Entry | None) -> None:
-        was = self.entries.get(key)
-        if was is not None:
-            self.size_bytes -= _size(was)
-            if was.lease:
-                self._leased[was.lease].discard(key)
-                if not self._leased[was.lease]:
-                    del self._leased[was.lease]
+        prev = self.entries.get(key)
+        if prev is not None:
+            self.size_bytes -= _size(prev)
+            if prev.lease:
+                self._leased[prev.lease].discard(key)
+                if not self._leased[prev.lease]:
+                    del self._leased[prev.lease]
         if entry is not None:
             self.entries[key] = entry
             self.size_bytes += _size(entry)
             if entry.lease:
                 self._leased[entry.lease].add(key)
-        if was is None and entry is not None:
+        if prev is None and entry is not None:
             insort(self._keys, key)
             self._below.update(parents(key))
-        elif was is not None and entry is None:
+        elif prev is not None and entry is None:
             del self.entries[key]
             del self._keys[bisect_left(self._keys, key)]
-            for folder in parents(key):
-                self._below[folder] -= 1
-                if not self._below[folder]:
-                    del self._below[folder]
+            for parent in parents(key):
+                self._below[parent] -= 1
+                if not self._below[parent]:
+                    del self._below[parent]
 
 
 def _size(entry: Entry) -> int:

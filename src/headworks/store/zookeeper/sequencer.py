@@ -1,13 +1,13 @@
-"""Does the requests of one process, in groups, each at the newest revision.
+"""Executes this process's requests in groups, with optimistic concurrency control.
 
-All that waits is worked out on the replica and sent as one `multi`, while the next group gathers. The `multi` sets the
-head in the version that the replica is at. So it only passes if no other process has written meanwhile, and every
-answer, also that of a mere read, is about the newest state. Otherwise nothing has happened: the replica catches up with
-the log, and the group is worked out again.
+Queued requests run against the replica and are sent as one `multi` while the next group accumulates. The `multi` is
+conditional on the head's version, so it succeeds only if no other process has written meanwhile, and every result, even
+of a read, reflects the latest state. Otherwise nothing is applied, the replica catches up from the log, and the group
+is retried.
 
-When the connection ends before the answer, the `multi` may have been done or not. ZooKeeper takes nothing more from the
-lost connection once the session has another one, so one look into the log then tells. Requests whose callers have left
-are not sent again.
+If the connection is lost before the response, the outcome is unknown. Once the session has reconnected, ZooKeeper
+accepts nothing from the old connection, so one read of the log settles it. Requests whose callers have given up are not
+resent.
 
 Next: `housekeeper.py`.
 """
@@ -47,20 +47,20 @@ from headworks.store.zookeeper.write_priority import WritePriority
 WAITING_MAX = 100_000
 GROUP_MAX = 256
 GROUP_BYTES = 384 * 1024
-MULTI_BYTES = 1_000_000  # ZooKeeper takes 1,048,575 in one request (jute.maxbuffer)
-QUIET_S = 0.002  # a lone writer sends its next request before this
+MULTI_BYTES = 1_000_000  # ZooKeeper accepts 1,048,575 bytes per request (jute.maxbuffer)
+QUIET_S = 0.002  # a lone writer sends its next request within this time
 RETRY_S = 0.02
 REFUSED_S = 1.0
 LOADS_MAX = 10
 REVS_BETWEEN_EPOCHS = 1_000_000  # so that no revision of a lost history is used again
 ENDED_MAX = 10_000  # leases
-CLOSE_S = 1.0  # for what may be left to do without requests
+CLOSE_S = 1.0  # time to finish background work when no requests are queued
 
 T = TypeVar("T")
 
 
 class Request(Struct, eq=False):
-    """`work` is done on a draft, again if need be; `size_bytes`: about what it writes."""
+    """`work` runs on a draft, possibly more than once. `size_bytes` estimates how much it writes."""
 
     work: Callable[[Draft], Any]
     answer: asyncio.Future[Any]
@@ -68,7 +68,7 @@ class Request(Struct, eq=False):
 
 
 class Sequencer:
-    """The only one that changes the replica. `open` loads the store; `close` does what waits."""
+    """The sole writer of the replica. `open` loads the store, and `close` completes the queued requests."""
 
     def __init__(self, session: ZookeeperSession, log: ZookeeperLog, rules: Rules) -> None:
         self.history = ZookeeperHistory(session, log)
@@ -79,17 +79,17 @@ class Sequencer:
         self._replica = Replica()
         self._head = Head("")
         self._version: int | None = None  # of the head; None: the replica may be behind
-        self._last: Commits | None = None  # by which a restored log is recognised
-        self._lost: Head | None = None  # what ZooKeeper does not have any more
-        self._connection = 0  # over which the version was read
-        self._is_new_here = True  # nothing was read over it yet
+        self._last: Commits | None = None  # used to detect a restored log
+        self._lost: Head | None = None  # a head that ZooKeeper has lost
+        self._connection = 0  # the connection on which the version was read
+        self._is_new_here = True  # nothing has been read on that connection yet
         self._has_changed = False
         self._ended: set[int] = set()  # leases
         self._turn = WritePriority(session, f"{log.folder}/turn")
         self._waiting: deque[Request] = deque()
         self._doing: list[Request] = []
-        self._again: list[Request] = []  # the last group, which has to be worked out again
-        self._is_behind_a_write = False  # of ZooKeeper, made since that group was asked for
+        self._again: list[Request] = []  # the last group, if it must be retried
+        self._is_behind_a_write = False  # whether a `multi` has reached ZooKeeper since that group was queued
         self._wake = asyncio.Event()
         self._closing = False
         self._broken: Error | None = None
@@ -110,11 +110,11 @@ class Sequencer:
 
     @property
     def head(self) -> Head:
-        """As far as this process knows."""
+        """The latest head known to this process."""
         return self._head
 
     def submit(self, request: Request) -> None:
-        """Queue a request; raises `NotSent` when it will not be done."""
+        """Queue a request. Raises `NotSent` if it cannot be accepted."""
         if self._broken is not None:
             raise self._broken
         if self._closing:
@@ -125,14 +125,14 @@ class Sequencer:
         self._wake.set()
 
     async def request(self, work: Callable[[Draft], T], size_bytes: int = 0) -> T:
-        """Have something done, however long it takes."""
+        """Run `work` and return its result, without a timeout."""
         request = Request(work, asyncio.get_running_loop().create_future(), size_bytes)
         self.submit(request)
-        answer: T = await request.answer
-        return answer
+        result: T = await request.answer
+        return result
 
     def withdraw(self, request: Request) -> bool:
-        """Whether the request was waiting, so that it will not be done."""
+        """Remove a request from the queue. Returns True if it was queued, and so will never be applied."""
         for requests in (self._waiting, self._again):
             if request in requests:
                 requests.remove(request)
@@ -140,7 +140,7 @@ class Sequencer:
         return False
 
     async def close(self, patience_s: float) -> None:
-        """Do what waits, as long as the patience lasts."""
+        """Complete the queued requests, waiting at most `patience_s`."""
         self._closing = True
         self._wake.set()
         if self._task is not None:
@@ -166,7 +166,7 @@ class Sequencer:
                 await asyncio.sleep(RETRY_S)
             except (Denied, Unavailable):
                 await asyncio.sleep(REFUSED_S)
-            except Exception as error:  # all later callers get this error; without this task they would wait
+            except Exception as error:  # fail later callers, who would hang without this task
                 bug = Unavailable(f"cannot use the store: {error!r}", hint="restart this process")
                 self._broken = error if isinstance(error, Error) else bug
                 self._refuse(self._broken)
@@ -174,19 +174,19 @@ class Sequencer:
                 return
 
     async def _step(self) -> None:
-        """Do the next thing that is due."""
+        """Perform the next pending action."""
         if self._connection != self._session.connections:
             await self._check_in()
         if self._version is None:
             await self._catch_up()
-            if self._is_behind_a_write:  # so this state is new enough for those requests that only read
+            if self._is_behind_a_write:  # the replica is then recent enough for read-only requests
                 self._again = [request for request in self._again if not self._read(request)]
         elif requests := self._take():
             await self._do(requests)
         elif not self._has_changed:
             await self._wake.wait()
             self._wake.clear()
-        else:  # often by this process itself, which would only be delayed by a look
+        else:  # the change is often our own, and reading it back would only delay us
             try:
                 async with asyncio.timeout(QUIET_S):
                     await self._wake.wait()
@@ -209,7 +209,7 @@ class Sequencer:
     # One group.
 
     def _read(self, request: Request) -> bool:
-        """Answer a request that changes nothing. False: it would."""
+        """Complete a request if it is read-only. Returns False if it would write."""
         draft = self._draft()
         value, error = _attempt(request, draft)
         if self._writes(draft):
@@ -226,11 +226,11 @@ class Sequencer:
 
     async def _do(self, requests: list[Request]) -> None:
         draft = self._draft()
-        answers = [(request, *_attempt(request, draft)) for request in requests]
+        results = [(request, *_attempt(request, draft)) for request in requests]
         self._doing, self._is_behind_a_write = requests, False
         try:
             committed = await self._commit(draft)
-        except Error as refused:  # nothing has happened
+        except Error as refused:  # nothing was applied
             draft.undo()
             for request in requests:
                 _finish(request, None, refused)
@@ -243,12 +243,12 @@ class Sequencer:
             return
         self._head = draft.head
         self._tree.forget()
-        for request, value, error in answers:
+        for request, value, error in results:
             _finish(request, value, error)
         self.history.publish(draft.head, draft.batches)  # in the same step of the event loop
 
     async def _commit(self, draft: Draft) -> bool:
-        """Whether the draft is now the newest state. False: nothing has happened, and another attempt may succeed."""
+        """Try to commit the draft. Returns False if nothing was applied and a retry may succeed."""
         writes = self._writes(draft)
         try:
             if writes and not self._turn.is_ready:
@@ -277,8 +277,8 @@ class Sequencer:
         return True
 
     async def _changes(self, draft: Draft) -> tuple[list[Change], Commits | None]:
-        """The head comes first: most attempts that fail do so because it is newer. The log comes last, in the room that
-        is left.
+        """Build the `multi`. The head comes first, since a stale version causes most failures. The log comes last, in
+        the remaining space.
         """
         assert self._version is not None
         path = self._log.head_path
@@ -298,7 +298,7 @@ class Sequencer:
         return [*changes, Create(self._log.path(first), data)], commits
 
     def _learn(self, change: Change, reason: Exception, draft: Draft) -> None:
-        """Why ZooKeeper has declined a draft. Raises what no other attempt would change."""
+        """Adjust to the reason that ZooKeeper rejected a draft. Raises if a retry cannot help."""
         if change.path == self._log.head_path and isinstance(reason, (BadVersionError, NoNodeError)):
             self._version = None
             if isinstance(change, SetData):
@@ -310,14 +310,14 @@ class Sequencer:
                 for end in draft.ends:
                     end.renewed = end.renewed or end.lease == lease
             else:
-                if len(self._ended) >= ENDED_MAX:  # they would be learned again
+                if len(self._ended) >= ENDED_MAX:  # only a cache
                     self._ended.clear()
                 self._ended.add(lease)
         elif change.path.startswith(f"{self._log.folder}/") or not self._tree.learn(change, reason):
             raise refusal(reason)
 
     async def _was_done(self, commits: Commits | None) -> bool:
-        """Whether the last `multi` was done, whose answer is lost. Without commits it may be repeated."""
+        """Whether the last `multi`, whose response was lost, was applied. One without commits is safe to repeat."""
         while True:
             await self._session.ready()
             try:
@@ -326,22 +326,24 @@ class Sequencer:
             except ConnectionLoss:
                 await asyncio.sleep(RETRY_S)
 
-    # The state of others.
+    # Catching up.
 
     async def _check_in(self) -> None:
-        """Begin to use a new connection. What was sent over the one before is done by now or never will be, and this
-        server knows all that any other has answered: so much follows from a write, not from `sync`.
+        """Start using a new connection with a write barrier.
+
+        Afterwards, requests on the old connection have been applied or never will be, and this server has everything
+        that any other has acknowledged. A write guarantees this; `sync` does not.
         """
         self._version = None
         connection = self._session.connections
         try:
             await self._session.multi([Check(self._log.head_path)])
         except Rejected:
-            pass  # there is no store yet, or no more
+            pass  # the store does not exist
         self._connection, self._is_new_here, self._is_behind_a_write = connection, True, True
 
     async def _catch_up(self) -> None:
-        """Take over what other processes have committed."""
+        """Apply the commits of other processes."""
         self._has_changed = False
         head, version = await self._log.head(self._note_change)
         if self._lost is None and not await self._continues(head):
@@ -356,7 +358,7 @@ class Sequencer:
                 if self._head.rev < head.rev and self._wants_to_write() and not await self._turn.hold():
                     self._version = None  # this head is not the newest
                     return
-        except NoNodeError:  # this process has slept for too long
+        except NoNodeError:  # this process has fallen behind the retained log
             await self._load()
             return
         self._head, self._version, self._is_new_here = head, version, False
@@ -377,7 +379,7 @@ class Sequencer:
         self._wake.set()
 
     async def _continues(self, head: Head) -> bool:
-        """Whether this head follows from the state that we know. After ZooKeeper was restored, it does not."""
+        """Whether `head` descends from our state. It does not after ZooKeeper has been restored."""
         if (head.store_id, head.epoch) != (self._head.store_id, self._head.epoch) or head.rev < self._head.rev:
             return False
         if not self._is_new_here or self._last is None or self._last.last <= head.compact_rev:
@@ -385,7 +387,7 @@ class Sequencer:
         return await self._log.has(self._last)
 
     async def _load(self) -> None:
-        """Load everything."""
+        """Load the whole store from the checkpoint and the log."""
         failures = 0
         while True:
             head, version = await self._log.head(self._note_change)
@@ -403,7 +405,7 @@ class Sequencer:
         self.history.begin(self._head, recent)
 
     async def _read_all(self, head: Head) -> tuple[Replica, list[Batch]]:
-        """The state, and the last batches."""
+        """Build a replica, and return it with the batches since the checkpoint."""
         replica = Replica(await self._log.load_checkpoint(head))
         rev = head.checkpoint.rev if head.checkpoint else 0
         recent: list[Batch] = []
@@ -416,8 +418,9 @@ class Sequencer:
         return replica, recent
 
     async def _begin_epoch(self) -> bool:
-        """The first process that misses what it has seen begins another history, so that all others notice it, too.
-        False: the store has to be loaded again before that.
+        """Start a new epoch if this process is the first to detect lost commits, so that all others notice too.
+
+        Returns False if the store must be reloaded first.
         """
         lost = self._lost
         if lost is None or (lost.store_id, lost.epoch) != (self._head.store_id, self._head.epoch):
@@ -433,7 +436,7 @@ class Sequencer:
 def _attempt(request: Request, draft: Draft) -> tuple[Any, Error | None]:
     try:
         return request.work(draft), None
-    except Error as refused:  # before it has changed anything
+    except Error as refused:  # raised before any change
         return None, refused
 
 

@@ -1,16 +1,14 @@
-"""The session with ZooKeeper: kazoo, which works with threads, as awaitable requests of one event loop.
+"""The ZooKeeper session: an asyncio adapter for the thread-based kazoo client.
 
-kazoo's thread puts each answer and each watch event directly onto the event loop; its two other threads are never
-started. Requests go out in the order in which they are made, without waiting for each other, and ZooKeeper answers one
-client in this order: a read that follows a write shows it.
+kazoo's connection thread posts responses and watch events directly to the event loop; its two other threads are never
+started. Requests are pipelined, and ZooKeeper serves each client in order, so a read sees a preceding write.
 
-What kazoo does not do for its users:
+kazoo leaves these cases to its callers:
 
-* A lost connection says nothing about the requests that were on their way: `ConnectionLoss` is an unknown outcome.
-  `zookeeper/sequencer.py` finds out what happened.
-* Servers refuse a client that has seen more than they have. After ZooKeeper was restored from a snapshot this would
-  last forever, so a client that stays alone forgets what it has seen.
-* An answer that kazoo does not understand ends its thread. A new client then continues the same session.
+* `ConnectionLoss` means that the outcome of in-flight requests is unknown. `zookeeper/sequencer.py` resolves it.
+* Servers reject a client that has seen a later zxid than their own. After a restore from a snapshot this would be
+  permanent, so a client that stays disconnected resets its zxid.
+* A response that kazoo cannot parse kills its thread. A new client then resumes the same session.
 
 Next: `sequencer.py`.
 """
@@ -53,8 +51,8 @@ from headworks.errors import Denied, Error, Refused, Unavailable
 from headworks.store.tls import reason_of
 from headworks.store.zookeeper.address import ZookeeperAddress
 
-SESSION_S = 6.0  # servers allow at least two of their ticks, which are usually of two seconds
-CONNECT_S = 2.0  # for one server, so that one behind a dead cable does not use up the session
+SESSION_S = 6.0  # the server minimum is two ticks, usually of two seconds each
+CONNECT_S = 2.0  # per server, so that an unreachable one does not use up the session timeout
 ALONE_S = 2 * SESSION_S
 RESTART_S = 1.0
 LOST = (
@@ -67,11 +65,11 @@ LOST = (
     SessionMovedError,
     ThrottledOpError,
 )
-ANSWERS = (BadVersionError, NodeExistsError, NoNodeError, NotEmptyError)  # those that callers expect
+ANSWERS = (BadVersionError, NodeExistsError, NoNodeError, NotEmptyError)  # errors that callers handle
 
 
 class Create(Struct, frozen=True):
-    """One of the changes that `ZookeeperSession.multi` makes together. `shared`: others may use the znode, too."""
+    """An operation for `ZookeeperSession.multi`. A `shared` znode gets an open ACL."""
 
     path: str
     data: bytes = b""
@@ -80,7 +78,7 @@ class Create(Struct, frozen=True):
 
 
 class SetData(Struct, frozen=True):
-    """`version`: the one that it must have; -1 stands for any."""
+    """`version` is the expected version, or -1 for any."""
 
     path: str
     data: bytes
@@ -93,7 +91,7 @@ class Remove(Struct, frozen=True):
 
 
 class Check(Struct, frozen=True):
-    """The znode exists, in this version."""
+    """Asserts that the znode exists at this version."""
 
     path: str
     version: int = -1
@@ -103,7 +101,7 @@ Change: TypeAlias = Create | SetData | Remove | Check
 
 
 class Rejected(Exception):
-    """ZooKeeper made none of the changes, because of the one at this place."""
+    """ZooKeeper applied none of the changes, because the one at index `at` failed."""
 
     def __init__(self, at: int, reason: Exception) -> None:
         super().__init__(f"change {at}: {type(reason).__name__}")
@@ -112,7 +110,7 @@ class Rejected(Exception):
 
 
 class _Answer:
-    """What kazoo fills in when an answer arrives: a future of the event loop."""
+    """A kazoo result object that resolves an asyncio future."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -131,18 +129,18 @@ class _Answer:
             self.future.set_result(value)
         else:
             self.future.set_exception(error)
-            self.future.exception()  # a request whose caller has gone may fail in silence
+            self.future.exception()  # suppress the warning if the caller is gone
 
 
 class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
-    """How kazoo waits, connects and reports. All that it reports to is quick, so no thread of its own is needed."""
+    """kazoo's hooks for waiting, connecting and callbacks. All callbacks are quick, so they need no thread."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, address: ZookeeperAddress) -> None:
         super().__init__()
         self._loop = loop
         self._address = address
         self._tls = address.tls_context()
-        self.distrust = ""  # why the last handshake has failed
+        self.distrust = ""  # why the last TLS handshake failed
 
     def start(self) -> None:
         self._running = True
@@ -157,14 +155,14 @@ class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
         callback.func(*callback.args)
 
     def create_connection(self, address: tuple[str, int], timeout: float, hostname: str = "", **_: object) -> Any:
-        line = super().create_connection(address, timeout=min(timeout, CONNECT_S))
+        sock = super().create_connection(address, timeout=min(timeout, CONNECT_S))
         self.distrust = ""
         if self._tls is None:
-            return line
-        with suppress(Refused):  # the files may be new ones; while they are being replaced, the old ones do
+            return sock
+        with suppress(Refused):  # pick up renewed files, but keep the old context while they are being replaced
             self._tls = self._address.tls_context() or self._tls
         try:
-            return self._tls.wrap_socket(line, server_hostname=hostname or address[0])
+            return self._tls.wrap_socket(sock, server_hostname=hostname or address[0])
         except ssl.SSLCertVerificationError as error:
             self.distrust = f"the certificate of {hostname or address[0]} was rejected ({reason_of(error)})"
             raise
@@ -172,13 +170,13 @@ class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
     def select(
         self, read: Sequence[Any], write: Sequence[Any], _: object, timeout: float | None = None
     ) -> tuple[list[Any], list[Any], list[Any]]:
-        """As `select.select`, for any number of open files, and with fewer system calls than kazoo's own."""
+        """Like `select.select`, but without its descriptor limit, and with fewer system calls than kazoo's version."""
         ready = polling.ready(read, write, timeout_s=timeout)
-        return [one for one in read if one.fileno() in ready], [one for one in write if one.fileno() in ready], []
+        return [sock for sock in read if sock.fileno() in ready], [sock for sock in write if sock.fileno() in ready], []
 
 
 class ZookeeperSession:
-    """Connects by itself, again and again, until `close`. Requests fail with `ConnectionLoss` while it does not."""
+    """Reconnects automatically until `close`. While it is disconnected, requests fail with `ConnectionLoss`."""
 
     def __init__(self, address: Callable[[], ZookeeperAddress]) -> None:
         self._address = address
@@ -190,12 +188,12 @@ class ZookeeperSession:
         self._outstanding: set[asyncio.Future[Any]] = set()
         self._restarting: asyncio.Task[None] | None = None
         self.connections = 0  # made so far
-        self.refusal = ""  # why the servers do not let us in
+        self.refusal = ""  # why authentication failed
         self._client = self._start()
 
     @property
     def id(self) -> int:
-        """The number of the session, which owns ephemeral znodes."""
+        """The session ID, as recorded in the ephemeral znodes that it owns."""
         return self._id[0] if self._id else 0
 
     @property
@@ -204,31 +202,31 @@ class ZookeeperSession:
         return self.refusal or str(self._client.handler.distrust)
 
     async def ready(self) -> None:
-        """Return when there is a connection."""
+        """Wait until connected."""
         await self._connected.wait()
 
     def get(self, path: str, changed: Callable[[], None] | None = None) -> asyncio.Future[tuple[bytes, Any]]:
-        """The data and the Stat of a znode. `changed` is called once: when it may have changed."""
+        """The data and Stat of a znode. `changed` is called once, when the znode may have changed."""
         return self._future(lambda: self._client.get_async(path, watch=self._watch(changed)))
 
     def children(self, path: str, changed: Callable[[], None] | None = None) -> asyncio.Future[list[str]]:
-        """The names below a znode."""
+        """The names of a znode's children."""
         return self._future(lambda: self._client.get_children_async(path, watch=self._watch(changed)))
 
     async def exists(self, path: str) -> bool:
-        """Whether there is such a znode, also one that this user may not read."""
+        """Whether a znode exists, even if this user may not read it."""
         try:
             return await self._future(lambda: self._client.exists_async(path)) is not None
-        except Denied:  # newer versions say this, and only of a znode that is there
+        except Denied:  # newer versions return this, and only for an existing znode
             return True
 
     async def is_open_to_all(self, path: str) -> bool:
-        """Whether a client without a login may change this znode."""
+        """Whether an unauthenticated client may modify this znode."""
         rules, _ = await self._future(lambda: self._client.get_acls_async(path))
         return any(rule.id.scheme == "world" and rule.perms & Permissions.WRITE for rule in rules)
 
     async def multi(self, changes: Sequence[Change]) -> list[Any]:
-        """Make all changes or, with `Rejected`, none. Returns what ZooKeeper says about each."""
+        """Apply the changes atomically and return their results, or raise `Rejected`."""
         request = self._client.transaction()
         for change in changes:
             match change:
@@ -241,13 +239,13 @@ class ZookeeperSession:
                 case Check(path, version):
                     request.check(path, version)
         results = await self._future(request.commit_async)
-        for at, result in enumerate(results):  # kazoo does not raise them
+        for index, result in enumerate(results):  # kazoo does not raise them
             if isinstance(result, Exception) and not isinstance(result, (RolledBackError, RuntimeInconsistency)):
-                raise Rejected(at, result)
+                raise Rejected(index, result)
         return list(results)
 
     async def close(self) -> None:
-        """End the session, so that ZooKeeper forgets it at once."""
+        """End the session, so that ZooKeeper releases it immediately."""
         self._closed = True
         if self._alone is not None:
             self._alone.cancel()
@@ -267,19 +265,19 @@ class ZookeeperSession:
         return future
 
     def _watch(self, changed: Callable[[], None] | None) -> Callable[[Any], None] | None:
-        """kazoo also calls it when the connection is lost, since what happens until the next one is not told."""
+        """Wrap a watch callback. kazoo also fires it on disconnection, since changes are missed until reconnection."""
         return None if changed is None else lambda event: _call(self._loop, changed)
 
     def _start(self) -> Any:
         address = self._address()
         handler = _Handler(self._loop, address)
-        again = KazooRetry(max_tries=-1, delay=0.05, max_delay=1.0, sleep_func=handler.sleep_func)
+        retry = KazooRetry(max_tries=-1, delay=0.05, max_delay=1.0, sleep_func=handler.sleep_func)
         self.hosts = address.hosts
         client = KazooClient(
             timeout=SESSION_S,
             client_id=self._id,
             handler=handler,
-            connection_retry=again,
+            connection_retry=retry,
             logger=_SILENT,
             **address.options(),
         )
@@ -298,28 +296,28 @@ class ZookeeperSession:
         self._connected.clear()
         if self._closed:
             return
-        self._wait_alone()
+        self._schedule_zxid_reset()
         if detail == KeeperState.AUTH_FAILED:
             self.refusal = "invalid user name or password"
-        if state == KazooState.LOST:  # kazoo forgets requests that are made in the moment in which it empties its queue
+        if state == KazooState.LOST:  # kazoo drops requests that are made while it drains its queue
             for future in tuple(self._outstanding):
                 future.set_exception(ConnectionLoss())
                 future.exception()
         if detail in (KeeperState.AUTH_FAILED, KeeperState.CLOSED):
             self._restarting = self._loop.create_task(self._restart())
 
-    def _wait_alone(self) -> None:
+    def _schedule_zxid_reset(self) -> None:
         if self._alone is not None:
             self._alone.cancel()
         self._alone = self._loop.call_later(ALONE_S, self._forget)
 
     def _forget(self) -> None:
-        """Let servers in an older state accept this client. Who uses the session notices that they are older."""
+        """Reset the zxid, so that restored servers accept this client. The session's users detect the restore."""
         self._client.last_zxid = 0
-        self._wait_alone()
+        self._schedule_zxid_reset()
 
     async def _restart(self) -> None:
-        """kazoo has given up. The address is asked for again: the password may be another one."""
+        """Replace a client that has given up. The address is re-read, as the password may have changed."""
         await asyncio.to_thread(_end, self._client)
         while not self._closed:
             await asyncio.sleep(RESTART_S)
@@ -336,7 +334,7 @@ _SILENT.propagate = False
 
 
 def refusal(reason: Exception) -> Error:
-    """The error for callers when ZooKeeper declines what is right."""
+    """The error to report when ZooKeeper rejects a valid request."""
     if isinstance(reason, NoAuthError):
         hint = "use the credentials that the store was created with"
         return Denied("cannot use the store: ZooKeeper denied access", hint=hint)
@@ -359,7 +357,7 @@ def _end(client: Any) -> None:
 
 
 def _call(loop: asyncio.AbstractEventLoop, function: Callable[..., None], *arguments: Any) -> None:
-    """From kazoo's thread, or from that of the event loop."""
+    """Schedule a call on the event loop from any thread."""
     try:
         loop.call_soon_threadsafe(function, *arguments)
     except RuntimeError:

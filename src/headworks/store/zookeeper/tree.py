@@ -1,10 +1,10 @@
-"""The readable tree: what ZooKeeper's own client shows. A path of the store is a path there, and its data is the value.
+"""The readable tree, which mirrors each key and value as a znode for browsing with ZooKeeper's own client.
 
-ZooKeeper takes no characters above U+FFFF, such as emoji. They appear as in URLs, and so does `%`.
+ZooKeeper rejects characters above U+FFFF, such as emoji, so these and `%` are percent-encoded.
 
-The replica tells which znodes there are, so nothing has to be read to write one. People may have made, changed or
-deleted some by hand all the same. ZooKeeper then declines the `multi` and names the change that does not fit; the next
-attempt treats this znode as it is.
+The replica determines which znodes should exist, so writes need no prior read. If someone has edited the tree by hand,
+ZooKeeper rejects the `multi` and identifies the failing change, and the next attempt adapts to that znode's actual
+state.
 
 Next: `sequencer.py`.
 """
@@ -23,42 +23,42 @@ _NOT_TAKEN = re.compile("[%\U00010000-\U0010ffff]")
 
 
 class ReadableTree:
-    """`hidden`: znodes with other data, of ZooKeeper itself or of the store. Entries below them are not shown."""
+    """`hidden` lists the internal znodes of ZooKeeper and the store. Entries below them are not mirrored."""
 
     def __init__(self, root: str, *hidden: str) -> None:
         self._root = root
         self._hidden = tuple(f"{path}/" for path in hidden)
-        self._found: dict[str, bool] = {}  # znodes that are there, or are not, against all expectation
-        self._shared: set[str] = set()  # znodes that have children of others
+        self._found: dict[str, bool] = {}  # znodes that unexpectedly exist (True) or are missing (False)
+        self._shared: set[str] = set()  # znodes with children that are not ours
 
     def changes(self, draft: Draft) -> list[Change]:
-        """Those that make the tree show the draft: parents are made before their children, and removed after them."""
+        """The changes that mirror the draft. Parents are created before their children, and removed after them."""
         data = draft.tree()
-        for path, is_there in self._found.items():
-            if not is_there:
+        for path, exists in self._found.items():
+            if not exists:
                 data.setdefault(path, b"")
-        made: list[Change] = []
-        gone: list[Change] = []
+        writes: list[Change] = []
+        removals: list[Change] = []
         for path in sorted(data):
-            value, at = data[path], self._root + _NOT_TAKEN.sub(lambda found: quote(found[0]), path)
-            if f"{at}/".startswith(self._hidden):
+            value, znode = data[path], self._root + _NOT_TAKEN.sub(lambda match: quote(match[0]), path)
+            if f"{znode}/".startswith(self._hidden):
                 continue
             if value is None and path not in self._shared:
                 if self._found.get(path, True):
-                    gone.append(Remove(at))
+                    removals.append(Remove(znode))
             elif self._found.get(path, draft.existed(path)):
-                made.append(SetData(at, value or b""))
+                writes.append(SetData(znode, value or b""))
             else:
-                made.append(Create(at, value or b""))
-        return made + gone[::-1]
+                writes.append(Create(znode, value or b""))
+        return writes + removals[::-1]
 
     def learn(self, change: Change, reason: Exception) -> bool:
-        """Note why ZooKeeper declined a change. False: another attempt would end in the same way."""
+        """Record why ZooKeeper rejected a change. Returns False if a retry would fail in the same way."""
         path = unquote(change.path.removeprefix(self._root))
         match change, reason:
             case Create(), NodeExistsError():
                 self._found[path] = True
-            case Create(), NoAuthError() if path not in self._found:  # said first, also of a znode that is there
+            case Create(), NoAuthError() if path not in self._found:  # checked first, even if the znode exists
                 self._found[path] = True
             case Create(), NoNodeError():
                 self._found[path.rpartition("/")[0]] = False
@@ -71,6 +71,6 @@ class ReadableTree:
         return True
 
     def forget(self) -> None:
-        """All is as expected from now on."""
+        """Discard the recorded discrepancies after a successful commit."""
         self._found.clear()
         self._shared.clear()
