@@ -1,13 +1,13 @@
-"""Opens the store that the nodes of a platform share, on the engine that its address names.
+"""Opens the cluster store on the engine selected by the scheme of its address.
 
     address = "postgresql://plant:${secret:db}@db/plant"
     store = await open_cluster(address, "/headworks/plant", partial(with_secrets, home))
 
-It raises `Unavailable` when the engine cannot be reached, and works on by itself when that happens later. Each engine
-takes the address as a function, which it calls for each connection: a new password is used from then on.
+Opening raises `Unavailable` if the engine is unreachable; after that, the engine reconnects automatically. Each engine
+takes the address as a function and calls it for every connection, so a rotated password takes effect.
 
-To add an engine, write a function that opens it and a line of `ENGINES`. It proves itself in the contract suite, which
-tests/contracts/store/conftest.py runs on all engines, and docs/reference/shared-store.md says what its users need.
+To add an engine, write a function that opens it and add it to `ENGINES`. It must pass the contract suite, which
+tests/contracts/store/conftest.py runs on all engines. Document it in docs/reference/shared-store.md.
 
 Next: `postgresql/engine.py`.
 """
@@ -43,7 +43,7 @@ async def _zookeeper(address: Address) -> Engine:
     return await Zookeeper.open(address, ZookeeperOptions(folder="/headworks"))
 
 
-# The scheme of the address: what opens the engine, and the extra of the package that has its driver.
+# By URL scheme: the function that opens the engine, and the package extra that provides its driver.
 ENGINES: dict[str, tuple[Callable[[Address], Awaitable[Engine]], str]] = {
     "etcd": (_etcd, ""),
     "postgresql": (_postgresql, "postgresql"),
@@ -53,18 +53,18 @@ ENGINES: dict[str, tuple[Callable[[Address], Awaitable[Engine]], str]] = {
 
 
 async def open_cluster(address: str, prefix: str, with_secrets: Callable[[str], str] = str) -> Store:
-    """A store that has all its keys below `prefix`, so that several platforms can use one address.
+    """Open a store that keeps all keys under `prefix`, so that several platforms can share an address.
 
-    `with_secrets` puts passwords in the place of their references.
+    `with_secrets` expands secret references in the address.
     """
-    scheme, found, _ = address.partition("://")
-    if not found or scheme not in ENGINES:
-        place = f"{scheme}://…" if found else "an address without a scheme"  # the rest may hold a password
+    scheme, separator, _ = address.partition("://")
+    if not separator or scheme not in ENGINES:
+        description = f"{scheme}://…" if separator else "an address without a scheme"  # the rest may hold a password
         hint = f"allowed: {', '.join(f'{known}://…' for known in ENGINES)}"
-        raise Refused(f"cannot use {place} for the cluster store", hint=hint)
-    opened, extra = ENGINES[scheme]
+        raise Refused(f"cannot use {description} for the cluster store", hint=hint)
+    open_engine, extra = ENGINES[scheme]
     try:
-        engine = await opened(lambda: with_secrets(address))
+        engine = await open_engine(lambda: with_secrets(address))
     except ImportError as error:
         raise _missing_package(scheme, extra, error) from error
     return Store(PrefixedEngine(engine, prefix, owner=True))
@@ -72,5 +72,5 @@ async def open_cluster(address: str, prefix: str, with_secrets: Callable[[str], 
 
 def _missing_package(scheme: str, extra: str, error: ImportError) -> Refused:
     package = (error.name or extra).partition(".")[0]
-    told = f"cannot use {scheme}: the package {package} is not installed"
-    return Refused(told, hint=f"pip install 'headworks[{extra}]'", code="missing_package")
+    message = f"cannot use {scheme}: the package {package} is not installed"
+    return Refused(message, hint=f"pip install 'headworks[{extra}]'", code="missing_package")

@@ -1,9 +1,9 @@
 """Leader election with fencing tokens. There are no locks, since a lock cannot notice that its holder was suspended.
 
-The leader of `<name>` is the process that created `/_cs/elect/<name>` on its lease. The revision of that creation only
-grows from leader to leader: it is the *token*. Every write of the leader goes through `Leadership.txn`, which compares
-that revision, so the store itself refuses the writes of a leader that was replaced while it was suspended. Other
-resources get the token and refuse smaller ones.
+The leader of `<name>` is the process that created `/_cs/elect/<name>` with its lease. The creation revision increases
+with each leader and serves as the fencing *token*. The leader writes through `Leadership.txn`, which compares that
+revision, so the store rejects writes from a leader that was replaced while suspended. Other resources are given the
+token and reject smaller ones.
 
 Next: `store.py`.
 """
@@ -40,7 +40,7 @@ RANK_DELAY_S = 0.02
 
 
 class _Store(Protocol):
-    """What elections need of a `Store`."""
+    """The subset of `Store` that elections use."""
 
     engine: Engine
 
@@ -54,9 +54,9 @@ def election_key(name: str) -> str:
 
 
 class Leadership:
-    """Held until `lost` is set, `resign()` is called, or the store says otherwise.
+    """Held until `lost` is set, `resign()` is called, or the store deletes the election key.
 
-    `token` is text that compares like a number: later leaders have greater ones, also after a restored backup.
+    `token` is a string that sorts numerically. Later leaders have greater tokens, even after a restore from backup.
     """
 
     def __init__(self, store: _Store, name: str, lease: Lease, place: Token) -> None:
@@ -69,11 +69,11 @@ class Leadership:
 
     @property
     def lost(self) -> asyncio.Event:
-        """The lease's `lost`: from then on another may lead."""
+        """Set when the lease is lost, after which another candidate may lead."""
         return self.lease.lost
 
     def guard(self) -> Compare:
-        """True in the store only while this leadership lasts; put it into every compare of the leader's writes."""
+        """A comparison that holds only while this leadership lasts. Include it in all the leader's writes."""
         return self._guard
 
     def is_leader(self) -> bool:
@@ -87,11 +87,11 @@ class Leadership:
         *,
         timeout_s: float | None = None,
     ) -> TxnResult:
-        """`Store.txn` with the guard: `ok=False` also when this leadership is over."""
+        """`Store.txn` with the guard added, so `ok` is also false if leadership has been lost."""
         return await self._store.txn((self._guard, *cmp), then, timeout_s=timeout_s)
 
     async def resign(self) -> None:
-        """Give up the leadership now. The lease stays."""
+        """Give up leadership immediately, but keep the lease."""
         self._resigned = True
         await self._store.engine.txn(
             Txn((self._guard,), (Delete(self._guard.key),)), self._store.engine.limits.timeout_s
@@ -99,22 +99,22 @@ class Leadership:
 
 
 async def elect(store: _Store, name: str, lease: Lease, info: bytes = b"", rank: int = 0) -> Leadership:
-    """Wait until this lease leads.
+    """Wait until the holder of `lease` is elected.
 
-    `info` describes this candidate to others; candidates of a higher rank (0 first) wait a little longer.
+    `info` identifies this candidate to others. Candidates with a higher `rank` wait slightly longer, so 0 is preferred.
     """
     key = election_key(name)
     claim = Txn((NotExists(key),), (Put(key, info, lease.id),), (Get(key),))
     while True:
-        place = (await store.engine.status()).token
-        done = await store.engine.txn(claim, store.engine.limits.timeout_s)
-        held = None if done.ok else _found(done)
-        if done.ok or (held is not None and held.lease == lease.id):
-            created_rev = held.create_rev if held else done.rev
-            if not lease.is_alive():  # it may have ended while we waited for the answer
+        token = (await store.engine.status()).token
+        result = await store.engine.txn(claim, store.engine.limits.timeout_s)
+        holder = None if result.ok else _found(result)
+        if result.ok or (holder is not None and holder.lease == lease.id):
+            created_rev = holder.create_rev if holder else result.rev
+            if not lease.is_alive():  # it may have expired during the request
                 raise _lost(name)
-            return Leadership(store, name, lease, Token(place.store_id, place.epoch, created_rev))
-        vacant = asyncio.create_task(_until_deleted(store.engine.watch(ELECTIONS, place), key, done.rev))
+            return Leadership(store, name, lease, Token(token.store_id, token.epoch, created_rev))
+        vacant = asyncio.create_task(_until_deleted(store.engine.watch(ELECTIONS, token), key, result.rev))
         await _first(vacant, asyncio.create_task(lease.lost.wait()))
         if lease.lost.is_set():
             raise _lost(name)
@@ -123,8 +123,9 @@ async def elect(store: _Store, name: str, lease: Lease, info: bytes = b"", rank:
 
 
 async def end_predecessor(store: _Store, name: str, info: bytes) -> None:
-    """End the leadership of an earlier process of this candidate, which the caller knows to be dead: without this, all
-    would wait for the end of its lease. Its writes are refused from now on, like those of any leader that was replaced.
+    """Depose an earlier process of this candidate, which the caller knows to be dead.
+
+    This avoids waiting for its lease to expire. Its writes are fenced off like those of any replaced leader.
     """
     key = election_key(name)
     entry = (await store.engine.get(key)).entry
@@ -137,7 +138,7 @@ def _lost(name: str) -> LeaseNotFound:
 
 
 async def _first(*tasks: asyncio.Task[Any]) -> None:
-    """Return when one of the tasks is done; the others are ended, and an error of the first is raised."""
+    """Wait for the first task to finish, cancel the others, and propagate its exception."""
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
@@ -148,15 +149,15 @@ async def _first(*tasks: asyncio.Task[Any]) -> None:
         task.result()
 
 
-def _found(done: TxnResult) -> Entry | None:
-    """The entry that stood in the way."""
-    answer = done.results[0]
-    assert isinstance(answer, GetResult)
-    return answer.entry
+def _found(result: TxnResult) -> Entry | None:
+    """The existing election entry that made the claim fail."""
+    read = result.results[0]
+    assert isinstance(read, GetResult)
+    return read.entry
 
 
 async def _until_deleted(changes: AsyncGenerator[Batch, None], key: str, after_rev: int) -> None:
-    """Return when the key was deleted after `after_rev`, or when the history is too short to tell."""
+    """Wait until the key is deleted after `after_rev`, or until the history needed to tell is compacted."""
     async with aclosing(changes):
         try:
             async for batch in changes:

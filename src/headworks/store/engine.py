@@ -1,9 +1,9 @@
 """The interface of the store's engines, with their guarantees. The contract suite checks each engine.
 
-An engine gets requests that `validation.py` has passed; `store.py`, `lease.py` and `election.py` are
-written once on top of these methods.
+An engine receives only requests that have passed `validation.py`. `store.py`, `lease.py` and `election.py` are built on
+these methods and shared by all engines.
 
-The tests have a reference in `tests/support/store_memory.py`. Next: `sqlite/`, the embedded engine.
+The reference implementation is `tests/support/store_memory.py`. Next: `sqlite/`, the embedded engine.
 """
 
 from __future__ import annotations
@@ -29,23 +29,23 @@ from headworks.store.types import (
 
 
 class Engine(Protocol):
-    """Eight methods. The guarantees:
+    """A storage backend with the following guarantees.
 
-    * **Order.** A transaction that changes something gets a revision above all earlier ones; the order of revisions
-      is the order of commits. A transaction that changes nothing (reads, failed compares, deletes of missing keys)
-      takes none.
-    * **Durability.** What `txn` answered, and what any read or watch shows, survives a power cut.
-    * **Reads** see every transaction answered before they were asked.
-    * **Outcomes.** An error means nothing happened, except `errors.Unknown`: the answer was lost. Engines never send
-      a write twice by themselves.
-    * **Watches** give every revision above `since` that touches the prefix, in order, once, whole, and a bookmark at
-      least every 5 s; or they raise `Compacted` or `HistoryLost`. A slow reader delays no other and loses nothing.
-    * **Leases** live at least their ttl after the last beat was sent; their keys then vanish at one revision.
+    * **Order.** A transaction that changes something gets a revision above all earlier ones, in commit order. A
+      transaction that changes nothing (reads, failed compares, deletes of missing keys) consumes no revision.
+    * **Durability.** Anything that `txn` acknowledged, or that a read or watch returned, survives a power failure.
+    * **Reads** see every transaction acknowledged before they began.
+    * **Outcomes.** An error means that nothing was written, except `errors.Unknown`, which means that the response was
+      lost. Engines never retry a write on their own.
+    * **Watches** deliver every revision above `since` that touches the prefix, in order, once and complete, with a
+      bookmark at least every 5 s, or raise `Compacted` or `HistoryLost`. A slow reader delays no other and loses
+      nothing.
+    * **Leases** last at least their TTL from when the last keepalive was sent. Their keys are then deleted atomically.
     """
 
     @property
     def limits(self) -> Limits:
-        """The limits of this engine. An attribute, not one of the eight."""
+        """The limits on this engine's requests."""
         ...
 
     async def get(self, key: str) -> GetResult: ...
@@ -55,17 +55,17 @@ class Engine(Protocol):
     async def txn(self, txn: Txn, timeout_s: float) -> TxnResult: ...
 
     def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
-        """Everything after `since`; None: everything committed after this call. The first bookmark says "caught up"."""
+        """Stream the changes after `since`, or after this call if it is None. The first bookmark means "caught up"."""
         ...
 
     async def lease(self, ask: Grant | KeepAlive | Revoke) -> GrantedLease: ...
 
     async def compact(self, rev: int) -> None:
-        """Forget the history up to `rev`: watches cannot begin before it."""
+        """Discard the history up to `rev`. Watches can no longer start before it."""
         ...
 
     async def status(self) -> Status: ...
 
     async def close(self) -> None:
-        """Ends the watches and closes the files. May be repeated."""
+        """End all watches and close the files. Idempotent."""
         ...

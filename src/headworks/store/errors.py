@@ -1,12 +1,12 @@
-"""The errors of the store, sorted by what the caller may conclude.
+"""Store errors, classified by what the caller may conclude from them.
 
-Every write ends in one of three ways, never two:
+Every write has exactly one of three outcomes:
 
-* it returned: it is durable (also `ok=False`: the compare failed and nothing was written);
-* any error below except `Unknown`: nothing happened and nothing will;
-* `Unknown`: the answer was lost. The write may be there or not; read to find out.
+* it returns, and is durable (with `ok=False`, a comparison failed and nothing was written);
+* it raises any error below except `Unknown`, and has not been and will not be applied;
+* it raises `Unknown`, because the response was lost. Read to find out whether it was applied.
 
-Next: `types.py` (the values these errors speak about).
+Next: `types.py`, the data types.
 """
 
 from __future__ import annotations
@@ -15,72 +15,72 @@ from headworks.errors import Conflict, NotFound, Refused, Unavailable
 
 
 class InvalidTxn(Refused):
-    """A transaction that no engine would take: a bad key, one key written twice, a read of what it writes."""
+    """A transaction that no engine accepts: an invalid key, a key written twice, or a read of a key that it writes."""
 
     code = "invalid_txn"
 
 
 class TooLarge(Refused):
-    """More bytes or more operations than the engine takes in one transaction (see `limits`)."""
+    """The transaction exceeds the engine's `limits` on bytes or operations."""
 
     code = "too_large"
 
 
 class LeaseNotFound(NotFound):
-    """The lease ended: its keys are gone or going. A new lease is needed."""
+    """The lease has ended, and its keys have been or will be deleted. Request a new lease."""
 
     code = "lease_not_found"
 
 
 class LeaseConflict(Conflict):
-    """The key belongs to a lease; a plain put would take it out of the lease."""
+    """The key is attached to a lease, and a put without one would detach it."""
 
     code = "lease_conflict"
 
 
 class Compacted(Conflict):
-    """History up to `detail["compact_rev"]` is gone: load the state again, then follow from there."""
+    """History up to `detail["compact_rev"]` has been discarded. Reload the state and watch from there."""
 
     code = "compacted"
 
 
 class HistoryLost(Conflict):
-    """The token is of another history (a restored backup, another store): load the state again."""
+    """The token belongs to a different history, such as another store or one since restored. Reload the state."""
 
     code = "history_lost"
 
 
 class QuotaExceeded(Unavailable):
-    """The store is full. Deletes, leases and compaction still pass, and make room."""
+    """The store is full. Deletes, lease operations and compaction still work, and free up space."""
 
     code = "quota_exceeded"
 
 
 class DiskFull(Unavailable):
-    """The disk under the store is full. Nothing was written; the store works again once there is room."""
+    """The store's disk is full. Nothing was written, and the store recovers once space is available."""
 
     code = "disk_full"
 
 
 class NotSent(Unavailable):
-    """The write never began: too many were waiting, or the store is closed."""
+    """The write was never started, because the queue is full or the store is closed."""
 
     code = "not_sent"
 
 
 class Moving(Unavailable):
-    """The store is being moved, and takes no writes until that is done. Nothing was written."""
+    """The store is read-only while it is being migrated. Nothing was written."""
 
     code = "store_moving"
 
 
 class Moved(Unavailable):
-    """The store is somewhere else now. Nothing was written."""
+    """The store has been migrated to another endpoint. Nothing was written."""
 
     code = "store_moved"
 
 
 class Unknown(Unavailable):
-    """The outcome of this write is not known: it may be there or not. A server that stood still may do it later."""
+    """The write may or may not have been applied. A stalled server may still apply it later."""
 
     code = "unknown_outcome"

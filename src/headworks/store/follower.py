@@ -1,13 +1,13 @@
-"""Follows a shared store from place to place, so that its users always have the present one.
+"""Follows the cluster store across migrations, so that callers always use the current endpoint.
 
     follower = StoreFollower(place, open_at)
     store = Store(follower.engine)
     start(follower.run())
 
-A node learns of a move from the old place (`move_state.py`), also when it was away meanwhile, or from another node
-(`go`). Until it has arrived at the new place, its requests wait or fail; the old one answers no request any more.
+A node learns of a move from the old endpoint (`move_state.py`), even if it was offline at the time, or from another
+node (`go`). Requests wait or fail until it has connected to the new endpoint; the old one no longer serves them.
 
-Next: `move.py`, how a store is moved.
+Next: `move.py`, the migration procedure.
 """
 
 from __future__ import annotations
@@ -28,22 +28,22 @@ OPEN_AGAIN_S = 3.0
 
 
 class StoreFollower:
-    """`open_at` gives the engine at a place: a `Movable`, or the store of another node. It is closed after use."""
+    """`open_at` opens the engine at an endpoint: a `Movable`, or another node's store. It is closed after use."""
 
     def __init__(self, place: StoreEndpoint, open_at: Callable[[StoreEndpoint], Awaitable[Engine]]) -> None:
         self.engine = Replaceable()
         self.place = place
-        self.store_id = ""  # of the store, wherever it is; empty until it was found once
-        self.error: Error | None = None  # why it cannot be used
-        self.on_arrival: Callable[[StoreEndpoint], None] = lambda place: None
+        self.store_id = ""  # survives moves; empty until the first connection
+        self.error: Error | None = None  # why the store is unusable
+        self.on_arrival: Callable[[StoreEndpoint], None] = lambda endpoint: None
         self._open_at = open_at
-        self._move = ""  # what has sent us to this place
+        self._move = ""  # ID of the move that redirected to this endpoint
         self._arrived = StoreEndpoint(-1)
         self._look = asyncio.Event()
-        self._changed = asyncio.Event()  # arrived somewhere, or failed to; then there is a new one
+        self._changed = asyncio.Event()  # set and replaced after each check or failure
 
     async def run(self) -> None:
-        """Runs until it is cancelled."""
+        """Follow the store until cancelled."""
         while True:
             opened: Engine | None = None
             self._look.clear()
@@ -62,18 +62,18 @@ class StoreFollower:
                         await opened.close()
 
     async def _stay(self, engine: Engine) -> None:
-        """Use this engine until the store is somewhere else."""
+        """Use this engine until the store moves."""
         watching = asyncio.create_task(self._watch(engine))
-        place = self.place
+        endpoint = self.place
         try:
-            while place == self.place:
+            while endpoint == self.place:
                 self._look.clear()
                 self.engine.has_moved.clear()
                 try:
-                    await self._check(engine, place)
+                    await self._check(engine, endpoint)
                 except Moved:
                     raise
-                except Unavailable as error:  # it connects again by itself
+                except Unavailable as error:  # the engine reconnects automatically
                     self._fail(error)
                     await self._wait(AGAIN_S)
                 else:
@@ -82,9 +82,9 @@ class StoreFollower:
             watching.cancel()
             await asyncio.wait((watching,))
 
-    async def _check(self, engine: Engine, place: StoreEndpoint) -> None:
+    async def _check(self, engine: Engine, endpoint: StoreEndpoint) -> None:
         state = await state_of(engine)
-        if place != self.place:  # another node has told of a newer one meanwhile
+        if endpoint != self.place:  # another node has reported a newer endpoint meanwhile
             return
         step = next_step(self.place, self._move, state)
         if state.origin is not None and self.store_id not in ("", state.origin.store_id):
@@ -106,7 +106,7 @@ class StoreFollower:
         self._notify()
 
     async def _watch(self, engine: Engine) -> None:
-        """Look again when the store says something of its place, and once as soon as nothing can be missed."""
+        """Trigger a check whenever the move state changes, and once when the watch is established."""
         while True:
             is_first = True
             with suppress(Error):
@@ -134,13 +134,13 @@ class StoreFollower:
         self._changed = asyncio.Event()
 
     def go(self, place: StoreEndpoint, move: str = "") -> None:
-        """The store is at another place now, as another node says."""
+        """Switch to an endpoint reported by another node, if it is newer."""
         if place.number > self.place.number:
             self.place, self._move = place, move
             self._look.set()
 
     async def arrived(self, place: StoreEndpoint, wait_s: float) -> None:
-        """Wait until the store is used at this place, or at a later one. Raises why it is not."""
+        """Wait until this endpoint or a later one is in use. On timeout, raise the error that prevents it."""
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
                 while self._arrived.number < place.number:

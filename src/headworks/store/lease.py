@@ -1,7 +1,7 @@
-"""The holder's side of a lease: it stops relying on the lease before the store can end it, and never does so again.
+"""A lease that its holder permanently stops relying on before the store can expire it.
 
-`lost` is set at the lease's `deadline` by a local timer, needs no network, and stays set. An owner that must not act
-twice stops then: the store takes the keys away only later. The beats, and how the deadline is counted: `kept_lease.py`.
+A local timer sets `lost` at `deadline`, without any network access, and it stays set. A holder that needs exclusivity
+stops then, before the store deletes the keys. See `kept_lease.py` for keepalives and the deadline calculation.
 
 Next: `election.py`, leadership on top of a lease.
 """
@@ -21,9 +21,9 @@ MARGIN_SHARE = 0.1
 
 
 class Lease:
-    """`id` goes into `Put(..., lease=lease.id)`. Made by `Store.lease`, which starts the keeping.
+    """Created by `Store.lease`, which starts the keepalives. Attach keys with `Put(..., lease=lease.id)`.
 
-    `lost` is set when the lease can no longer be relied on; it never becomes good again.
+    `lost` is set, permanently, once the lease can no longer be relied on.
     """
 
     def __init__(self, kept: KeptLease) -> None:
@@ -35,44 +35,44 @@ class Lease:
 
     @classmethod
     async def grant(cls, engine: Engine, ttl_s: float, *, keep: bool = True) -> Lease:
-        """Ask for a lease of at least `ttl_s`; `keep=False` leaves the beats to the caller."""
+        """Request a lease of at least `ttl_s`. With `keep=False`, the caller must send the keepalives."""
         lease = cls(await KeptLease.grant(engine, ttl_s, MARGIN_S_MIN, MARGIN_SHARE))
         if keep:
             lease._keeper = asyncio.create_task(lease._keep(), name=f"lease {lease.id}")
         return lease
 
     def deadline(self) -> float:
-        """The instant (CLOCK_BOOTTIME, seconds) until which the keys are surely there."""
+        """The time (CLOCK_BOOTTIME, seconds) until which the keys are guaranteed to exist."""
         return self._deadline
 
     def is_alive(self) -> bool:
         return not self.lost.is_set() and boottime() < self._deadline
 
     async def keep_alive(self) -> None:
-        """Keep the lease for another ttl from now. Raises `LeaseNotFound` when it is over."""
+        """Extend the lease by one TTL from now. Raises `LeaseNotFound` if it has expired."""
         try:
             await self._kept.renew()
         finally:
             self._follow_beat()
 
     async def revoke(self) -> None:
-        """End it now: its keys vanish at one revision. A lease that ended by itself is fine too."""
+        """End the lease and delete its keys atomically. Does nothing if it has already expired."""
         self._lose()
         with suppress(LeaseNotFound):
             await self._kept.end()
 
     def release(self) -> None:
-        """Stop the beats without asking the store: the keys go when the ttl is over."""
+        """Stop the keepalives without contacting the store. The keys expire with the TTL."""
         self._lose()
 
     def _follow_beat(self) -> None:
         if self._kept.is_gone:
             self._lose()
-        elif self.is_alive():  # a late answer does not renew a lost lease
+        elif self.is_alive():  # a late response does not revive a lost lease
             self._deadline = self._kept.until
 
     def _check_deadline(self) -> None:
-        """The timer: lost, or there was a beat meanwhile."""
+        """Mark the lease as lost, or rearm the timer if a keepalive has extended the deadline."""
         left_s = self._deadline - boottime()
         if left_s <= 0:
             self._lose()
@@ -86,7 +86,7 @@ class Lease:
             self._keeper.cancel()
 
     async def _keep(self) -> None:
-        """While the store is away the next beat may pass; if none does, the timer ends the lease."""
+        """Keep trying while the store is unavailable. If no keepalive succeeds, the timer ends the lease."""
         async for _ in self._kept.beats():
             self._follow_beat()
             if not isinstance(self._kept.failure, Unavailable | None):

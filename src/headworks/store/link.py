@@ -1,13 +1,13 @@
-"""Many streams over one connection, none of which can hold up another. Both ends of a remote store use it.
+"""Multiplexes streams over one connection without head-of-line blocking. Used by both ends of a remote store.
 
-A message belongs to a stream: a request with its answer, or a watch. Long messages are sent in parts, so a short answer
-never waits for a whole list. `WINDOW_BYTES` limits the parts and batches that are on their way: more would only fill
-the buffers of a slow line, where a keepalive would wait behind them until its lease has ended.
+A stream is a request with its response, or a watch. Long messages are split into frames, so a short response never
+waits for an entire list. `WINDOW_BYTES` limits the frames and batches in flight. More would only fill the buffers of a
+slow link, where a keepalive could queue behind them until its lease expired.
 
-A *pulse* (stream 0) tells how much has arrived, and may ask for one in return. So a connection that died without a
-word is noticed within seconds, whatever lies between the two ends.
+A *pulse* (stream 0) is a heartbeat that acknowledges the bytes received and may request a pulse in return. It detects a
+silently dropped connection within seconds, regardless of intermediaries.
 
-    [[stream, body, follows], …]     one message of the connection; `follows`: whether another part comes
+    [[stream, body, follows], …]     one packet; `follows` indicates whether the message continues
 
 Next: `served.py` and `remote.py`, the two ends.
 """
@@ -27,18 +27,16 @@ from headworks.store.messages import Malformed
 
 PART_BYTES = 16 << 10
 WINDOW_BYTES = 64 << 10
-PULSE_BYTES = WINDOW_BYTES // 4  # when so much has arrived, the other end is told
+PULSE_BYTES = WINDOW_BYTES // 4  # send an acknowledgement after receiving this much
 PACKET_BYTES_MAX = 256 << 10
 FRAMES_WAITING_MAX = 1024
-UNFINISHED_BYTES = 200  # what each unfinished message costs beside its parts
-REASON_BYTES_MAX = 120  # WebSockets take no longer one
+UNFINISHED_BYTES = 200  # overhead charged for each incomplete message
+REASON_BYTES_MAX = 120  # WebSocket close reasons are limited in length
 PULSE_STREAM = 0
 
 
 class Connection(Protocol):
-    """What carries the messages, like the connections of `websockets`. After its end `send` and `recv` raise any
-    exception.
-    """
+    """A message transport, such as a `websockets` connection. Once closed, `send` and `recv` may raise anything."""
 
     async def send(self, message: bytes, /) -> None: ...
 
@@ -48,29 +46,29 @@ class Connection(Protocol):
 
 
 class Ended(Exception):
-    """The connection is over; the text says why."""
+    """The connection has ended. The message gives the reason."""
 
 
 class Frame(Struct, frozen=True, array_like=True, gc=False):
-    """A part of a message. `follows`: what comes next on the stream."""
+    """A fragment of a message. `follows` is `LAST`, `MORE` or `DROPPED`."""
 
     stream: int
     body: bytes
     follows: int = 0
 
 
-LAST, MORE, DROPPED = 0, 1, 2  # nothing; another part; nothing, and the parts so far are void
+LAST, MORE, DROPPED = 0, 1, 2  # DROPPED discards the frames received so far
 
 
 class Pulse(Struct, frozen=True, array_like=True, gc=False):
-    """`arrived_bytes`: of all bodies so far. `answer`: the other end shall send its pulse at once."""
+    """`arrived_bytes` is the total of all bodies received. `answer` requests an immediate pulse in return."""
 
     arrived_bytes: int
     answer: bool = False
 
 
 class Pace(Struct, frozen=True):
-    """After how much silence to ask for a pulse and when to give up; how much of unfinished messages may wait here."""
+    """The idle times before requesting a pulse and before giving up, and the limit on buffered incomplete messages."""
 
     pulse_s: float
     silence_s: float
@@ -78,7 +76,7 @@ class Pace(Struct, frozen=True):
 
 
 class _Held(Struct, eq=False):
-    """A frame that waits for its turn, with the task that sends it."""
+    """A frame blocked by flow control, with the future that its sender awaits."""
 
     frame: Frame
     on_last: Callable[[], None] | None
@@ -91,13 +89,13 @@ _decode_pulse = msgspec.msgpack.Decoder(Pulse).decode
 
 
 class Link:
-    """One end of a connection. Nothing is sent before `run` runs."""
+    """One end of a connection. Nothing is sent until `run` is called."""
 
     def __init__(self, connection: Connection, pace: Pace) -> None:
         self._connection = connection
         self.pace = pace
-        self._waiting: deque[Frame] = deque()  # is sent next
-        self._held: deque[_Held] = deque()  # is sent when the other end has received more
+        self._waiting: deque[Frame] = deque()  # ready to send
+        self._held: deque[_Held] = deque()  # blocked until the peer acknowledges more
         self._wake = asyncio.Event()  # there is something to send
         self._over = False
         self._sent_bytes = self._confirmed_bytes = 0
@@ -108,7 +106,7 @@ class Link:
         self._unfinished_bytes = 0
 
     async def run(self, take: Callable[[int, bytes], None]) -> None:
-        """Send what waits, and give each message that arrives to `take`. Raises `Ended`, or what `take` raises."""
+        """Send queued frames and pass each incoming message to `take`. Raises `Ended`, or any error from `take`."""
         tasks = [asyncio.create_task(work) for work in (self._receive(take), self._send(), self._watch_silence())]
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -125,10 +123,10 @@ class Link:
     async def send(
         self, stream: int, body: bytes, *, in_turn: bool = False, on_last: Callable[[], None] | None = None
     ) -> None:
-        """Send a message; returns when it is on its way. Raises `Ended`.
+        """Send a message, returning once its last frame is queued. Raises `Ended`.
 
-        `in_turn`: it may have to wait until the other end has received what was sent before, as later parts do.
-        `on_last` is called when the message can no longer be held back.
+        With `in_turn`, the first frame is subject to flow control, as later frames always are. `on_last` is called once
+        the message can no longer be withdrawn.
         """
         try:
             for frame in _parts(stream, body):
@@ -146,7 +144,7 @@ class Link:
             raise
 
     def post(self, stream: int, body: bytes) -> None:
-        """Send a short message without waiting for anything."""
+        """Queue a short message, bypassing flow control."""
         self._post(Frame(stream, body), None)
 
     def _is_open(self) -> bool:
@@ -154,7 +152,7 @@ class Link:
         return self._sent_bytes - self._confirmed_bytes < WINDOW_BYTES
 
     def _release(self) -> None:
-        """Let those continue whose turn has come."""
+        """Queue held frames while the window has room, and wake their senders."""
         while self._held and len(self._waiting) < FRAMES_WAITING_MAX and self._is_open():
             held = self._held.popleft()
             if not held.turn.done():  # else its sender was cancelled
@@ -181,7 +179,7 @@ class Link:
                 raise Ended(_why(error)) from error
 
     def _packet(self) -> list[Frame]:
-        """What is sent next: short frames together, which costs far less than one by one."""
+        """Build the next packet. Batching short frames is much cheaper than sending them individually."""
         packet: list[Frame] = []
         if self._pulse_due:
             packet.append(Frame(PULSE_STREAM, _encode(Pulse(self._arrived_bytes, self._asks))))
@@ -194,7 +192,7 @@ class Link:
         return packet
 
     async def _watch_silence(self) -> None:
-        """Ask for a pulse when one direction was silent; give up when nothing comes."""
+        """Request a pulse when either direction is idle, and give up if nothing is received."""
         while True:
             now = time.monotonic()
             ask_at = max(min(self._said_at, self._heard_at), self._asked_at) + self.pace.pulse_s
@@ -206,7 +204,7 @@ class Link:
             else:
                 await asyncio.sleep(min(ask_at, self._heard_at + self.pace.silence_s) - now)
 
-    async def _receive(self, take: Callable[[int, bytes], None]) -> None:
+    async def _receive(self, on_message: Callable[[int, bytes], None]) -> None:
         while True:
             try:
                 data = await self._connection.recv()
@@ -215,13 +213,13 @@ class Link:
             self._heard_at = time.monotonic()
             for frame in _frames(data):
                 if frame.stream == PULSE_STREAM:
-                    self._hear_pulse(frame.body)
+                    self._handle_pulse(frame.body)
                 elif (body := self._joined(frame)) is not None:
-                    take(frame.stream, body)
+                    on_message(frame.stream, body)
             if self._arrived_bytes - self._told_bytes >= PULSE_BYTES:
                 self._send_pulse()
 
-    def _hear_pulse(self, body: bytes) -> None:
+    def _handle_pulse(self, body: bytes) -> None:
         try:
             pulse = _decode_pulse(body)
         except msgspec.MsgspecError as error:
@@ -236,7 +234,7 @@ class Link:
         self._wake.set()
 
     def _joined(self, frame: Frame) -> bytes | None:
-        """The whole message, once its last part is there."""
+        """Buffer a frame, and return the complete message if it was the last."""
         self._arrived_bytes += len(frame.body)
         parts = self._unfinished.get(frame.stream)
         if parts is None:
@@ -276,8 +274,8 @@ def _why(error: Exception) -> str:
 
 
 async def close(connection: Connection, code: int, reason: str) -> None:
-    """Close it, whatever state it is in."""
+    """Close a connection in any state, ignoring errors."""
     try:
         await connection.close(code, reason.encode()[:REASON_BYTES_MAX].decode(errors="ignore"))
     except Exception:
-        pass  # it was closed before
+        pass  # already closed

@@ -1,11 +1,10 @@
-"""What the two ends of a remote store tell each other: requests, answers and errors, in MessagePack.
+"""The remote store's wire protocol: requests, responses and errors, in MessagePack.
 
-The protocol only grows, since the nodes of a platform are updated one after the other. An unknown field is ignored, so
-a new one must be harmless when it is. An unknown operation is refused by its name, also one inside a transaction:
-ignoring it could turn a guarded write into an unguarded one. The tags and names here are sent, so they keep their
-spelling; `tests/wire/store/` has the bytes.
+Changes must be additive, because nodes are updated one at a time. Unknown fields are ignored, so a new field must be
+safe to ignore. Unknown operations are rejected by name, even inside a transaction, where ignoring one could turn a
+guarded write into an unguarded one. Tags and field names are part of the wire format; see `tests/wire/store/`.
 
-Next: `link.py`, which carries them; `served.py`, which answers them.
+Next: `link.py`, the transport, and `served.py`, the server.
 """
 
 from __future__ import annotations
@@ -41,16 +40,16 @@ from headworks.store.types import (
 )
 
 ANSWER_BYTES_MAX = 16 << 20
-REQUESTS_MAX = 64  # that a client has under way, and as many about leases, which wait for no others
-WATCHES_MAX = 4096  # of a client
+REQUESTS_MAX = 64  # in flight per client; lease requests have a separate limit of the same size
+WATCHES_MAX = 4096  # per client
 NUMBER_MAX = 1 << 62
-LIMITS = Limits("remote")  # what every engine takes, and so whatever store is at the other end
+LIMITS = Limits("remote")  # accepted by every engine, and therefore by any remote store
 
 T = TypeVar("T")
 
 
 class Hello(Struct, frozen=True, tag="Hello", omit_defaults=True):
-    """The first request. `client` names the `Remote`, which may have been connected before: see `served.py`.
+    """The first request. `client` identifies the `Remote` across reconnections; see `served.py`.
     `slow_link` requests long timeouts, few bookmarks, and events without their previous entries.
     """
 
@@ -59,31 +58,31 @@ class Hello(Struct, frozen=True, tag="Hello", omit_defaults=True):
 
 
 class AskStatus(Struct, frozen=True, tag="Status"):
-    """`Engine.status`."""
+    """A request for `Engine.status`."""
 
 
 class Transact(Struct, frozen=True, tag="Transact"):
-    """`Engine.txn`. The client waits a little longer than `timeout_s`, to hear what became of it."""
+    """A request for `Engine.txn`. The client waits slightly longer than `timeout_s`, to learn the outcome."""
 
     txn: Txn
     timeout_s: float
 
 
 class Watch(Struct, frozen=True, tag="Watch"):
-    """`Engine.watch`: answered with one batch after the other."""
+    """A request for `Engine.watch`. The response is a stream of batches."""
 
     prefix: str
     since: Token
 
 
 class Compact(Struct, frozen=True, tag="Compact"):
-    """`Engine.compact`."""
+    """A request for `Engine.compact`."""
 
     rev: int
 
 
 class Stop(Struct, frozen=True, tag="Stop"):
-    """The client no longer wants the answers on `stream`. A write is done all the same. Not answered."""
+    """Cancels the responses on `stream`, but not a write in progress. Has no response."""
 
     stream: int
 
@@ -94,7 +93,7 @@ Request: TypeAlias = (
 
 
 class Response(Struct, Generic[T], frozen=True, array_like=True):
-    """A value, or an error as `Error.to_dict` describes it."""
+    """A value, or an error in the format of `Error.to_dict`."""
 
     value: T | None = None
     error: dict[str, Any] | None = None
@@ -124,11 +123,11 @@ _OPS = {kind.__struct_config__.tag for kind in (Put, Delete, Get, List)}
 
 
 class Malformed(Exception):
-    """The other end sent what no version of this protocol sends. The connection must be closed."""
+    """The peer sent data that is invalid in every protocol version. The connection must be closed."""
 
 
 def decode_request(body: bytes) -> Request:
-    """Raises `Refused` for an operation that this version does not know, and `Malformed` for anything else."""
+    """Decode a request. Raises `Refused` for an unsupported operation, and `Malformed` for other invalid input."""
     try:
         request = _decode_request(body)
     except msgspec.MsgspecError as error:
@@ -140,13 +139,13 @@ def decode_request(body: bytes) -> Request:
             hint="update Headworks on the node that holds the store; nothing was changed",
             code="unknown_operation",
         ) from None
-    if not all(abs(number) <= NUMBER_MAX for number in _numbers(request)):  # nor is it NaN
+    if not all(abs(number) <= NUMBER_MAX for number in _numbers(request)):  # also rejects NaN
         raise Malformed("a number in a request is out of range")
     return request
 
 
 def _unknown_operations(body: bytes) -> Iterator[str]:
-    """The names of operations and compares that only another version has."""
+    """The names of the operations and comparisons that this version does not support."""
     try:
         request = msgspec.msgpack.decode(body)
     except msgspec.MsgspecError:
@@ -155,14 +154,14 @@ def _unknown_operations(body: bytes) -> Iterator[str]:
         return
     txn = request.get("txn")
     parts = txn if isinstance(txn, dict) else {}
-    for known, found in (
+    for known, items in (
         (_KNOWN, [request]),
         (_COMPARES, parts.get("cmp")),
         (_OPS, parts.get("then")),
         (_OPS, parts.get("orelse")),
     ):
-        for each in found if isinstance(found, list) else []:
-            name = each.get("type") if isinstance(each, dict) else None
+        for item in items if isinstance(items, list) else []:
+            name = item.get("type") if isinstance(item, dict) else None
             if isinstance(name, str) and name not in known:
                 yield name[:40]
 
@@ -173,7 +172,7 @@ def _lease_size(lease: int) -> int:
 
 
 def _numbers(request: Request) -> Iterator[float]:
-    """All numbers in a request that engines take as they are."""
+    """The numbers in a request that are passed to engines unchecked."""
     match request:
         case Transact(txn, timeout_s):
             yield timeout_s
@@ -198,10 +197,10 @@ def _numbers(request: Request) -> Iterator[float]:
 
 
 def error_of(described: dict[str, Any]) -> Error:
-    """The error that the other end raised, as the same class."""
+    """Reconstruct the peer's error with its original class."""
     error = from_dict(described)
     if (kind := _ERRORS.get(error.code)) is None:
         return error
-    same = kind(error.message, hint=error.hint)
-    same.detail = error.detail
-    return same
+    typed = kind(error.message, hint=error.hint)
+    typed.detail = error.detail
+    return typed

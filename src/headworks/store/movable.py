@@ -1,14 +1,14 @@
-"""An engine that may become the former place of a store, at any moment and without its users noticing too late.
+"""An engine wrapper that makes it safe to migrate the store away at any moment.
 
-    shared = Movable(Below(engine, "/headworks/plant"))
+    shared = Movable(PrefixedEngine(engine, "/headworks/plant"))
 
-* Writes are refused while the store is sealed (`move_state.py`), by the engine itself: the seal is compared in the same
-  transaction. So what is written before the seal is copied, and nothing is written after it.
-* Reads, watches and renewals of leases are checked afterwards, since what is left behind may be overwritten one day.
-* The history continues: revisions grow over all moves, and tokens remain those of the same store. For watches a move is
-  like a compaction. So a leader of the new place has a greater token than those before, and nodes know the store again.
+* The inner engine rejects writes while the store is sealed (`move_state.py`), because each transaction compares the
+  seal. Everything written before the seal is copied, and nothing is written after it.
+* Reads, watches and lease renewals are validated afterwards, since an abandoned copy may later be overwritten.
+* History continues across moves: revisions keep increasing, and tokens keep their store ID. To a watch, a move looks
+  like a compaction. A leader elected after a move thus has a greater token, and nodes recognize the store.
 
-Next: `move.py`, which moves a store.
+Next: `move.py`, the migration procedure.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ ATTEMPTS = 10
 
 
 class _History(Struct, frozen=True):
-    """How the history of the engine is called: revisions are greater by `rev`, and epochs by `epoch`."""
+    """Maps the inner engine's history to the store's. `rev` and `epoch` are the offsets to add."""
 
     state: StoreState
     engine_id: str
@@ -73,7 +73,7 @@ class _History(Struct, frozen=True):
 
 
 class Movable:
-    """See `engine.Engine`."""
+    """An `Engine` that enforces the seal and translates revisions."""
 
     def __init__(self, engine: Engine) -> None:
         self.limits = engine.limits
@@ -84,10 +84,10 @@ class Movable:
 
     async def get(self, key: str) -> GetResult:
         history = await self._history()
-        got = await self._engine.get(key)
+        result = await self._engine.get(key)
         if not is_state(key):
             await self._check(history)
-        return _got(got, history.rev)
+        return _got(result, history.rev)
 
     async def list(self, want: List) -> ListResult:
         history = await self._history()
@@ -101,49 +101,55 @@ class Movable:
         compares, branches = _compares(txn.cmp, history.rev), (txn.then, txn.orelse)
         writes = [any(isinstance(op, Put | Delete) for op in branch) for branch in branches]
         if any(not isinstance(op, List) and is_state(op.key) for op in (*txn.then, *txn.orelse)):
-            done = await self._engine.txn(Txn(compares, *branches), timeout_s)
+            outcome = await self._engine.txn(Txn(compares, *branches), timeout_s)
         elif writes[1]:
-            done = await self._either(history, Txn(compares, *branches), timeout_s)
+            outcome = await self._txn_with_else_writes(history, Txn(compares, *branches), timeout_s)
         else:
             guards = _guards(history) if writes[0] else ()
-            done = await self._engine.txn(Txn((*guards, *compares), txn.then, (*txn.orelse, List(STATE))), timeout_s)
-            if not done.ok:
-                *results, found = done.results
-                assert isinstance(found, ListResult)
-                self._check_state(history, found, writes=writes[0])
-                done = TxnResult(False, done.rev, tuple(results))
+            outcome = await self._engine.txn(Txn((*guards, *compares), txn.then, (*txn.orelse, List(STATE))), timeout_s)
+            if not outcome.ok:
+                *results, state_listing = outcome.results
+                assert isinstance(state_listing, ListResult)
+                self._check_state(history, state_listing, writes=writes[0])
+                outcome = TxnResult(False, outcome.rev, tuple(results))
             elif not writes[0]:
                 await self._check(history)
-        return TxnResult(done.ok, done.rev + history.rev, tuple(_result(one, history.rev) for one in done.results))
+        return TxnResult(
+            outcome.ok, outcome.rev + history.rev, tuple(_result(result, history.rev) for result in outcome.results)
+        )
 
-    async def _either(self, history: _History, txn: Txn, timeout_s: float) -> TxnResult:
-        """A transaction that also writes when its compares fail. The guards must hold in both cases, and engines know
-        no "or": so look first which case it is, and do that if the compared entries are still the same.
+    async def _txn_with_else_writes(self, history: _History, txn: Txn, timeout_s: float) -> TxnResult:
+        """Run a transaction whose `orelse` branch writes.
+
+        The guards must hold in both branches, and engines have no "or". So evaluate the comparisons first, then run the
+        chosen branch on condition that the compared entries are unchanged.
         """
         for _ in range(ATTEMPTS):
             keys = dict.fromkeys(compare.key for compare in txn.cmp)
-            seen = {key: (await self._engine.get(key)).entry for key in keys}
-            same: list[Compare] = [CreateRev(key, one.create_rev if one else 0) for key, one in seen.items()]
-            same += [LeaseIs(key, one.lease if one else 0) for key, one in seen.items()]
-            is_first = all(holds(compare, seen[compare.key]) for compare in txn.cmp)
-            branch = txn.then if is_first else txn.orelse
-            done = await self._engine.txn(Txn((*_guards(history), *same), branch, (List(STATE),)), timeout_s)
-            if done.ok:
-                return TxnResult(is_first, done.rev, done.results)
-            (found,) = done.results
-            assert isinstance(found, ListResult)
-            self._check_state(history, found, writes=True)
+            current = {key: (await self._engine.get(key)).entry for key in keys}
+            unchanged: list[Compare] = [
+                CreateRev(key, entry.create_rev if entry else 0) for key, entry in current.items()
+            ]
+            unchanged += [LeaseIs(key, entry.lease if entry else 0) for key, entry in current.items()]
+            matched = all(holds(compare, current[compare.key]) for compare in txn.cmp)
+            branch = txn.then if matched else txn.orelse
+            result = await self._engine.txn(Txn((*_guards(history), *unchanged), branch, (List(STATE),)), timeout_s)
+            if result.ok:
+                return TxnResult(matched, result.rev, result.results)
+            (state_listing,) = result.results
+            assert isinstance(state_listing, ListResult)
+            self._check_state(history, state_listing, writes=True)
         raise Moving("cannot write: repeated conflicts with concurrent writes", hint="nothing was written; try again")
 
     def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
-        """Without `since`, the engine has to know at once where to begin."""
+        """Without `since`, open the inner watch immediately, so that it starts at the time of this call."""
         return self._follow(prefix, since, self._engine.watch(prefix, None) if since is None else None)
 
     async def _follow(
-        self, prefix: str, since: Token | None, begun: AsyncGenerator[Batch, None] | None
+        self, prefix: str, since: Token | None, opened: AsyncGenerator[Batch, None] | None
     ) -> AsyncGenerator[Batch, None]:
         history = await self._history()
-        changes = begun or self._engine.watch(prefix, history.inner(since) if since is not None else None)
+        changes = opened or self._engine.watch(prefix, history.inner(since) if since is not None else None)
         try:
             async with aclosing(changes):
                 async for batch in changes:
@@ -155,7 +161,7 @@ class Movable:
             raise Compacted("cannot watch from a compacted revision", compact_rev=compact_rev) from error
 
     async def lease(self, ask: Grant | KeepAlive | Revoke) -> GrantedLease:
-        """A lease that was renewed here after the move would keep nothing."""
+        """Reject keepalives after a move, since a lease renewed here would protect nothing."""
         granted = await self._engine.lease(ask)
         if isinstance(ask, KeepAlive):
             try:
@@ -188,7 +194,7 @@ class Movable:
         return self._known
 
     async def _check(self, history: _History) -> None:
-        """Raise Moved if the answer that was just given may come from a store that was left behind."""
+        """Raise `Moved` if the preceding response may have come from an abandoned copy of the store."""
         self._check_state(history, await self._engine.list(List(STATE)))
 
     async def _check_batch(self, history: _History, token: Token) -> None:
@@ -202,30 +208,30 @@ class Movable:
             await self._check(history)
             self._checked = history, token
 
-    def _check_state(self, history: _History, found: ListResult, *, writes: bool = False) -> None:
-        now = state_in(found.entries)
-        if now.began_rev != history.state.began_rev:
-            self._known = None  # the store may have come back here
+    def _check_state(self, history: _History, listing: ListResult, *, writes: bool = False) -> None:
+        state = state_in(listing.entries)
+        if state.began_rev != history.state.began_rev:
+            self._known = None  # the store may have been moved back here
             raise Moved("cannot use the cluster store: it has been moved")
-        if now.seal is not None and now.seal.stage != "copying":
-            raise Moved(f"cannot use the cluster store at this location: it has moved to {now.seal.place}")
-        if now.seal is not None and writes:
-            raise Moving(f"cannot write to the cluster store: it is being moved to {now.seal.place}")
+        if state.seal is not None and state.seal.stage != "copying":
+            raise Moved(f"cannot use the cluster store at this location: it has moved to {state.seal.place}")
+        if state.seal is not None and writes:
+            raise Moving(f"cannot write to the cluster store: it is being moved to {state.seal.place}")
 
 
 def _guards(history: _History) -> tuple[Compare, ...]:
     return NotExists(SEAL), CreateRev(ORIGIN, history.state.began_rev)
 
 
-# --- revisions, as users of the store know them
+# --- translation between inner revisions and those that callers see
 
 
 def _compares(compares: Iterable[Compare], base: int) -> tuple[Compare, ...]:
     return tuple(
-        CreateRev(one.key, one.rev - base if one.rev > base else NEVER)
-        if base and isinstance(one, CreateRev) and one.rev
-        else one
-        for one in compares
+        CreateRev(compare.key, compare.rev - base if compare.rev > base else NEVER)
+        if base and isinstance(compare, CreateRev) and compare.rev
+        else compare
+        for compare in compares
     )
 
 
@@ -240,8 +246,8 @@ def _event(event: Event, base: int) -> Event:
     return Event(_entry(event.entry, base), _entry(event.prev, base) if event.prev else None, event.deleted)
 
 
-def _got(got: GetResult, base: int) -> GetResult:
-    return GetResult(_entry(got.entry, base) if got.entry else None, got.rev + base) if base else got
+def _got(result: GetResult, base: int) -> GetResult:
+    return GetResult(_entry(result.entry, base) if result.entry else None, result.rev + base) if base else result
 
 
 def _listed(listed: ListResult, base: int) -> ListResult:

@@ -1,16 +1,15 @@
-"""Moves a shared store to another engine while nodes use it. At each moment there is at most one place to write.
+"""Migrates a live cluster store to another engine. At most one location is writable at any time.
 
-    seal the old place ─► copy ─► commit: one write in the old place ─► unseal the new one
+    seal the source ─► copy ─► commit with one write to the source ─► unseal the target
 
-The old place decides. Until it says `moved`, the store is there: its seal has a lease, so if this process dies, the
-seal vanishes and all goes on as before. From then on the store is at the new place, and the first node that comes there
-removes the seal of the copy if this process could not. Between the two nothing is written in either place.
+The source is authoritative until its seal reads `moved`. That seal is attached to a lease, so if this process dies
+first, it expires and the source resumes service. After the commit the target is authoritative, and if this process
+cannot unseal it, the first node to connect does. Neither location accepts writes in between.
 
-Entries with a lease are copied, too. Their holders learn that the old lease is over, and come for a new one. Until then
-no other gets what they had, such as the right to run a unit: the copies live as long as any holder may rely on the
-old lease.
+Leased entries are copied too. Their holders find that the old lease has ended and request a new one. The copies live as
+long as a holder may rely on the old lease, so no other node can take what it protects, such as a singleton unit.
 
-Who calls this: `system/nodes/cluster_store.py`. What the entries mean: `move_state.py`.
+Used by `system/nodes/cluster_store.py`. `move_state.py` describes the entries.
 """
 
 from __future__ import annotations
@@ -45,18 +44,20 @@ from headworks.store.types import (
     TxnResult,
 )
 
-SEAL_S = 6.0  # so long the old place is sealed after the death of the process that moves it
-LATE_S = SEAL_S + 2.0  # until then its last write may still arrive there, and the move counts
-REVS_BETWEEN = 1_000_000_000  # more than the old place gets while it is copied
+SEAL_S = 6.0  # how long the source stays sealed if the migrating process dies
+LATE_S = SEAL_S + 2.0  # how long that process's commit may still arrive and take effect
+REVS_BETWEEN = 1_000_000_000  # more than the source can gain during the copy
 PAGE = 50
-OPS_MAX, BYTES_MAX = 60, 300_000  # of one transaction
-LEASED_MAX = 500  # entries under one lease
+OPS_MAX, BYTES_MAX = 60, 300_000  # per transaction
+LEASED_MAX = 500  # entries per lease
 AGAIN_S = 0.5
 
 
 class Journey(Struct, frozen=True):
-    """What is moved. `mover`: the node that does it, in one process at a time. `replace`: also if there is a store of
-    another platform.
+    """The parameters of a move.
+
+    `mover` is the node that performs it, in one process at a time. `replace` allows overwriting another platform's
+    store.
     """
 
     id: str
@@ -67,17 +68,17 @@ class Journey(Struct, frozen=True):
 
 
 async def move(old: Engine, new: Engine, journey: Journey, reached: Callable[[str], None] = lambda _: None) -> bool:
-    """Move all that `old` has to `new`. Returns False if both are one store: then there is nothing to copy.
+    """Move the contents of `old` to `new`. Returns False, without copying, if they are the same store.
 
-    `old` is a `Movable` or the store of another node, `new` the engine itself. `reached` is called with the name of
-    each step. Every error means that the store stays where it was.
+    `old` is a `Movable` or another node's store, and `new` is an unwrapped engine. `reached` is called with the name of
+    each completed step. If this raises, the store has not moved.
     """
     lease = await Lease.grant(old, SEAL_S)
     try:
         sealed_rev = await _seal(old, lease, journey)
         reached("sealed")
-        found = await state_of(new)
-        if found.seal is not None and found.seal.move == journey.id:
+        target = await state_of(new)
+        if target.seal is not None and target.seal.move == journey.id:
             return False
         copy = _Copy(old, new, journey)
         try:
@@ -92,29 +93,29 @@ async def move(old: Engine, new: Engine, journey: Journey, reached: Callable[[st
     finally:
         with suppress(Error):
             await lease.revoke()
-    with suppress(Error):  # else the first node that comes there does it
+    with suppress(Error):  # otherwise the first node to connect unseals it
         await unseal(new, journey.id)
     return True
 
 
 async def _seal(old: Engine, lease: Lease, journey: Journey) -> int:
-    """The revision of the seal. That of an earlier process of this node is removed: its last write is refused then."""
+    """Seal the source and return the seal's revision. Removes this node's stale seal, fencing off its process."""
     state = await state_of(old)
     if state.seal is not None and (state.seal.stage, state.seal.mover) == ("copying", journey.mover):
         await _write(old, (CreateRev(SEAL, state.sealed_rev),), [Delete(SEAL)])
     seal = Put(SEAL, encode(Seal(journey.id, "copying", journey.new, journey.mover)), lease.id)
-    done = await _write(old, (NotExists(SEAL),), [seal])
+    result = await _write(old, (NotExists(SEAL),), [seal])
     state = await state_of(old)
-    if done.ok and state.number == journey.old.number:
-        return done.rev
-    if done.ok or (state.seal is not None and state.seal.stage != "copying"):
+    if result.ok and state.number == journey.old.number:
+        return result.rev
+    if result.ok or (state.seal is not None and state.seal.stage != "copying"):
         raise Conflict("cannot move the cluster store: another move has just completed", hint="try again")
     hint = "wait for it to finish; an interrupted move expires after a few seconds"
     raise Conflict("cannot move the cluster store: another move is in progress", hint=hint, code="store_moving")
 
 
 async def _commit(old: Engine, journey: Journey, sealed_rev: int) -> None:
-    """Have the old place say that the store is at the new one. Returns or raises only when it is known which counts."""
+    """Record in the source that the store has moved. Returns or raises only once the outcome is certain."""
     moved = Put(SEAL, encode(Seal(journey.id, "moved", journey.new, journey.mover)))
     while True:
         try:
@@ -138,20 +139,20 @@ async def _has_moved(old: Engine, journey: Journey) -> bool:
 
 
 async def unseal(engine: Engine, move: str) -> None:
-    """Let nodes write at the new place of a move that is done."""
+    """Make the target of a committed move writable."""
     state = await state_of(engine)
     if state.copy == move and state.seal is not None:
         await _write(engine, (CreateRev(COPY, state.copy_rev),), [Delete(SEAL), Delete(COPY)])
 
 
 async def rename(engine: Engine, place: StoreEndpoint) -> None:
-    """Have a store say that it is found under another address. Nodes that use it go there."""
+    """Record a new address for the same store. Nodes that use the store switch to it."""
     state = await state_of(engine)
     if state.origin is None:
         raise Refused(f"cannot use the store at {place}: it is incomplete", hint="nothing was changed")
     origin = encode(structs.replace(state.origin, place=place))
-    same = CreateRev(ORIGIN, state.began_rev), CreateRev(COPY, state.copy_rev)
-    if not (await _write(engine, same, [Put(ORIGIN, origin), Delete(SEAL), Delete(COPY)])).ok:
+    unchanged = CreateRev(ORIGIN, state.began_rev), CreateRev(COPY, state.copy_rev)
+    if not (await _write(engine, unchanged, [Put(ORIGIN, origin), Delete(SEAL), Delete(COPY)])).ok:
         raise Conflict(f"cannot use the store at {place}: it is being moved", hint="try again")
 
 
@@ -167,7 +168,7 @@ async def start_over(engine: Engine, place: StoreEndpoint) -> None:
 async def restore(engine: Engine, entries: dict[str, bytes], origin: Origin, place: StoreEndpoint) -> None:
     """Replace the contents of an unused location with a snapshot taken at `origin`. It stays sealed until complete.
 
-    The new epoch tells the nodes that writes may have been lost. It grows even if one snapshot is restored twice.
+    The new epoch signals to the nodes that writes may have been lost. It grows even if a snapshot is restored twice.
     """
     await _write(engine, (), [Put(SEAL, encode(Seal("", "moved", origin.place))), Delete(ORIGIN), Delete(COPY)])
     stale = [Delete(entry.key) async for entry in _entries(engine)]
@@ -179,16 +180,16 @@ async def restore(engine: Engine, entries: dict[str, bytes], origin: Origin, pla
 
 
 class _Copy:
-    """The copy at the new place. All that was there is removed."""
+    """The copy at the target, which replaces any previous contents."""
 
     def __init__(self, old: Engine, new: Engine, journey: Journey) -> None:
         self._old, self._new, self._journey = old, new, journey
-        self._mine: tuple[Compare, ...] = ()  # no other move has begun there
-        self._leased: list[tuple[float, list[Entry]]] = []  # the entries of a lease, and its ttl
+        self._mine: tuple[Compare, ...] = ()  # guard: no other move has claimed the target
+        self._leased: list[tuple[float, list[Entry]]] = []  # the TTL and entries of each lease
         self._leases: list[Lease] = []
 
     async def fill(self) -> None:
-        """Copy everything, and see that it is complete."""
+        """Copy all entries and verify the copy."""
         status = await self._old.status()
         await self._begin(status.token.store_id)
         await self._empty()
@@ -199,71 +200,73 @@ class _Copy:
             else:
                 leased[entry.lease].append(entry)
         for lease, entries in leased.items():
-            with suppress(LeaseNotFound):  # it has just ended
+            with suppress(LeaseNotFound):  # just expired
                 ttl_s = (await self._old.lease(KeepAlive(lease))).ttl_s
-                self._leased += [(ttl_s, entries[at : at + LEASED_MAX]) for at in range(0, len(entries), LEASED_MAX)]
+                self._leased += [
+                    (ttl_s, entries[start : start + LEASED_MAX]) for start in range(0, len(entries), LEASED_MAX)
+                ]
         await self._lease(LATE_S)
         await self._put([Put(key, value) for key, value in plain.items()])
-        token, began = status.token, (await self._new.status()).token
-        origin = Origin(self._journey.new, token.store_id, token.epoch, token.rev + REVS_BETWEEN, began.epoch)
+        token, target_token = status.token, (await self._new.status()).token
+        origin = Origin(self._journey.new, token.store_id, token.epoch, token.rev + REVS_BETWEEN, target_token.epoch)
         await self._put([Put(ORIGIN, encode(origin))])
         if {entry.key: entry.value async for entry in _entries(self._new) if entry.lease == NO_LEASE} != plain:
-            raise self._disturbed()
+            raise self._concurrent_write_error()
         for copied in self._leases:
             await copied.keep_alive()
 
     async def _begin(self, store_id: str) -> None:
-        """Seal the new place."""
+        """Seal and claim the target."""
         state, journey = await state_of(self._new), self._journey
-        there = state.origin.store_id if state.origin is not None else (await self._new.status()).token.store_id
-        if there != store_id and not journey.replace and (await self._new.list(List("/", limit=1))).entries:
-            told = (
+        target_id = state.origin.store_id if state.origin is not None else (await self._new.status()).token.store_id
+        if target_id != store_id and not journey.replace and (await self._new.list(List("/", limit=1))).entries:
+            message = (
                 f"cannot move the cluster store to {journey.new}: the location holds the store of another "
                 "platform with the same name"
             )
             hint = "choose another database or path, or overwrite that store with `hw store move ADDRESS --replace`"
-            raise Refused(told, hint=hint, code="store_in_use")
+            raise Refused(message, hint=hint, code="store_in_use")
         seal = Put(SEAL, encode(Seal(journey.id, "filling", journey.old, journey.mover)))
         await _write(self._new, (), [seal, Delete(COPY)])
-        done = await _write(self._new, (NotExists(COPY),), [seal, Put(COPY, journey.id.encode())])
-        if not done.ok:
-            raise self._disturbed()
-        self._mine = (CreateRev(COPY, done.rev),)
+        result = await _write(self._new, (NotExists(COPY),), [seal, Put(COPY, journey.id.encode())])
+        if not result.ok:
+            raise self._concurrent_write_error()
+        self._mine = (CreateRev(COPY, result.rev),)
         if state.origin is not None:
             await self._put([Delete(ORIGIN)])
 
     async def _empty(self) -> None:
-        """Remove what is left there, with its leases: a holder from then must not renew its lease any more."""
-        left = [entry async for entry in _entries(self._new)]
-        for lease in {entry.lease for entry in left} - {NO_LEASE}:
+        """Delete the target's old entries and revoke their leases, so that former holders cannot renew them."""
+        stale = [entry async for entry in _entries(self._new)]
+        for lease in {entry.lease for entry in stale} - {NO_LEASE}:
             with suppress(LeaseNotFound):
                 await self._new.lease(Revoke(lease))
-        await self._put([Delete(entry.key) for entry in left])
+        await self._put([Delete(entry.key) for entry in stale])
 
     async def _lease(self, longer_s: float) -> None:
-        """Put the entries that have leases under new ones, which last longer by this time."""
+        """Attach the leased entries to new leases, with TTLs extended by `longer_s`."""
         for ttl_s, entries in self._leased:
             lease = await Lease.grant(self._new, ttl_s + longer_s)
             self._leases.append(lease)
             await self._put([Put(entry.key, entry.value, lease.id) for entry in entries])
 
     async def leave_to_holders(self) -> None:
-        """From now on no holder can renew an old lease, so each ends in time."""
+        """Restore the original TTLs, which suffice now that no holder can renew an old lease."""
         await self._lease(0.0)
 
     def close(self) -> None:
-        """Renew no lease any more."""
+        """Stop renewing the leases."""
         for lease in self._leases:
             lease.release()
 
     async def _put(self, ops: Iterable[Put | Delete]) -> None:
         for part in _parts(ops):
             if not (await _write(self._new, self._mine, part)).ok:
-                raise self._disturbed()
+                raise self._concurrent_write_error()
 
-    def _disturbed(self) -> Error:
-        told = f"cannot move the cluster store to {self._journey.new}: another program is writing to that location"
-        return Conflict(told, hint="the store was not moved")
+    def _concurrent_write_error(self) -> Error:
+        message = f"cannot move the cluster store to {self._journey.new}: another program is writing to that location"
+        return Conflict(message, hint="the store was not moved")
 
 
 async def _write(engine: Engine, compares: tuple[Compare, ...], ops: Iterable[Op]) -> TxnResult:
@@ -271,7 +274,7 @@ async def _write(engine: Engine, compares: tuple[Compare, ...], ops: Iterable[Op
 
 
 async def _entries(engine: Engine) -> AsyncIterator[Entry]:
-    """All entries, except those that say where the store is."""
+    """All entries except the move state."""
     after: str | None = None
     more = True
     while more:
@@ -283,5 +286,5 @@ async def _entries(engine: Engine) -> AsyncIterator[Entry]:
 
 
 def _parts(ops: Iterable[Put | Delete]) -> Iterator[list[Put | Delete]]:
-    """As many at a time as every engine takes."""
+    """Split operations into batches that every engine accepts."""
     return batches(ops, lambda op: len(op.key) + (len(op.value) if isinstance(op, Put) else 0), BYTES_MAX, OPS_MAX)

@@ -1,13 +1,13 @@
-"""Where a shared store is, as some of its own entries say it. A node that finds an old one learns where the new one is.
+"""The reserved entries that record the cluster store's location, and redirect nodes from a former one.
 
-    /_cs/store/origin    the history that continues here; missing in a store that was never moved
-    /_cs/store/seal      there while the store is moved, and for ever in the one that was left behind
-    /_cs/store/copy      the move that writes here; another one begins with deleting it
+    /_cs/store/origin    the history that this location continues; absent if the store was never moved
+    /_cs/store/seal      present during a move, and permanently in an abandoned location
+    /_cs/store/copy      the ID of the move that is writing here; a new move first deletes it
 
-A *place* is where the store was or is. Places are numbered in their order, so a node that has been on the third one
-never returns to the second.
+A *place* is a current or former location of the store. Places are numbered in sequence, so a node that has used the
+third never returns to the second.
 
-Next: `movable.py`, which keeps to what these entries say; `move.py`, which changes them.
+Next: `movable.py`, which enforces these entries, and `move.py`, which changes them.
 """
 
 from __future__ import annotations
@@ -29,8 +29,9 @@ Value = TypeVar("Value")
 
 
 class StoreEndpoint(Struct, frozen=True):
-    """One place of the store: a server's address with references for its passwords, or the name of a node that keeps it
-    in its own store. `number`: how often the store had been moved before.
+    """A location of the store: a server address with secret references, or the name of the node that embeds it.
+
+    `number` counts the moves that preceded it.
     """
 
     number: int = 0
@@ -38,14 +39,15 @@ class StoreEndpoint(Struct, frozen=True):
     node: str = ""
 
     def __str__(self) -> str:
-        """Without the login and the options of the address."""
+        """Omits the credentials and options of the address."""
         scheme, slashes, rest = self.address.partition("?")[0].partition("://")
         return f"node {self.node}" if self.node else f"{scheme}{slashes}{rest.rpartition('@')[2]}"
 
 
 class Origin(Struct, frozen=True):
-    """What was there before: everything here has come after `rev` of that history. `engine_epoch`: that of this engine
-    when the history began to continue here.
+    """The history that this location continues, from `rev` onwards.
+
+    `engine_epoch` is this engine's own epoch at the time of the move.
     """
 
     place: StoreEndpoint
@@ -56,13 +58,13 @@ class Origin(Struct, frozen=True):
 
 
 class Seal(Struct, frozen=True):
-    """Nothing can be written while it is there, except by the one who moves the store.
+    """Blocks all writes except those of the migration.
 
-    * `copying`: the store is being copied to `place`. The seal vanishes with the process that copies.
-    * `moved`: the store is at `place` now.
-    * `filling`: a copy is being made here. Until the move is done, the store is at `place`.
+    * `copying`: the store is being copied to `place`. The seal expires if the copying process dies.
+    * `moved`: the store is now at `place`.
+    * `filling`: this is the target of a copy. The store remains at `place` until the move commits.
 
-    `mover`: the node that does it.
+    `mover` is the node that performs the move.
     """
 
     move: str
@@ -72,7 +74,7 @@ class Seal(Struct, frozen=True):
 
 
 class StoreState(Struct, frozen=True):
-    """These entries at one moment. `…_rev`: the revisions that created them, or 0."""
+    """A consistent view of the move entries. The `…_rev` fields are their creation revisions, or 0."""
 
     origin: Origin | None = None
     seal: Seal | None = None
@@ -83,13 +85,15 @@ class StoreState(Struct, frozen=True):
 
     @property
     def number(self) -> int:
-        """That of this place."""
+        """The sequence number of this location."""
         return self.origin.place.number if self.origin is not None else 0
 
 
 class Step(Struct, frozen=True):
-    """What a node does that has found a store: it uses that one, after `unseal` if there is a copy to open; or it goes
-    to another `place`, where the id of the `move` opens the copy; or neither, because of a `problem`.
+    """A node's next step after reading a store's state.
+
+    It will `use` the store, after an `unseal` if necessary; or go to another `place`, where the `move` ID authorizes
+    unsealing the copy; or report a `problem`.
     """
 
     place: StoreEndpoint
@@ -100,7 +104,7 @@ class Step(Struct, frozen=True):
 
 
 def next_step(wanted: StoreEndpoint, move: str, found: StoreState) -> Step:
-    """What a node makes of the store at the place that it knows. `move`: the one that has sent it there, if any."""
+    """Decide what to do given the state `found` at `wanted`. `move` is the move that redirected the node, if any."""
     seal = found.seal
     if seal is None or seal.stage == "copying":
         if found.origin is None and wanted.number:
@@ -108,7 +112,7 @@ def next_step(wanted: StoreEndpoint, move: str, found: StoreState) -> Step:
         if found.number < wanted.number:
             return Step(wanted, problem="it was restored from a backup that predates the last move")
         if found.origin is not None and found.origin.place != wanted:
-            return Step(found.origin.place)  # it has another address now
+            return Step(found.origin.place)  # the address has changed
         return Step(wanted, use=True)
     if seal.stage == "filling" and found.copy == move:
         return Step(wanted, use=True, unseal=True)
@@ -118,14 +122,14 @@ def next_step(wanted: StoreEndpoint, move: str, found: StoreState) -> Step:
 
 
 async def state_of(engine: Engine) -> StoreState:
-    """What a store says of itself."""
+    """Read a store's move state."""
     return state_in((await engine.list(List(STATE))).entries)
 
 
 def state_in(entries: Iterable[Entry]) -> StoreState:
-    """As `state_of`, from the entries below `STATE`."""
-    found = {entry.key: entry for entry in entries}
-    origin, seal, copy = found.get(ORIGIN), found.get(SEAL), found.get(COPY)
+    """Decode the move state from the entries below `STATE`."""
+    by_key = {entry.key: entry for entry in entries}
+    origin, seal, copy = by_key.get(ORIGIN), by_key.get(SEAL), by_key.get(COPY)
     return StoreState(
         _decoded(origin, Origin) if origin is not None else None,
         _decoded(seal, Seal) if seal is not None else None,
@@ -137,7 +141,7 @@ def state_in(entries: Iterable[Entry]) -> StoreState:
 
 
 def is_state(key: str) -> bool:
-    """Whether an entry says where the store is."""
+    """Whether a key belongs to the move state."""
     return key == STATE or key.startswith(f"{STATE}/")
 
 

@@ -1,12 +1,12 @@
-"""An engine that keeps everything below one key of another engine. The rest of that store stays invisible.
+"""An engine that confines all keys to a prefix of another engine, and hides the rest of that store.
 
     shared = Store(PrefixedEngine(store.engine, "/shared"))       # its /node/a is /shared/node/a of `store`
 
-Elections work the same way: their keys are below the prefix, too. Revisions and leases are those of the whole store, so
-revisions grow by more than one where others write. A transaction may have what every engine takes, not more, so that
-what is written here can be moved to any engine. Keys are longer for the inner engine by the prefix.
+Election keys are prefixed too. Revisions and leases are shared with the whole store, so other writers cause gaps in the
+revisions. Transactions are limited to what every engine accepts, so that the data can move to any engine. The prefix
+counts towards the inner engine's key length.
 
-Next: `served.py`, which lets other nodes use it.
+Next: `served.py`, which exposes it to other nodes.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from headworks.store.validation import check_key
 
 
 class PrefixedEngine:
-    """See `engine.Engine`. `owner`: the inner engine has no other user, so `close` closes it, too."""
+    """An `Engine` under a key prefix. With `owner`, it is the inner engine's only user, and `close` closes both."""
 
     def __init__(self, engine: Engine, prefix: str, *, owner: bool = False) -> None:
         check_key(prefix)
@@ -69,8 +69,8 @@ class PrefixedEngine:
             tuple(map(self._inner_op, txn.then)),
             tuple(map(self._inner_op, txn.orelse)),
         )
-        done = await self._engine.txn(inner, timeout_s)
-        return TxnResult(done.ok, done.rev, tuple(map(self._result, done.results)))
+        result = await self._engine.txn(inner, timeout_s)
+        return TxnResult(result.ok, result.rev, tuple(map(self._result, result.results)))
 
     def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
         return self._follow(self._engine.watch(self._inner_prefix(prefix), since))
@@ -80,7 +80,7 @@ class PrefixedEngine:
         return await self._engine.lease(ask)
 
     async def compact(self, rev: int) -> None:
-        """Does nothing without `owner`: the history is that of the whole store, and others may follow it."""
+        """Does nothing without `owner`, because the history is shared and others may be watching it."""
         self._check_open()
         if self._owner:
             await self._engine.compact(rev)
@@ -102,9 +102,11 @@ class PrefixedEngine:
     def _inner_prefix(self, prefix: str) -> str:
         return self._prefix if prefix == "/" else self._prefix + prefix
 
-    def _inner_list(self, want: List) -> List:
+    def _inner_list(self, request: List) -> List:
         return List(
-            self._inner_prefix(want.prefix), want.limit, None if want.after is None else self._prefix + want.after
+            self._inner_prefix(request.prefix),
+            request.limit,
+            None if request.after is None else self._prefix + request.after,
         )
 
     def _inner_op(self, op: Op) -> Op:
@@ -124,8 +126,8 @@ class PrefixedEngine:
     def _event(self, event: Event) -> Event:
         return Event(self._entry(event.entry), self._entry(event.prev) if event.prev else None, event.deleted)
 
-    def _got(self, got: GetResult) -> GetResult:
-        return got if got.entry is None else GetResult(self._entry(got.entry), got.rev)
+    def _got(self, result: GetResult) -> GetResult:
+        return result if result.entry is None else GetResult(self._entry(result.entry), result.rev)
 
     def _listed(self, listed: ListResult) -> ListResult:
         return ListResult(tuple(map(self._entry, listed.entries)), listed.rev, listed.more)

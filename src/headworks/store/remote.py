@@ -1,19 +1,19 @@
-"""The store of another node, used as if it were one's own.
+"""A client engine for a store hosted on another node.
 
     engine = Remote(connect)          # `connect()` opens a message connection whose other end runs `served.serve`
     store = Store(engine)
 
-It connects by itself, now and after each loss. Meanwhile requests wait, as long as their caller allows. What a caller
-may conclude from an error is what `errors.py` says:
+It connects and reconnects automatically. Meanwhile, requests wait until their timeout. Errors have the meanings given
+in `errors.py`:
 
-* a write that was never sent is `NotSent`; one whose answer was lost is `Unknown`, and is never sent again. A read
-  after that tells the truth: first the fate of the write is settled (`served.py` says how);
-* reads and keepalives are asked again on the next connection;
-* a watch continues there after its last token. When a slow reader has filled its queue, the other end stops sending,
-  and the reader gets the rest from the history later. If the store has gone back behind that token, as after the return
-  to a snapshot of its machine, the watch ends with `HistoryLost`.
+* A write that was never sent raises `NotSent`. One whose response was lost raises `Unknown` and is never resent. A
+  subsequent read is conclusive, because the server settles the write first (see `served.py`).
+* Reads and keepalives are retried on the next connection.
+* A watch resumes from its last token. If a slow reader fills its queue, the server stops sending, and the reader
+  catches up from the history. If the store has reverted to before that token, for example to a machine snapshot, the
+  watch raises `HistoryLost`.
 
-Next: `remote_connection.py`, one connection; `served.py`, its other end.
+Next: `remote_connection.py`, a single connection, and `served.py`, the server.
 """
 
 from __future__ import annotations
@@ -68,13 +68,13 @@ from headworks.store.types import (
 )
 
 CONNECT_S_MAX = 5.0
-AGAIN_S_MIN = 0.1  # the first pause between two attempts to connect; each is twice as long as the last
+AGAIN_S_MIN = 0.1  # initial reconnection delay, which doubles with each attempt
 AGAIN_S_MAX = 3.0
-STEADY_S = 10.0  # after a connection that lasted so long the pauses begin with the shortest
-READ_S_MAX = 60.0  # a long list over a slow line
-ANSWER_S = 0.5  # what the other end says of a write that took too long comes before the caller stops waiting
+STEADY_S = 10.0  # a connection that lasts this long resets the backoff
+READ_S_MAX = 60.0  # allows for a long list over a slow link
+ANSWER_S = 0.5  # lets the server report a write timeout before the caller gives up
 WAITING_MAX = 10_000
-PLACE_S = 5.0  # so often watches are looked after; without any, so often this node asks where the store stands
+PLACE_S = 5.0  # interval for checking watches or, if there are none, polling the revision
 CLOSE_S_MAX = 2.0
 SLOW_TIMEOUT_S = 30.0  # for connecting and for each request on a slow link
 SLOW_AGAIN_S_MAX = 10.0
@@ -84,7 +84,7 @@ T = TypeVar("T")
 
 
 class Remote:
-    """See `engine.Engine`. `name` is what errors call the store.
+    """An `Engine` that forwards requests to another node. `name` identifies the store in error messages.
 
     With `slow_link`, timeouts are longer, bookmarks are rare and events lack their previous entries. The other end may
     be a relay, so the connection is also replaced when the store is unavailable there, and watches end with it.
@@ -108,10 +108,10 @@ class Remote:
         self._rooms = {about_leases: asyncio.Semaphore(REQUESTS_MAX) for about_leases in (False, True)}
         self._waiting = 0
         self._watching = 0
-        self._place: Token | None = None  # everything up to here was committed before now
+        self._place: Token | None = None  # the latest revision known to be committed
         self._placed_at = 0.0
-        self._first_place: Token | None = None  # as the first connection found the store
-        self._returned = 0, 0  # how often the store has gone back to an earlier revision, and to which one
+        self._first_place: Token | None = None  # the revision at the first connection
+        self._returned = 0, 0  # how often the store has reverted, and the last revision it reverted to
 
     async def get(self, key: str) -> GetResult:
         return await self._read(Get(key), GOT)
@@ -123,9 +123,9 @@ class Remote:
         return await self._ask(Transact(txn, timeout_s), DONE, timeout_s, timeout_s)
 
     def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
-        """Without `since`, changes just before this call may come, too: those that the other node has not told yet. A
-        watch that was opened before the first connection begins with that. On a slow link, where the last known
-        revision may be days old, it begins at the store's current revision.
+        """Without `since`, the watch may include recent changes that the server had not yet reported. A watch opened
+        before the first connection starts at that connection. On a slow link, where the last known revision may be days
+        old, it starts at the store's current revision.
         """
         return self._follow(prefix, since if self._slow_link else since or self._place)
 
@@ -139,7 +139,7 @@ class Remote:
         return await self._read(AskStatus(), STATUS)
 
     async def close(self) -> None:
-        """End the watches and the connection. The store stays open at its node."""
+        """End the watches and the connection. The store itself stays open."""
         self._closed = True
         if self._keeper is not None:
             self._keeper.cancel()
@@ -156,7 +156,9 @@ class Remote:
     async def _ask(
         self, request: Request, decoder: msgspec.msgpack.Decoder[Response[T]], timeout_s: float, connect_s: float
     ) -> T:
-        """The answer within `timeout_s`; no wait for a connection may take longer than `connect_s`."""
+        """Send a request and return its result within `timeout_s`. Each wait for a connection is limited to
+        `connect_s`.
+        """
         if self._waiting >= WAITING_MAX:
             raise NotSent(
                 f"cannot use {self._name}: {WAITING_MAX} requests are already queued", hint="nothing was changed"
@@ -166,25 +168,25 @@ class Remote:
         self._waiting += 1
         try:
             async with asyncio.timeout(timeout_s), self._rooms[isinstance(request, ABOUT_LEASES)]:
-                answer = await self._answer(call, decoder, ends_at, connect_s)
+                response = await self._answer(call, decoder, ends_at, connect_s)
         except TimeoutError:
             if call.sent and call.writes:
                 raise self._unknown(f"no response within {timeout_s:g} s") from None
             raise self._unavailable(call) from None
         finally:
             self._waiting -= 1
-        if answer.error is not None:
-            error = error_of(answer.error)
+        if response.error is not None:
+            error = error_of(response.error)
             if self._slow_link and isinstance(error, Unavailable) and isinstance(request, ABOUT_LEASES):
                 self._relay_problem = error.message
             raise error
-        self._saw(getattr(answer.value, "rev", 0))
-        return answer.value  # type: ignore[return-value]  # only that of `Compact` is None
+        self._observe_revision(getattr(response.value, "rev", 0))
+        return response.value  # type: ignore[return-value]  # None only for `Compact`
 
     async def _answer(
         self, call: Call, decoder: msgspec.msgpack.Decoder[Response[T]], ends_at: float, connect_s: float
     ) -> Response[T]:
-        """Ask on one connection after the other, but never twice for a write."""
+        """Retry the request across reconnections, but never resend a write."""
         while True:
             async with asyncio.timeout(connect_s):
                 connection = await self._connected()
@@ -197,19 +199,19 @@ class Remote:
                 if call.sent and call.writes:
                     raise self._unknown(f"the connection was lost ({ended})") from None
 
-    def _unknown(self, why: str) -> Unknown:
+    def _unknown(self, reason: str) -> Unknown:
         return Unknown(
-            f"cannot determine whether the write was committed to {self._name}: {why}",
+            f"cannot determine whether the write was committed to {self._name}: {reason}",
             hint="read the affected keys to check",
         )
 
     def _unavailable(self, call: Call) -> Unavailable:
         kind = NotSent if call.writes else Unavailable
-        why, hint = ("it is not responding", TRY_LATER) if self._connection else (self._problem, self._hint)
-        return kind(f"cannot use {self._name}: {why}", hint=f"nothing was changed; {hint}")
+        reason, hint = ("it is not responding", TRY_LATER) if self._connection else (self._problem, self._hint)
+        return kind(f"cannot use {self._name}: {reason}", hint=f"nothing was changed; {hint}")
 
-    def _saw(self, rev: int) -> None:
-        """The store has told this revision."""
+    def _observe_revision(self, rev: int) -> None:
+        """Record a revision reported by the store."""
         if rev:
             self._placed_at = time.monotonic()
         if self._place is not None and rev > self._place.rev:
@@ -223,21 +225,21 @@ class Remote:
                 f"cannot open another watch on {self._name}", hint=f"the limit is {WATCHES_MAX} watches at a time"
             )
         self._watching += 1
-        times, _ = self._returned
+        reverts, _ = self._returned
         try:
             while not self._closed:
                 try:
                     connection = await self._connected()
                     since = since or ((await self.status()).token if self._slow_link else self._first_place)
                     assert since is not None, "known since the first connection"
-                    if times < self._returned[0] and since.rev > self._returned[1]:
+                    if reverts < self._returned[0] and since.rev > self._returned[1]:
                         raise HistoryLost(
                             f"cannot watch {self._name}: it has reverted to an earlier revision",
                             hint="reload the state",
                         )
                     async with aclosing(connection.follow(prefix, since)) as batches:
                         async for batch in batches:
-                            self._saw(batch.rev)
+                            self._observe_revision(batch.rev)
                             if batch.rev > since.rev or (batch.rev == since.rev and not batch.events):
                                 since = batch.token
                                 yield batch
@@ -252,7 +254,7 @@ class Remote:
     # The connection.
 
     async def _connected(self) -> RemoteConnection:
-        """The connection, as soon as there is one."""
+        """Wait for a connection and return it."""
         if self._keeper is None and not self._closed:
             self._keeper = asyncio.create_task(self._stay_connected(), name=f"connection to {self._name}")
         while self._connection is None:
@@ -272,11 +274,11 @@ class Remote:
             except Exception as error:
                 self._problem, self._hint = str(error) or type(error).__name__, TRY_LATER
             failures = 1 if time.monotonic() - began_at >= STEADY_S else failures + 1
-            again_s = backoff_s(failures, AGAIN_S_MIN, SLOW_AGAIN_S_MAX if self._slow_link else AGAIN_S_MAX)
-            await asyncio.sleep(random.uniform(0.5, 1.0) * again_s)  # not all nodes at once
+            delay_s = backoff_s(failures, AGAIN_S_MIN, SLOW_AGAIN_S_MAX if self._slow_link else AGAIN_S_MAX)
+            await asyncio.sleep(random.uniform(0.5, 1.0) * delay_s)  # jitter
 
     async def _use_one_connection(self) -> None:
-        """Connect, and let requests and watches use the connection until it ends. Raises why."""
+        """Connect, and serve requests and watches until the connection ends. Raises the reason."""
         connect_s, self._relay_problem = SLOW_TIMEOUT_S if self._slow_link else CONNECT_S_MAX, ""
         try:
             async with asyncio.timeout(connect_s):
@@ -291,7 +293,7 @@ class Remote:
                 await self._locate(connection, Hello(self._id, self._slow_link))
                 if before is not None and self._place is not None and self._place.rev < before.rev:
                     self._returned = self._returned[0] + 1, self._place.rev
-            if not running.done():  # else it ended right after that answer
+            if not running.done():  # it may have ended right after the response
                 self._connection = connection
                 self._changed.set()
             while not running.done():
@@ -314,11 +316,11 @@ class Remote:
             closing.add_done_callback(self._closing.discard)
 
     async def _locate(self, connection: RemoteConnection, request: Hello | AskStatus) -> None:
-        """Learn where the store stands, for watches that begin now."""
-        answer = await connection.ask(Call(request), STATUS)
-        if answer.value is None:
-            raise error_of(answer.error or {})
-        self._place, self._placed_at = answer.value.token, time.monotonic()
+        """Fetch the store's current token, which is the starting point for new watches."""
+        response = await connection.ask(Call(request), STATUS)
+        if response.value is None:
+            raise error_of(response.error or {})
+        self._place, self._placed_at = response.value.token, time.monotonic()
         self._first_place = self._first_place or self._place
 
     def _disconnected(self) -> None:

@@ -1,9 +1,9 @@
-"""One connection of a `Remote`: the requests that wait for answers on it, and its watches. Both end with it.
+"""One connection of a `Remote`, with its pending requests and watches, which end when it does.
 
-A caller may stop waiting for a write that was sent already. Until its answer comes, the write is a *doubt*: other
-requests wait, since a read that overtook it would not tell whether it is there.
+A caller may abandon a write that has already been sent. The write is then *in doubt* until its response arrives, and
+other requests wait, because a read that overtook it would not show whether it was applied.
 
-Next: `remote.py`, which opens one connection after the other.
+Next: `remote.py`, which handles reconnection.
 """
 
 from __future__ import annotations
@@ -35,15 +35,15 @@ from headworks.store.watches import Watcher
 
 PACE = Pace(pulse_s=2.2, silence_s=4.0, unfinished_bytes_max=REQUESTS_MAX * ANSWER_BYTES_MAX)
 SLOW_PACE = Pace(pulse_s=14.0, silence_s=60.0, unfinished_bytes_max=PACE.unfinished_bytes_max)
-STALLS_MAX = 3  # how often in a row a watch may be found behind the store before it is asked for again
+STALLS_MAX = 3  # consecutive checks that a watch may lag behind the store before it is reopened
 WRITES = (Transact, Grant, Revoke, Compact)
-ABOUT_LEASES = (Grant, KeepAlive, Revoke)  # these wait for no others
+ABOUT_LEASES = (Grant, KeepAlive, Revoke)  # never queued behind other requests
 
 T = TypeVar("T")
 
 
 class Call:
-    """A request and what became of it. `sent`: it may have arrived."""
+    """A request in progress. Once `sent` is true, the server may have received it."""
 
     def __init__(self, request: Request) -> None:
         self.request = request
@@ -58,7 +58,7 @@ class Call:
 
 
 class _Watch(Watcher):
-    """`rev`: up to which all was received. `error`: why the other end gave no more."""
+    """`rev` is the last revision received. `error` is the error with which the server ended the watch."""
 
     __slots__ = ("error", "rev", "stalls")
 
@@ -85,7 +85,7 @@ class RemoteConnection:
         self._why = "the connection was closed"
 
     async def run(self, on_end: Callable[[], None]) -> None:
-        """Until the connection ends: calls `on_end`, then tells all who wait for something, and raises why."""
+        """Run until the connection ends, then call `on_end`, wake all waiters and raise the reason."""
         try:
             await self._link.run(self._take)
         except Exception as error:
@@ -105,7 +105,7 @@ class RemoteConnection:
         self._watches.clear()
 
     async def ask(self, call: Call, decoder: msgspec.msgpack.Decoder[Response[T]]) -> Response[T]:
-        """The answer. Raises `Ended` when the connection ended before."""
+        """Send a request and return the response. Raises `Ended` if the connection ends first."""
         while self._doubts and not isinstance(call.request, ABOUT_LEASES):
             await asyncio.wait(self._doubts)
         stream = next(self._streams)
@@ -124,9 +124,7 @@ class RemoteConnection:
         return _decoded(body, decoder)
 
     async def follow(self, prefix: str, since: Token) -> AsyncGenerator[Batch, None]:
-        """The batches of a watch, until the connection ends or the reader was too slow: then follow again, after the
-        last one.
-        """
+        """Yield batches until the connection ends or the queue overflows. The caller resumes from the last batch."""
         stream, watch = next(self._streams), _Watch(prefix, since.rev)
         self._watches[stream] = watch
         try:
@@ -146,7 +144,7 @@ class RemoteConnection:
                 self._stop(stream)
 
     def renew_stalled_watches(self, rev: int) -> int:
-        """Have watches asked for again that stay behind `rev` without even a bookmark. Returns how many there are."""
+        """Reopen the watches that lag behind `rev` without even a bookmark. Returns the number still open."""
         for stream, watch in list(self._watches.items()):
             watch.stalls = watch.stalls + 1 if watch.rev < rev else 0
             if watch.stalls > STALLS_MAX:
@@ -154,7 +152,7 @@ class RemoteConnection:
         return len(self._watches)
 
     def _give_up(self, stream: int, call: Call) -> None:
-        """The caller no longer waits for the answer."""
+        """Abandon a request whose caller was cancelled."""
         answer = self._answers.get(stream)
         if answer is None or answer.done():
             return
@@ -170,22 +168,22 @@ class RemoteConnection:
         self._link.post(next(self._streams), encode(Stop(stream)))
 
     def _take(self, stream: int, body: bytes) -> None:
-        """An answer has arrived, or the next batch of a watch. Others were given up meanwhile."""
+        """Dispatch a response or a watch batch. Messages for abandoned streams are dropped."""
         if (answer := self._answers.pop(stream, None)) is not None:
             if not answer.done():
                 answer.set_result(body)
         elif (watch := self._watches.get(stream)) is not None:
             try:
-                told = _decoded(body, BATCH)
-                if told.error is not None:
-                    raise error_of(told.error)
+                response = _decoded(body, BATCH)
+                if response.error is not None:
+                    raise error_of(response.error)
             except Error as error:
                 watch.error = error
                 self._watches.pop(stream).end()
                 return
-            if told.value is not None:
-                watch.rev, watch.stalls = told.value.rev, 0
-                if not watch.offer(told.value, len(body)):
+            if response.value is not None:
+                watch.rev, watch.stalls = response.value.rev, 0
+                if not watch.offer(response.value, len(body)):
                     self._stop(stream)
 
 

@@ -1,14 +1,14 @@
-"""An engine that can be replaced by another one while it is used, as when a shared store is moved.
+"""An engine proxy whose target can be swapped while in use, as when the cluster store is moved.
 
     engine = Replaceable()
-    store = Store(engine)          # the same one, wherever the store is
-    engine.use(other)              # requests that wait go there; watches end with an error
-    engine.use(None)               # it is on its way: requests wait
-    engine.lose(error)             # it cannot be reached: this is why
+    store = Store(engine)          # stays valid across moves
+    engine.use(other)              # waiting requests go there; watches end with an error
+    engine.use(None)               # a move is in progress; requests wait
+    engine.lose(error)             # unreachable; requests fail with this error
 
-Leases are those of the engine that has granted them: after a move their holders learn that they have ended.
+Leases belong to the engine that granted them, so after a move their holders find that they have ended.
 
-Who calls this: `system/nodes/cluster_store.py`.
+Used by `system/nodes/cluster_store.py`.
 """
 
 from __future__ import annotations
@@ -44,26 +44,26 @@ T = TypeVar("T")
 
 
 class Replaceable:
-    """See `engine.Engine`."""
+    """An `Engine` that delegates to the current engine."""
 
     def __init__(self) -> None:
-        self.has_moved = asyncio.Event()  # set when an error of the engine says so, or may mean it
+        self.has_moved = asyncio.Event()  # set when an error indicates that the store has or may have moved
         self._engine: Engine | None = None
-        self._error: Error | None = None  # why there is none
-        self._changed = asyncio.Event()  # there is a new one after each change
+        self._error: Error | None = None  # why there is no engine
+        self._changed = asyncio.Event()  # set and replaced on each change
         self._closed = False
 
     @property
     def limits(self) -> Limits:
-        """Those of the present engine."""
+        """The limits of the current engine."""
         return self._engine.limits if self._engine is not None else NONE
 
     def use(self, engine: Engine | None) -> None:
-        """Use this one from now on. The one before belongs to the caller."""
+        """Switch to `engine`. The caller must close the previous one."""
         self._set(engine, None)
 
     def lose(self, error: Error) -> None:
-        """Have no engine, for this reason."""
+        """Drop the engine, and fail requests with `error`."""
         self._set(None, error)
 
     def _set(self, engine: Engine | None, error: Error | None) -> None:
@@ -83,7 +83,7 @@ class Replaceable:
     async def lease(self, ask: Grant | KeepAlive | Revoke) -> GrantedLease:
         try:
             return await self._do(lambda engine, _: engine.lease(ask))
-        except LeaseNotFound:  # a move ends all leases, and `Movable` reports one there and back only once
+        except LeaseNotFound:  # a move ends all leases, and `Movable` reports a round trip only once
             self.has_moved.set()
             raise
 
@@ -94,22 +94,22 @@ class Replaceable:
         return await self._do(lambda engine, _: engine.status())
 
     async def close(self) -> None:
-        """End the watches. The engines belong to others."""
+        """End the watches. The underlying engines are not closed."""
         self._closed = True
         self._set(None, NotSent("cannot use the cluster store: it is closed"))
 
-    async def _do(self, ask: Callable[[Engine, float], Awaitable[T]], timeout_s: float | None = None) -> T:
-        """Ask the present engine. While the store is being moved nothing can have happened, so it is asked again."""
+    async def _do(self, request: Callable[[Engine, float], Awaitable[T]], timeout_s: float | None = None) -> T:
+        """Run a request on the current engine. Retries during a move, when the request cannot have taken effect."""
         ends_at = time.monotonic() + (self.limits.timeout_s if timeout_s is None else timeout_s)
         while True:
             changed = self._changed
-            engine = await self._present(ends_at)
+            engine = await self._wait_for_engine(ends_at)
             try:
-                return await ask(engine, max(AGAIN_S, ends_at - time.monotonic()))
+                return await request(engine, max(AGAIN_S, ends_at - time.monotonic()))
             except Unknown:
                 raise
             except Unavailable as error:
-                if engine is not self._engine and not self._closed:  # it was replaced before anything could happen
+                if engine is not self._engine and not self._closed:  # replaced before the request took effect
                     continue
                 if not isinstance(error, Moving | Moved):
                     raise
@@ -121,8 +121,8 @@ class Replaceable:
                     async with asyncio.timeout(AGAIN_S):
                         await changed.wait()
 
-    async def _present(self, ends_at: float) -> Engine:
-        """The engine, as soon as one was opened, or the reason why there is none."""
+    async def _wait_for_engine(self, ends_at: float) -> Engine:
+        """Wait for an engine and return it, or raise the reason why there is none."""
         while self._engine is None:
             if self._error is not None:
                 raise self._error
@@ -134,35 +134,35 @@ class Replaceable:
         return self._engine
 
     def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
-        begun = self._engine.watch(prefix, since) if self._engine is not None else None
-        return self._follow(prefix, since, begun, self._changed)
+        opened = self._engine.watch(prefix, since) if self._engine is not None else None
+        return self._follow(prefix, since, opened, self._changed)
 
     async def _follow(
-        self, prefix: str, since: Token | None, begun: AsyncGenerator[Batch, None] | None, changed: asyncio.Event
+        self, prefix: str, since: Token | None, opened: AsyncGenerator[Batch, None] | None, changed: asyncio.Event
     ) -> AsyncGenerator[Batch, None]:
-        if begun is None:
-            engine = await self._present(time.monotonic() + self.limits.timeout_s)
-            changed, begun = self._changed, engine.watch(prefix, since)
-        over = asyncio.create_task(changed.wait())
+        if opened is None:
+            engine = await self._wait_for_engine(time.monotonic() + self.limits.timeout_s)
+            changed, opened = self._changed, engine.watch(prefix, since)
+        replaced = asyncio.create_task(changed.wait())
         try:
-            async with aclosing(begun) as changes:
-                while (batch := await _next(changes, over)) is not None:
+            async with aclosing(opened) as changes:
+                while (batch := await _next(changes, replaced)) is not None:
                     yield batch
         except Moved:
             self.has_moved.set()
             raise
         finally:
-            over.cancel()
+            replaced.cancel()
         if not self._closed:
             raise Moved("cannot resume the watch: the cluster store has moved", hint="reload the state")
 
 
-async def _next(changes: AsyncGenerator[Batch, None], over: asyncio.Task[bool]) -> Batch | None:
-    """The next batch; None when there is none, or when the engine was replaced."""
-    following = asyncio.ensure_future(anext(changes, None))
+async def _next(changes: AsyncGenerator[Batch, None], replaced: asyncio.Task[bool]) -> Batch | None:
+    """The next batch, or None if the watch has ended or the engine was replaced."""
+    pending = asyncio.ensure_future(anext(changes, None))
     try:
-        await asyncio.wait((following, over), return_when=asyncio.FIRST_COMPLETED)
-        return following.result() if following.done() else None
+        await asyncio.wait((pending, replaced), return_when=asyncio.FIRST_COMPLETED)
+        return pending.result() if pending.done() else None
     finally:
-        if following.cancel() or following.cancelled() or following.exception():
-            await asyncio.gather(following, return_exceptions=True)
+        if pending.cancel() or pending.cancelled() or pending.exception():
+            await asyncio.gather(pending, return_exceptions=True)

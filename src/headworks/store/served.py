@@ -1,15 +1,15 @@
-"""Serves an engine to a node that uses it as its own, over one message connection.
+"""Serves an engine to another node's `Remote` over one message connection.
 
-    why = await serve(engine, connection)      # until the connection ends; the engine stays open
+    reason = await serve(engine, connection)   # until the connection ends; the engine stays open
 
-What comes in was written by another version, or by a program with a bug, so it is checked like the requests of a local
-caller. A message that no version sends closes its connection, with the reason; no other connection notices.
+Requests may come from another version or a buggy client, so they are validated like those of a local caller. A
+malformed message closes its connection with a reason, and affects no other connection.
 
-A client that lost its connection cannot know what became of its last writes, so it reads. What it finds must stay true:
-a write that was still on its way must not arrive after that. So before a client's new connection is answered, the old
-one is no longer listened to, and the writes that had arrived are done.
+A client that lost its connection reads to learn the outcome of its last writes, so no in-flight write may be applied
+after that read. Before serving a client's new connection, the server therefore stops reading from the old one and
+completes the writes it has received.
 
-Next: `messages.py` for the requests, `link.py` for how they travel.
+Next: `messages.py` for the requests, `link.py` for the transport.
 """
 
 from __future__ import annotations
@@ -56,20 +56,20 @@ from headworks.store.types import (
 )
 from headworks.store.validation import check_key, check_prefix, check_txn
 
-PACE = Pace(pulse_s=5.0, silence_s=15.0, unfinished_bytes_max=64 << 20)  # clients ask for pulses more often
+PACE = Pace(pulse_s=5.0, silence_s=15.0, unfinished_bytes_max=64 << 20)  # clients request pulses more often
 SLOW_PACE = Pace(pulse_s=60.0, silence_s=120.0, unfinished_bytes_max=PACE.unfinished_bytes_max)
 SLOW_BOOKMARK_S = 3600.0
 TASKS_MAX = WATCHES_MAX + 2 * REQUESTS_MAX + 8
 TIMEOUT_S_MAX = 3600.0
 CLIENT_CHARACTERS_MAX = 64
-NORMAL, GOING_AWAY, PROTOCOL_ERROR, FAILED, REPLACED = 1000, 1001, 1002, 1011, 4000  # codes of WebSockets
-TO_THE_END = (Hello, Transact, Grant, Revoke, Compact)  # done even if the client has gone
+NORMAL, GOING_AWAY, PROTOCOL_ERROR, FAILED, REPLACED = 1000, 1001, 1002, 1011, 4000  # WebSocket close codes
+TO_THE_END = (Hello, Transact, Grant, Revoke, Compact)  # completed even if the client disconnects
 
 log = logging.getLogger("headworks")
 
 
 async def serve(engine: Engine, connection: Connection) -> str:
-    """Answer the requests of a `Remote` until the connection ends, and close it. Returns why it ended."""
+    """Serve a `Remote` until the connection ends, then close it. Returns the reason it ended."""
     return await _Session(engine, connection).run()
 
 
@@ -85,7 +85,7 @@ class _Session:
         self._to_the_end: set[int] = set()  # streams whose tasks are not cancelled
         self._running: asyncio.Task[None] | None = None
         self._outcome: tuple[int, str] | None = None
-        self._over = asyncio.Event()  # nothing that this client sent here will change the store any more
+        self._over = asyncio.Event()  # set once no request from this connection can change the store
 
     async def run(self) -> str:
         self._running = asyncio.create_task(self._link.run(self._take))
@@ -111,7 +111,7 @@ class _Session:
         self._running.cancel()
 
     async def _finish(self) -> None:
-        """Hear nothing more, end the reads and watches, and wait for the writes."""
+        """Stop receiving, cancel the reads and watches, and wait for the writes."""
         assert self._running is not None
         self._running.cancel()
         for stream, task in self._tasks.items():
@@ -120,7 +120,7 @@ class _Session:
         await asyncio.gather(self._running, *self._tasks.values(), return_exceptions=True)
 
     def _take(self, stream: int, body: bytes) -> None:
-        """A request has arrived. It is answered by a task of its own."""
+        """Start a task to handle an incoming request."""
         try:
             request: Request | Refused = decode_request(body)
         except Refused as error:
@@ -139,7 +139,7 @@ class _Session:
         if isinstance(request, TO_THE_END):
             self._to_the_end.add(stream)
         task = self._tasks[stream] = asyncio.create_task(self._answer(stream, request))
-        task.add_done_callback(lambda _: self._forget(stream))  # also when it was cancelled before it began
+        task.add_done_callback(lambda _: self._forget(stream))  # runs even if the task never starts
 
     def _forget(self, stream: int) -> None:
         del self._tasks[stream]
@@ -151,14 +151,14 @@ class _Session:
                 if isinstance(request, Watch):
                     await self._follow(stream, request)
                 else:
-                    await self._link.send(stream, _answer_body(request, await self._do(request)))
+                    await self._link.send(stream, _response_body(request, await self._do(request)))
             except Error as error:
                 await self._link.send(stream, encode(Response[None](error=error.to_dict())))
             except Ended:
                 raise
             except Exception:
                 log.exception("a store request from another node failed: %s", type(request).__name__)
-                await self._link.send(stream, encode(Response[None](error=_bug_met_by(request).to_dict())))
+                await self._link.send(stream, encode(Response[None](error=_internal_error(request).to_dict())))
 
     async def _do(self, request: Request | Refused) -> Any:
         engine = self._engine
@@ -188,7 +188,7 @@ class _Session:
         raise AssertionError(f"no handler for {request}")
 
     async def _replace_earlier(self) -> None:
-        """End the client's earlier connection, and wait until its writes are done."""
+        """End the client's previous connection, and wait for its writes to complete."""
         earlier, _clients[self._client] = _clients.get(self._client), self
         if earlier is not None:
             earlier._end(REPLACED, "the client reconnected")
@@ -208,11 +208,11 @@ class _Session:
         self._end(GOING_AWAY, "the store is closing")
 
 
-_clients: dict[str, _Session] = {}  # the connection of each client that this process serves
+_clients: dict[str, _Session] = {}  # the current connection of each client
 
 
 def _outcome(running: asyncio.Task[None]) -> tuple[int, str]:
-    """Why the connection ended by itself, and with which code to close it."""
+    """The close code and reason for a connection whose link task has ended."""
     match running.exception():
         case Malformed() as error:
             return PROTOCOL_ERROR, str(error)
@@ -223,7 +223,7 @@ def _outcome(running: asyncio.Task[None]) -> tuple[int, str]:
             return FAILED, "internal error"
 
 
-def _answer_body(request: Request | Refused, value: Any) -> bytes:
+def _response_body(request: Request | Refused, value: Any) -> bytes:
     if (size_bytes := _size_of(value)) <= ANSWER_BYTES_MAX:
         return encode(Response(value))
     if isinstance(request, Transact) and any(isinstance(result, int) for result in value.results):
@@ -235,7 +235,7 @@ def _answer_body(request: Request | Refused, value: Any) -> bytes:
 
 
 def _size_of(value: Any) -> int:
-    """About the bytes of an answer, without encoding it first."""
+    """Estimate the size of a response without encoding it."""
     match value:
         case GetResult(entry) if entry is not None:
             return len(entry.value)
@@ -247,7 +247,7 @@ def _size_of(value: Any) -> int:
 
 
 def _batch_body(batch: Batch) -> bytes:
-    """The batch; without the previous entries if it would be too long with them."""
+    """Encode a batch, omitting the previous entries if it would otherwise be too large."""
     body = encode(Response(batch))
     if len(body) <= ANSWER_BYTES_MAX:
         return body
@@ -261,7 +261,7 @@ def _without_previous(batch: Batch) -> Batch:
     return Batch(batch.token, tuple(Event(event.entry, None, event.deleted) for event in batch.events))
 
 
-def _bug_met_by(request: Request | Refused) -> Error:
+def _internal_error(request: Request | Refused) -> Error:
     if isinstance(request, TO_THE_END):
         return Unknown(
             "cannot determine the outcome of the request: internal error on the node that holds the store",

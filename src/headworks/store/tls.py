@@ -1,6 +1,6 @@
-"""TLS towards the servers of a shared store, as the address says: `ca`, `certificate`, `key` and `check_host`.
+"""TLS for cluster store connections, from the address options `ca`, `certificate`, `key` and `check_host`.
 
-Who calls this: `etcd/address.py`, `zookeeper/address.py`.
+Used by `etcd/address.py` and `zookeeper/address.py`.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ from headworks.errors import Refused
 
 
 def client_context(server: str, ca: str, certificate: str, key: str, *, check_host: bool) -> ssl.SSLContext:
-    """Reads the files. With `ca`, the authorities of the system do not count. `server`: its kind, for messages.
+    """Load the certificate files. `ca` replaces the system CAs. `server` is the engine's name, for error messages.
 
-    Not `create_default_context`: from Python 3.13 on it refuses authorities that the servers' own clients take.
+    Avoids `create_default_context`, which since Python 3.13 rejects CAs that the servers' own clients accept.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = check_host
@@ -24,7 +24,7 @@ def client_context(server: str, ca: str, certificate: str, key: str, *, check_ho
         else:
             context.load_default_certs()
         if certificate:
-            context.load_cert_chain(certificate, key or None, password="")  # else it would ask the terminal
+            context.load_cert_chain(certificate, key or None, password="")  # never prompt on the terminal
     except OSError as error:
         files = ", ".join(filter(None, (ca, certificate, key)))
         reason = getattr(error, "reason", None) or error.strerror or "invalid certificate files"
@@ -33,5 +33,5 @@ def client_context(server: str, ca: str, certificate: str, key: str, *, check_ho
 
 
 def reason_of(error: ssl.SSLError) -> str:
-    """Why one end does not accept the certificate of the other."""
+    """A readable reason for a certificate being rejected by either side."""
     return getattr(error, "verify_message", "") or (error.reason or str(error)).replace("_", " ").lower()

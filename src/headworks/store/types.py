@@ -1,10 +1,9 @@
 """The data types of the store: entries, events, tokens, comparisons, operations and results.
 
-All are immutable values. An *entry* is a key with its
-value. A *revision* numbers the transactions that changed something; every change of one transaction carries the same
-one. Compares see a missing key as `create_rev` and `lease` 0.
+All are immutable. An *entry* is a key with its value. A *revision* numbers each transaction that changed something, and
+is shared by all its changes. In comparisons, a missing key has `create_rev` and `lease` 0.
 
-Next: `validation.py` (which keys and transactions are valid), `engine.py` (what an engine promises).
+Next: `validation.py` for valid keys and transactions, `engine.py` for the guarantees.
 """
 
 from __future__ import annotations
@@ -47,7 +46,7 @@ class Event(Struct, frozen=True, array_like=True):
 
 
 class Token(Struct, frozen=True):
-    """A place in one history. `str()` is what to keep; `Token.parse` reads it back. Its parts mean nothing to users."""
+    """An opaque position in a store's history. Serialize it with `str()`, and restore it with `Token.parse`."""
 
     store_id: str
     epoch: int
@@ -67,7 +66,7 @@ class Token(Struct, frozen=True):
 class Batch(Struct, frozen=True):
     """All events of one revision below the watched prefix.
 
-    Without events it is a *bookmark*: all up to `token` was given.
+    A batch without events is a *bookmark*: everything up to `token` has been delivered.
     """
 
     token: Token
@@ -78,7 +77,7 @@ class Batch(Struct, frozen=True):
         return self.token.rev
 
 
-# Compares: each looks at one key.
+# Comparisons. Each tests one key.
 
 
 class NotExists(Struct, frozen=True, tag=True):
@@ -99,7 +98,7 @@ Compare: TypeAlias = NotExists | CreateRev | LeaseIs
 
 
 def holds(compare: Compare, entry: Entry | None) -> bool:
-    """Whether the compare is true of the entry under its key."""
+    """Evaluate a comparison against the entry for its key."""
     match compare:
         case NotExists():
             return entry is None
@@ -109,11 +108,11 @@ def holds(compare: Compare, entry: Entry | None) -> bool:
             return (entry.lease if entry else NO_LEASE) == lease
 
 
-# Operations. Reads are answered from the state before the writes of the same transaction.
+# Operations. Reads see the state before the writes of the same transaction.
 
 
 class Put(Struct, frozen=True, tag=True):
-    """Set a value. The entry belongs to `lease` from now on, and to none if none is given."""
+    """Set a value and attach the entry to `lease`. Without one, the entry is detached from its current lease."""
 
     key: str
     value: bytes
@@ -129,7 +128,7 @@ class Get(Struct, frozen=True, tag=True):
 
 
 class List(Struct, frozen=True, tag=True):
-    """Everything below `prefix` in bytewise order of the keys, after the key `after`, at most `limit`."""
+    """List up to `limit` entries below `prefix` in bytewise key order, starting after the key `after`."""
 
     prefix: str
     limit: int | None = None
@@ -140,18 +139,18 @@ Op: TypeAlias = Put | Delete | Get | List
 
 
 class Txn(Struct, frozen=True):
-    """If all of `cmp` hold, do `then`, else do `orelse`; all of it at one revision or nothing."""
+    """Run `then` if all of `cmp` hold, and `orelse` otherwise, atomically at one revision."""
 
     cmp: tuple[Compare, ...] = ()
     then: tuple[Op, ...] = ()
     orelse: tuple[Op, ...] = ()
 
 
-# Answers.
+# Results.
 
 
 class GetResult(Struct, frozen=True, tag=True):
-    """The entry, or None, as it stood at `rev`."""
+    """The entry as of `rev`, or None."""
 
     entry: Entry | None
     rev: int
@@ -162,7 +161,7 @@ class GetResult(Struct, frozen=True, tag=True):
 
 
 class ListResult(Struct, frozen=True, tag=True):
-    """The entries as they stood at `rev`; `more` when `limit` cut the answer short."""
+    """The entries as of `rev`. `more` is true if `limit` truncated the list."""
 
     entries: tuple[Entry, ...]
     rev: int
@@ -173,9 +172,9 @@ Result: TypeAlias = GetResult | ListResult | int
 
 
 class TxnResult(Struct, frozen=True):
-    """`ok`: the compares held. One result per operation: a count of changed keys for writes, the answer for reads.
+    """`ok` is true if the comparisons held. Each write yields a count of changed keys, and each read its result.
 
-    `rev` is the revision of the write, or the newest one when nothing was changed.
+    `rev` is the revision of the write, or the latest revision if nothing changed.
     """
 
     ok: bool
@@ -184,13 +183,13 @@ class TxnResult(Struct, frozen=True):
 
 
 class Grant(Struct, frozen=True, tag=True):
-    """Ask for a lease of at least `ttl_s` seconds."""
+    """Request a lease of at least `ttl_s` seconds."""
 
     ttl_s: float
 
 
 class KeepAlive(Struct, frozen=True, tag=True):
-    """Keep the lease for another `ttl_s` from now."""
+    """Extend the lease by its TTL from now."""
 
     lease: int
 
@@ -202,14 +201,14 @@ class Revoke(Struct, frozen=True, tag=True):
 
 
 class GrantedLease(Struct, frozen=True):
-    """The lease, and the seconds it really got."""
+    """A lease ID and the TTL actually granted."""
 
     lease: int
     ttl_s: float
 
 
 class Status(Struct, frozen=True):
-    """Where the store stands. History before `compact_rev` is gone."""
+    """The store's current revision and size. History before `compact_rev` has been discarded."""
 
     token: Token
     compact_rev: int
@@ -225,11 +224,10 @@ VALUE_BYTES_MAX = 256 * 1024  # no engine may allow more: `hw store put` reads n
 
 
 class Limits(Struct, frozen=True):
-    """What an engine takes. The defaults are what every engine takes; a program that stays below them can move to any
-    engine.
+    """An engine's limits. Every engine accepts the defaults, so a program that stays within them is portable.
 
-    `timeout_s` is how long a write may take if the caller does not say. Where no answer can be lost on the way it is
-    long: giving up early on a slow disk would only make a sure thing unsure.
+    `timeout_s` is the default write timeout. It is long for engines that cannot lose a response, where giving up early
+    on a slow disk would only make the outcome uncertain.
     """
 
     engine: str
@@ -241,4 +239,4 @@ class Limits(Struct, frozen=True):
     lease_ttl_s_min: float = 2.0
     lease_ttl_s_max: float = 86_400.0
     timeout_s: float = 5.0
-    format: int = FORMAT  # what the platform may write here: model/home_format.py
+    format: int = FORMAT  # the data format that may be written here; see model/home_format.py

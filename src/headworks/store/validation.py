@@ -1,7 +1,7 @@
-"""Which transactions are valid: the same on every engine. Which keys are: `model/keys.py`.
+"""Transaction validation, identical for all engines. The rules for keys are in `model/keys.py`.
 
-Keys order bytewise. What is *below* `/a` is the half-open range from `/a/` to `/a0` (`0` follows `/`); the key `/a`
-itself is not below `/a`.
+Keys are ordered bytewise. The keys *below* `/a` are the half-open range from `/a/` to `/a0` (`0` follows `/`), which
+excludes `/a` itself.
 
 Next: `engine.py`.
 """
@@ -24,7 +24,7 @@ def below(prefix: str) -> tuple[str, str]:
 
 
 def check_key(key: str) -> None:
-    """Raise `InvalidTxn` if no engine would take this key."""
+    """Raise `InvalidTxn` if the key is invalid."""
     if fault := key_fault(key):
         raise InvalidTxn(f"cannot use the key {key[:80]!r}: {fault}", hint="use a key such as /app/main/web")
 
@@ -36,7 +36,7 @@ def check_prefix(prefix: str) -> None:
 
 
 def check_txn(txn: Txn, limits: Limits) -> None:
-    """Raise `InvalidTxn` or `TooLarge` if this engine would not take the transaction; nothing was sent then."""
+    """Raise `InvalidTxn` or `TooLarge` if the transaction is invalid or exceeds `limits`."""
     if len(txn.cmp) > limits.compares_max:
         raise TooLarge(
             f"cannot compare {len(txn.cmp)} keys in one transaction", hint=f"the limit is {limits.compares_max}"
@@ -85,7 +85,7 @@ def _check_branch(ops: Sequence[Op], limits: Limits) -> int:
 
 
 def _check_overlap(written: list[str], read: list[str], listed: list[str]) -> None:
-    """No key twice among the writes, and no read of what the same branch writes: engines would answer differently."""
+    """Reject a branch that writes a key twice or reads a key that it writes, since engines differ on these."""
     keys = set(written)
     if len(keys) < len(written):
         raise InvalidTxn("cannot write the same key twice in one transaction", hint="keep the last write only")
@@ -97,9 +97,9 @@ def _check_overlap(written: list[str], read: list[str], listed: list[str]) -> No
     ordered = sorted(written) if listed else []
     for prefix in listed:
         start, end = below(prefix)
-        at = bisect_left(ordered, start)
-        if at < len(ordered) and ordered[at] < end:
-            raise InvalidTxn(f"cannot write {ordered[at]!r} in a transaction that also lists the prefix {prefix!r}")
+        index = bisect_left(ordered, start)
+        if index < len(ordered) and ordered[index] < end:
+            raise InvalidTxn(f"cannot write {ordered[index]!r} in a transaction that also lists the prefix {prefix!r}")
 
 
 def is_reserved(key: str) -> bool:

@@ -1,11 +1,11 @@
 """Distributes one ordered stream of commits to many watchers. A slow watcher never delays the others.
 
-The engine calls `publish` with every committed batch in the order of revisions. A watcher has a queue of its own,
-bounded in batches and bytes. When it overflows, only this watcher is cut off; it empties its queue, then reads what it
-missed from the history and joins again. Joining comes *before* reading: the queue collects everything after the joining
-point while the history up to that point is read, so a reader under constant writes still arrives.
+The engine calls `publish` with every committed batch in revision order. Each watcher has its own queue, bounded in
+batches and bytes. On overflow, only that watcher is detached. It drains its queue, rejoins, and reads what it missed
+from the history. It rejoins *before* reading, so the queue collects newer batches meanwhile and the watcher catches up
+even under constant writes.
 
-Cost: a commit looks at the few parents of its keys, not at all watchers.
+A commit costs one lookup per parent of each key, not a scan of all watchers.
 
 Next: `sqlite/engine.py`, which feeds it.
 """
@@ -23,7 +23,7 @@ QUEUE_BATCHES_MAX = 1024
 QUEUE_BYTES_MAX = 16 << 20
 BOOKMARK_EVERY_S = 5.0
 
-# Batches below a prefix in (after, upto], and the revision up to which the answer is complete. Raises `Compacted`.
+# Returns the batches below a prefix in (after, upto], and the last revision covered. Raises `Compacted`.
 History = Callable[[str, int, int], Awaitable[tuple[tuple[Batch, ...], int]]]
 
 
@@ -40,7 +40,7 @@ class Watcher:
         self.wake = asyncio.Event()
 
     def offer(self, batch: Batch, size_bytes: int) -> bool:
-        """False: full. The watcher must be cut off, for what comes next would leave a gap."""
+        """Queue a batch. Returns False if the queue is full; the watcher must then be detached to avoid a gap."""
         if self.queue and (len(self.queue) >= QUEUE_BATCHES_MAX or self.size_bytes + size_bytes > QUEUE_BYTES_MAX):
             return False
         self.queue.append((batch, size_bytes))
@@ -55,7 +55,7 @@ class Watcher:
 
 
 class Feed:
-    """Lives on the event loop; nothing here may be called from another thread."""
+    """Fans commits out to watchers. Not thread-safe: use it only from the event loop."""
 
     def __init__(self, place: Token, history: History) -> None:
         self.place = place  # the last revision that was published
@@ -66,13 +66,13 @@ class Feed:
 
     @property
     def is_watched(self) -> bool:
-        """Whether a commit has to be published: an engine that has to read it for that may otherwise move `place`."""
+        """Whether commits must be published. If not, an engine can advance `place` without reading them."""
         return bool(self._watchers)
 
     def publish(self, batches: Iterable[Batch]) -> None:
-        """Send these commits, the next ones in order, to their watchers."""
+        """Deliver the next commits, in order, to their watchers."""
         if self._watchers:
-            self._plan_bookmark()
+            self._schedule_bookmark()
         for batch in batches:
             assert batch.rev > self.place.rev, "revisions must increase"
             self.place = batch.token
@@ -81,44 +81,44 @@ class Feed:
                     self._offer(prefix, Batch(batch.token, tuple(events)), size_of(events))
 
     def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
-        """See `engine.Engine.watch`."""
+        """Implements `Engine.watch`."""
         return self._follow(Watcher(prefix), since or self.place)
 
     def restart(self, place: Token) -> None:
-        """The store has another history from now on: all watches so far end with `HistoryLost`."""
+        """Switch to a new history. All existing watches end with `HistoryLost`."""
         self.place = place
-        self._part_all()
+        self._detach_all()
 
     def close(self) -> None:
         """End all watches."""
         self._closed = True
-        self._part_all()
+        self._detach_all()
 
-    def _part_all(self) -> None:
+    def _detach_all(self) -> None:
         for watcher in [watcher for watchers in self._watchers.values() for watcher in watchers]:
-            self._part(watcher)
+            self._detach(watcher)
 
     def _by_prefix(self, events: Iterable[Event]) -> dict[str, list[Event]]:
-        found: dict[str, list[Event]] = {}
+        grouped: dict[str, list[Event]] = {}
         for event in events:
             for parent in parents(event.key):
                 if parent in self._watchers:
-                    found.setdefault(parent, []).append(event)
-        return found
+                    grouped.setdefault(parent, []).append(event)
+        return grouped
 
     def _offer(self, prefix: str, batch: Batch, size_bytes: int) -> None:
         full = [watcher for watcher in self._watchers[prefix] if not watcher.offer(batch, size_bytes)]
         for watcher in full:
-            self._part(watcher)
+            self._detach(watcher)
 
     def _join(self, watcher: Watcher) -> int:
-        """From now on the watcher's queue has everything after the returned revision."""
+        """Attach a watcher. Its queue receives everything after the returned revision."""
         watcher.joined = True
         self._watchers.setdefault(watcher.prefix, set()).add(watcher)
-        self._plan_bookmark()
+        self._schedule_bookmark()
         return self.place.rev
 
-    def _part(self, watcher: Watcher) -> None:
+    def _detach(self, watcher: Watcher) -> None:
         watcher.joined = False
         watcher.wake.set()
         watchers = self._watchers.get(watcher.prefix, set())
@@ -129,8 +129,8 @@ class Feed:
             self._ticker.cancel()
             self._ticker = None
 
-    def _plan_bookmark(self) -> None:
-        """Without commits nothing has to be told, and an idle process does not wake up."""
+    def _schedule_bookmark(self) -> None:
+        """Schedule a single bookmark. There is no periodic timer, so an idle process never wakes."""
         if self._ticker is None:
             self._ticker = asyncio.get_running_loop().call_later(BOOKMARK_EVERY_S, self.bookmark)
 
@@ -144,10 +144,10 @@ class Feed:
                 if watcher.queue and not watcher.queue[-1][0].events:
                     watcher.queue.pop()
                 if not watcher.offer(bookmark, 0):  # its queue is full
-                    self._plan_bookmark()
+                    self._schedule_bookmark()
 
     async def _follow(self, watcher: Watcher, since: Token) -> AsyncGenerator[Batch, None]:
-        at = since.rev
+        position = since.rev
         try:
             while not self._closed:
                 if (since.store_id, since.epoch) != (self.place.store_id, self.place.epoch):
@@ -156,34 +156,34 @@ class Feed:
                         hint="reload the state",
                     )
                 joined_at = self._join(watcher)
-                while at < joined_at:
-                    batches, at = await self._history(watcher.prefix, at, joined_at)
+                while position < joined_at:
+                    batches, position = await self._history(watcher.prefix, position, joined_at)
                     for batch in batches:
                         yield batch
-                if at <= joined_at:
-                    yield Batch(Token(since.store_id, since.epoch, at))
+                if position <= joined_at:
+                    yield Batch(Token(since.store_id, since.epoch, position))
                 while watcher.joined or watcher.queue:
                     while watcher.queue:
                         batch = watcher.take()
-                        if batch.rev > at or (batch.rev == at and not batch.events):
-                            at = batch.rev
+                        if batch.rev > position or (batch.rev == position and not batch.events):
+                            position = batch.rev
                             yield batch
                     if watcher.joined:
                         watcher.wake.clear()
                         await watcher.wake.wait()
         finally:
-            self._part(watcher)
+            self._detach(watcher)
 
 
 def parents(key: str) -> Iterator[str]:
     """The prefixes that a key is below: `/`, `/a`, `/a/b` for `/a/b/c`."""
     yield "/"
-    at = key.find("/", 1)
-    while at > 0:
-        yield key[:at]
-        at = key.find("/", at + 1)
+    slash = key.find("/", 1)
+    while slash > 0:
+        yield key[:slash]
+        slash = key.find("/", slash + 1)
 
 
 def size_of(events: Iterable[Event]) -> int:
-    """About the memory that the events hold."""
+    """Estimate the memory used by the events."""
     return sum(200 + len(event.entry.value) + (len(event.prev.value) if event.prev else 0) for event in events)
