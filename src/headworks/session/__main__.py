@@ -1,12 +1,11 @@
-"""A session: `python -m headworks.session <home> <id> <pid> <start>`, started by boot for the terminal of that process.
+"""The session process, `python -m headworks.session <home> <id> <pid> <start>`. Boot starts it for the client `<pid>`.
 
-    terminal ─► frontend ─► executor ─► builtins, commands of hw
+    terminal ─► frontend ─► executor ─► builtins, hw commands
                                ▲
     scheduler ─────────────────┘  timers and triggers
 
-One thread does everything, one request after the other. When the person is gone, so are the timers and triggers; when
-this process crashes, its front end has it started again, and `state.py` has them all. Who starts it:
-`headworks/system/processes/sessions.py`.
+A single thread runs the requests one at a time. Timers and triggers end when the user leaves. If this process crashes,
+the front end has it restarted, and `state.py` restores them. Started by `headworks/system/processes/sessions.py`.
 """
 
 from __future__ import annotations
@@ -32,21 +31,21 @@ from headworks.session.state import SessionRequest, SessionState
 from headworks.session.system_api import SystemClient
 
 REFRESH_S = 60.0
-LAST_S = 0.5  # for what has to be told to others at the end
+LAST_S = 0.5  # time allowed for withdrawing published values on exit
 
 
 class Session:
-    """The parts of a session, connected."""
+    """Wires the components of a session together."""
 
     def __init__(self, home: Path, id: str) -> None:
         self.home, self.id, clock = home, id, Clock.of(home)
         self.api = SystemClient(home)
         self.state = SessionState(home, id, clock)
         self.folder = self.state.folder
-        self.builtins, place = Builtins(self.state, clock), CommandContext(str(home))
-        self.executor = Executor(self.state, self.builtins, place)
+        self.builtins, context = Builtins(self.state, clock), CommandContext(str(home))
+        self.executor = Executor(self.state, self.builtins, context)
         self.scheduler = Scheduler(home, self.state, self.executor, clock)
-        self.frontend = Frontend(place, os.environ.get("HEADWORKS_TOKEN", ""))
+        self.frontend = Frontend(context, os.environ.get("HEADWORKS_TOKEN", ""))
         self.builtins.found, self.builtins.seen = self.scheduler.resolve, self.scheduler.start_position
         self.builtins.planned = self.scheduler.planned
         self.builtins.publish = self.publish
@@ -54,11 +53,11 @@ class Session:
         self.frontend.ask, self.frontend.cancel, self.frontend.names = self.ask, self.executor.cancel, self.names
 
     def ask(self, id: str, text: str) -> SessionRequest:
-        """A line that was typed."""
+        """Queue a line typed by the user."""
         return self.executor.ask(SessionRequest(id, text, "front", self.state.now_s()))
 
     async def names(self) -> Message:
-        """What can be completed."""
+        """The candidates for tab completion."""
         from headworks.cli.main import COMMANDS
 
         try:
@@ -67,7 +66,7 @@ class Session:
             units = []
         words = sorted({*self.builtins.names, *(name for group in COMMANDS.values() for name in group)})
         plans = [*self.state.timers, *self.state.triggers]
-        names = dict.fromkeys(one["name"] for one in units)
+        names = dict.fromkeys(unit["name"] for unit in units)
         return {
             "names": [*names, *plans, *(f"${name}" for name in self.state.variables)],
             "words": words,
@@ -75,7 +74,7 @@ class Session:
         }
 
     async def publish(self, name: str, value: str | None) -> None:
-        """Publish a value, or take it back."""
+        """Publish a value, or withdraw it if `value` is None."""
         full_name = f"sessions/{self.id}/{name}"
         if value is None:
             await self.api.call("DELETE", "/v1/values", name=full_name)
@@ -83,18 +82,18 @@ class Session:
             await self.api.call("PUT", "/v1/values", {full_name: _scalar(value)})
 
     async def refresh(self) -> None:
-        """Write everything again now and then, and publish values again: the platform may have lost the newest."""
+        """Periodically rewrite the state and republish the values, which the platform may have lost."""
         while True:
             self.state.refresh()
-            for name, one in list(self.state.variables.items()):
-                if one["published"]:
+            for name, variable in list(self.state.variables.items()):
+                if variable["published"]:
                     with suppress(Error):
-                        await self.publish(name, str(one["value"]))
+                        await self.publish(name, str(variable["value"]))
             await asyncio.sleep(REFRESH_S)
 
     async def end(self, reason: str) -> None:
-        """Timers and triggers end with the session, and what it published."""
-        published = [name for name, one in self.state.variables.items() if one["published"]]
+        """End the session, removing its timers, triggers and published values."""
+        published = [name for name, variable in self.state.variables.items() if variable["published"]]
         self.state.end()
         await self.frontend.close(reason)
         files.remove(self.folder / "sock")
@@ -114,7 +113,7 @@ def _scalar(text: str) -> float | int | str:
 
 
 async def main(home: Path, id: str, pid: int, start_ticks: int) -> None:
-    """Connect the parts; run until the person is gone, or boot says so."""
+    """Run a session until the user leaves or boot sends SIGTERM."""
     session = Session(home, id)
     asyncio.get_running_loop().add_signal_handler(
         signal.SIGTERM, session.frontend.announce_end, "the platform is shutting down"
@@ -125,15 +124,15 @@ async def main(home: Path, id: str, pid: int, start_ticks: int) -> None:
         session.executor.run(), session.scheduler.run_timers(), session.scheduler.follow_events(),
         session.scheduler.run_triggers(), session.refresh(),
     )  # fmt: skip
-    tasks: list[asyncio.Future[Any]] = [asyncio.ensure_future(one) for one in work]
+    tasks: list[asyncio.Future[Any]] = [asyncio.ensure_future(coroutine) for coroutine in work]
     import_commands()
     await asyncio.wait({session.frontend.gone, *tasks}, return_when=asyncio.FIRST_COMPLETED)
     server.close()
     for task in tasks:
         task.cancel()
-    ends = await asyncio.gather(*tasks, return_exceptions=True)
-    for error in ends:
-        if isinstance(error, Exception):  # a part of it died: the front end has another one started
+    results = await asyncio.gather(*tasks, return_exceptions=True)
+    for error in results:
+        if isinstance(error, Exception):  # a component crashed; the front end restarts the session
             log_error(error)
             sys.exit(1)
     await session.end(session.frontend.gone.result())

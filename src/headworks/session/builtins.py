@@ -1,6 +1,6 @@
-"""Builtins: what a session does itself, without a command of `hw`: its plans and its variables.
+"""The commands that a session handles itself, for managing timers, triggers and variables.
 
-Each answer is a text for people. Only `executor.py` calls them, one at a time.
+Each returns human-readable text. Only `executor.py` calls them, one at a time.
 """
 
 from __future__ import annotations
@@ -34,9 +34,11 @@ exit                         end the session and its timers and triggers
 
 
 class Builtins:
-    """The commands that a session has beside those of `hw`. `found` looks up what a new trigger is about and `seen` the
-    place from which it looks; `publish(name, value)` publishes a variable (None: takes it back); `planned()` is called
-    when plans or variables changed.
+    """The built-in commands of a session.
+
+    The owner sets four callbacks. `found` resolves the subject of a new trigger, and `seen` returns its start position.
+    `publish(name, value)` publishes a variable, or withdraws it if None. `planned()` is called after each command, as
+    timers or triggers may have changed.
     """
 
     found: Callable[[Watch], Awaitable[Watch]]
@@ -54,24 +56,24 @@ class Builtins:
 
     @property
     def names(self) -> list[str]:
-        """All first words that a session understands itself."""
+        """The names of all built-in commands."""
         return [*self._own, "unset", "every", "in", "at", "on", "publish", "exit"]
 
     def knows(self, text: str) -> bool:
-        """Whether the session does this line itself."""
+        """Whether the line invokes a built-in command."""
         return text.partition(" ")[0] in {*self._own, "unset"}
 
     async def do(self, line: Line) -> str:
-        """Do it; the answer."""
+        """Execute a line and return its output."""
         if isinstance(line, Do):
             word, *rest = line.text.split()
             if word == "unset":
                 await self._unset(rest)
-            answer = "" if word == "unset" else self._own[word](rest)
+            output = "" if word == "unset" else self._own[word](rest)
         else:
-            answer = await (self._assign(line) if isinstance(line, Assign) else self._plan(line))
+            output = await (self._assign(line) if isinstance(line, Assign) else self._plan(line))
         self.planned()
-        return answer
+        return output
 
     async def _plan(self, line: Plan | Watch) -> str:
         if len(self._state.timers) + len(self._state.triggers) >= PLANS_MAX:
@@ -89,13 +91,13 @@ class Builtins:
         return f"{id}: {line.when}: {line.text}\n"
 
     async def _assign(self, line: Assign) -> str:
-        known = self._state.variables
-        if line.value is None and line.name not in known:
+        variables = self._state.variables
+        if line.value is None and line.name not in variables:
             raise NotFound(f"cannot publish {line.name}: it is not set", hint=f"publish {line.name} = …")
-        if line.name not in known and len(known) >= VARIABLES_MAX:
+        if line.name not in variables and len(variables) >= VARIABLES_MAX:
             raise Refused(f"cannot define more than {VARIABLES_MAX} variables")
-        value = str(known[line.name]["value"]) if line.value is None else filled(line.value, self._state.values())
-        published = line.publish or bool(known.get(line.name, {}).get("published"))
+        value = str(variables[line.name]["value"]) if line.value is None else filled(line.value, self._state.values())
+        published = line.publish or bool(variables.get(line.name, {}).get("published"))
         self._state.put_variable(line.name, value, published=published)
         if not published:
             return ""
@@ -104,7 +106,7 @@ class Builtins:
 
     def _plans(self, words: list[str]) -> str:
         plans = [*self._state.timers.values(), *self._state.triggers.values()]
-        lines = [f"{one.id:4} {one.when}: {one.do}  ({one.fired} times)\n" for one in plans]
+        lines = [f"{plan.id:4} {plan.when}: {plan.do}  ({plan.fired} times)\n" for plan in plans]
         return "".join(lines) or "no timers or triggers\n"
 
     def _drop(self, words: list[str]) -> str:
@@ -123,8 +125,8 @@ class Builtins:
 
     def _vars(self, words: list[str]) -> str:
         lines = [
-            f"{name} = {one['value']}{'  (published)' if one['published'] else ''}\n"
-            for name, one in sorted(self._state.variables.items())
+            f"{name} = {variable['value']}{'  (published)' if variable['published'] else ''}\n"
+            for name, variable in sorted(self._state.variables.items())
         ]
         return "".join(lines) or "no variables\n"
 
@@ -143,8 +145,9 @@ class Builtins:
 
     def _restore(self, words: list[str]) -> str:
         if len(words) != 1 or "/" in words[0] or words[0].startswith("."):
-            known = sorted(path.name for path in self._state.archives.glob("*"))
+            archives = sorted(path.name for path in self._state.archives.glob("*"))
             raise Refused(
-                "cannot restore: an archive name is required", hint=f"available archives: {', '.join(known) or 'none'}"
+                "cannot restore: an archive name is required",
+                hint=f"available archives: {', '.join(archives) or 'none'}",
             )
         return f"restored {self._state.restore(self._state.archives / words[0])} records\n"

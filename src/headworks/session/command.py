@@ -1,10 +1,10 @@
-"""One command of `hw`, or of the shell, in a process of its own.
+"""Runs one `hw` or shell command in a child process.
 
-The process is a copy of this one (`fork`), which has imported the command line already: `ps` takes milliseconds, and a
-command that hangs, crashes or is too late harms no other command. This is safe because a session is a single thread.
-The copy must not give back what belongs to the original, so it never returns from here and collects no garbage.
+The child is forked from this process, which has already imported the CLI. `ps` thus takes milliseconds, and a command
+that hangs, crashes or times out affects no other. Forking is safe because a session is single-threaded. The child must
+not release the parent's resources, so it never returns and disables garbage collection.
 
-Who calls this: `executor.py`.
+Used by `executor.py`.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from headworks.errors import Refused
 from headworks.host.process_exit import wait_for_exit
 
 READ_BYTES = 1 << 16
-LOCK_FD = 63  # boot's mark: held as long as anyone of the run lives
+LOCK_FD = 63  # boot's run lock, held while any process of the run is alive
 FILES_MAX = 65_536
-TERM_S = 0.3  # so long a command that is cancelled may take to end by itself
-EARLY_S = 0.3  # cancelled so soon after its start, it is told once more: a shell that forks misses what comes meanwhile
-NOT_HERE = {  # commands that need a terminal, or would wait for the end of this very session
+TERM_S = 0.3  # grace period for a command that has timed out
+EARLY_S = 0.3  # a cancellation this early is repeated, because a forking shell can miss the signal
+NOT_HERE = {  # commands that need a terminal, or would wait for this session to end
     "session": "sessions cannot be nested",
     "top": "it needs its own terminal; use `every 2s: ps`",
     "up": "run it from your shell",
@@ -42,45 +42,45 @@ OnOutput = Callable[[str, str], None]  # (stream, text)
 
 @dataclass(slots=True)
 class CommandContext:
-    """Where commands run: the folder and the terminal of the person who asks."""
+    """The user's working directory and terminal settings, which commands run with."""
 
     home: str
     folder: str = "/"
-    columns: int = 0  # of the terminal; 0: there is none
+    columns: int = 0  # terminal width; 0 without a terminal
     colour: bool = False
     more: dict[str, str] = field(default_factory=dict)
 
     def environment(self) -> dict[str, str]:
-        """What commands find in their environment beside ours."""
-        seen = {"HEADWORKS_COLUMNS": str(self.columns)} if self.columns else {}
+        """The variables added to a command's environment."""
+        width = {"HEADWORKS_COLUMNS": str(self.columns)} if self.columns else {}
         colour = {} if self.colour else {"NO_COLOR": "1"}
-        return {"HEADWORKS_HOME": self.home, **seen, **colour, **self.more}
+        return {"HEADWORKS_HOME": self.home, **width, **colour, **self.more}
 
 
 class Command:
-    """One command that runs."""
+    """A running command."""
 
     def __init__(self, text: str, place: CommandContext, extra: Mapping[str, str], on_output: OnOutput) -> None:
         words = None if text.startswith("!") else _builtins(text)
         self._on_output = on_output
         self._pipes: dict[int, tuple[str, codecs.IncrementalDecoder]] = {}
         self._began_at, self._once_more = time.monotonic(), list[asyncio.TimerHandle]()
-        ends = {name: os.pipe() for name in ("out", "err")}
-        before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})  # the copy takes it when it is ready to
+        pipes = {name: os.pipe() for name in ("out", "err")}
+        old_mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})  # the child unblocks it when ready
         self.pid = os.fork()
         if self.pid == 0:
-            _become(text, words, place, {**place.environment(), **extra}, (ends["out"][1], ends["err"][1]))
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+            _run_child(text, words, place, {**place.environment(), **extra}, (pipes["out"][1], pipes["err"][1]))
+        signal.pthread_sigmask(signal.SIG_SETMASK, old_mask)
         with suppress(OSError):
-            os.setpgid(self.pid, self.pid)  # both sides do: the first one counts
-        for name, (read, write) in ends.items():
+            os.setpgid(self.pid, self.pid)  # set in both processes to avoid a race
+        for name, (read, write) in pipes.items():
             os.close(write)
             os.set_blocking(read, False)
             self._pipes[read] = (name, codecs.getincrementaldecoder("utf-8")("replace"))
             asyncio.get_running_loop().add_reader(read, self._read, read)
 
     def _read(self, descriptor: int) -> bool:
-        """Take what is there; False when there is nothing more now."""
+        """Read the available output. Returns False if there is none."""
         if descriptor not in self._pipes:
             return False
         name, decoder = self._pipes[descriptor]
@@ -100,32 +100,32 @@ class Command:
             os.close(descriptor)
 
     async def wait(self, timeout_s: float | None) -> int | None:
-        """Its exit code; None when it was ended because time was up."""
+        """Wait for the command and return its exit status, or None if it timed out."""
         ended = asyncio.create_task(wait_for_exit(self.pid))
         try:
-            late = not (await asyncio.wait([ended], timeout=timeout_s))[0]
-            if late:
+            timed_out = not (await asyncio.wait([ended], timeout=timeout_s))[0]
+            if timed_out:
                 self.cancel()
                 await asyncio.wait([ended], timeout=TERM_S)
         finally:
             ended.cancel()
-            for planned in self._once_more:
-                planned.cancel()
-            self._kill(signal.SIGKILL)  # also what it left behind
+            for timer in self._once_more:
+                timer.cancel()
+            self._kill(signal.SIGKILL)  # also kills leftover children
             _, status = os.waitpid(self.pid, 0)
             for descriptor in list(self._pipes):
                 while self._read(descriptor):
                     pass
                 self._close(descriptor)
         code = os.waitstatus_to_exitcode(status)
-        return None if late else code if code >= 0 else 128 - code
+        return None if timed_out else code if code >= 0 else 128 - code
 
     def cancel(self) -> None:
-        """Ask it to end, as Ctrl-C does."""
+        """Send SIGINT, like Ctrl-C."""
         self._kill(signal.SIGINT)
         if time.monotonic() - self._began_at < EARLY_S:
-            planned = asyncio.get_running_loop().call_later(EARLY_S, self._kill, signal.SIGINT)
-            self._once_more.append(planned)
+            timer = asyncio.get_running_loop().call_later(EARLY_S, self._kill, signal.SIGINT)
+            self._once_more.append(timer)
 
     def _kill(self, number: signal.Signals) -> None:
         with suppress(ProcessLookupError, PermissionError):
@@ -145,10 +145,10 @@ def _builtins(text: str) -> list[str]:
     return words
 
 
-def _become(
-    text: str, words: list[str] | None, place: CommandContext, env: dict[str, str], outputs: tuple[int, int]
+def _run_child(
+    text: str, words: list[str] | None, context: CommandContext, env: dict[str, str], outputs: tuple[int, int]
 ) -> NoReturn:
-    """In the copy: never returns."""
+    """Run the command in the forked child, and exit."""
     code = 1
     try:
         gc.disable()
@@ -164,7 +164,7 @@ def _become(
         os.closerange(LOCK_FD + 1, FILES_MAX)
         os.environ.update(env)
         with suppress(OSError):
-            os.chdir(place.folder)
+            os.chdir(context.folder)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
         if words is None:
             os.execve("/bin/sh", ["sh", "-c", text[1:].strip()], os.environ)
@@ -183,7 +183,7 @@ def _become(
 
 
 def import_commands() -> None:
-    """Import what most commands need, so that the copies have it."""
+    """Import the common commands, so that forked children inherit them."""
     from headworks.cli.commands import history, logs, ps, run, status, units, why
 
     assert all((history, logs, ps, run, status, units, why))

@@ -1,10 +1,9 @@
-"""The executor runs one request after the other, whether a person, a timer or a trigger asked for it.
+"""Runs the requests of the user, timers and triggers, one at a time.
 
-It records a request when it arrives, when it begins and when it is over. Nothing else changes anything in a session, so
-two requests never overlap, and variables need no locks. The queue has a limit, and a timer whose last request still
-waits does not add another.
+A request is recorded when it is queued, started and finished. Only requests change a session, and they never overlap,
+so variables need no locks. The queue is bounded, and a timer does not add a request while its last one is still queued.
 
-Next: `builtins.py` (what the session does itself), `command.py` (everything else).
+Next: `builtins.py` (built-in commands), `command.py` (all others).
 """
 
 from __future__ import annotations
@@ -24,31 +23,31 @@ from headworks.session.grammar import Do, command_of, parse
 from headworks.session.state import RESULT_CHARS_MAX, SessionRequest, SessionState
 
 WAITING_MAX = 500
-USAGE = 2  # the exit code of a command that does not understand its words
-FRONT = "front"  # the person at the terminal
+USAGE = 2  # exit status for a usage error
+FRONT = "front"  # the user at the terminal
 TELL_AFTER_S = 1.0
-PLANNED_S_MAX = 60.0  # so long a timer's or trigger's request may take, or no other request would have a turn
+PLANNED_S_MAX = 60.0  # timeout for timer and trigger requests, so that they cannot starve others
 
 
 class Executor:
-    """Runs the requests of one session. It calls `on_output(request, stream, text)` with their output, and
-    `over(request)` when one is over.
+    """Runs the requests of one session. Calls `on_output(request, stream, text)` with their output, and `over(request)`
+    on completion.
     """
 
     def __init__(self, state: SessionState, words: Builtins, place: CommandContext) -> None:
         self.on_output: Callable[[SessionRequest, str, str], None] = lambda request, stream, text: None
         self.over: Callable[[SessionRequest], None] = lambda request: None
         self._state, self._builtins, self._place = state, words, place
-        self._line: deque[str] = deque(one.id for one in state.requests.values() if one.status == "waiting")
+        self._line: deque[str] = deque(queued.id for queued in state.requests.values() if queued.status == "waiting")
         self._come = asyncio.Event()
         self._now: tuple[str, Command] | None = None
         self._tail = ""
 
     def ask(self, request: SessionRequest) -> SessionRequest:
-        """Add a request to the queue. If its id is known, return that request and do nothing."""
-        known: SessionRequest | None = self._state.requests.get(request.id)
-        if known is not None:
-            return known
+        """Queue a request. If its ID is already known, return the existing request instead."""
+        existing: SessionRequest | None = self._state.requests.get(request.id)
+        if existing is not None:
+            return existing
         if request.ttl < 0:
             cause = f"request chain limit reached after {len(request.ancestors)} requests"
             now = self._state.now_s()
@@ -62,33 +61,33 @@ class Executor:
             self._line.append(request.id)
             self._come.set()
             if request.by == FRONT:
-                asyncio.get_running_loop().call_later(TELL_AFTER_S, self._tell_wait, request)
+                asyncio.get_running_loop().call_later(TELL_AFTER_S, self._report_wait, request)
         return request
 
-    def _tell_wait(self, request: SessionRequest) -> None:
-        """Tell a person who waits which request runs."""
+    def _report_wait(self, request: SessionRequest) -> None:
+        """Show a waiting user which request is blocking theirs."""
         if request.id in self._line and self._now is not None:
             busy = self._state.requests[self._now[0]]
             self.on_output(request, "err", f"waiting for `{busy.do}`, started by {busy.by} (Ctrl-C cancels it)\n")
 
     def waits(self, by: str) -> bool:
-        """Whether a request of this timer or trigger has not had its turn yet."""
+        """Whether this timer or trigger has a queued request."""
         return any(self._state.requests[id].by == by for id in self._line)
 
     def cancel(self) -> None:
-        """End what the person at the front asked for: the command that runs, and what waits. If it waits for the
-        command of a timer or trigger, only that one ends.
+        """Cancel the user's running and queued requests. If they are waiting for a timer's or trigger's command, cancel
+        only that command.
         """
         waiting = [id for id in self._line if self._state.requests[id].by == FRONT]
-        theirs = self._now is not None and self._state.requests[self._now[0]].by != FRONT
-        for id in waiting if not theirs else ():
+        is_automatic = self._now is not None and self._state.requests[self._now[0]].by != FRONT
+        for id in waiting if not is_automatic else ():
             self._line.remove(id)
             self._close(self._state.requests[id], 130, "cancelled")
-        if self._now is not None and (waiting or not theirs):
+        if self._now is not None and (waiting or not is_automatic):
             self._now[1].cancel()
 
     async def run(self) -> None:
-        """Take one request after the other; ends by being cancelled."""
+        """Process the queue until cancelled."""
         while True:
             while not self._line:
                 self._come.clear()
@@ -123,19 +122,19 @@ class Executor:
         self.on_output(request, stream, text)
 
     async def _do(self, request: SessionRequest) -> tuple[int, str]:
-        """The exit code, and a reason when the request did not come to its own end."""
+        """Execute a request. Returns its exit status, and a reason if it timed out."""
         line = parse(request.do)
         if not isinstance(line, Do) or self._builtins.knows(line.text):
             self._output(request, "out", await self._builtins.do(line))
             return 0, ""
         text, hint = command_of(line.text, self._state.values())
-        more = {"HEADWORKS_REQUEST": request_chain(request.id, request.ttl, request.ancestors)}
+        chain = {"HEADWORKS_REQUEST": request_chain(request.id, request.ttl, request.ancestors)}
         variables = self._state.values() if text.startswith("!") else {}
 
         def on_line(stream: str, text: str) -> None:
             self._output(request, stream, text)
 
-        command = Command(text, self._place, {**variables, **more}, on_line)
+        command = Command(text, self._place, {**variables, **chain}, on_line)
         self._now = (request.id, command)
         try:
             code = await command.wait(request.deadline_s)

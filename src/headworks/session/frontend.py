@@ -1,21 +1,21 @@
-"""The socket between a session and its terminal, and how the session notices that the terminal is gone.
+"""The socket protocol between a session and its terminal, and detection of a closed terminal.
 
-One JSON object a line. From the front end:
+Each line is one JSON object. From the front end:
 
-    {"token", "folder", "columns", "colour"}   the first line: who, and how answers are read
-    {"do", "id"}                               a line that was typed; the same id again is the same request
+    {"token", "folder", "columns", "colour"}   the first line: authentication and terminal settings
+    {"do", "id"}                               a typed line; the ID is an idempotency key
     {"cancel": true}                           Ctrl-C
-    {"names": true}                            what can be completed
-    {"end": true}                              the session may end
+    {"names": true}                            requests completion candidates
+    {"end": true}                              ends the session
 
 To the front end:
 
-    {"of", "by", "do", "out" or "err"}         what a request prints
-    {"of", "by", "over": code, "result"}       a request is over
-    {"names": […], "words": […], "plans": n}   the answer to `names`
-    {"bye": reason}                            the session ends; without it, it has crashed and can be started again
+    {"of", "by", "do", "out" or "err"}         a request's output
+    {"of", "by", "over": code, "result"}       a request has finished
+    {"names": […], "words": […], "plans": n}   the response to `names`
+    {"bye": reason}                            a clean exit; a close without it is a crash and allows a restart
 
-The front end counts as gone when its process has ended, or when its connection has and no other comes within a moment.
+The front end counts as gone when its process exits, or when it disconnects and does not promptly reconnect.
 """
 
 from __future__ import annotations
@@ -35,16 +35,16 @@ from headworks.session.state import SessionRequest
 from headworks.sockets import listen
 
 LINE_BYTES_MAX = 1 << 20
-RETURN_S = 1.0  # a connection that breaks may come back within this
-FIRST_S = 60.0  # until the first one
+RETURN_S = 1.0  # time allowed for reconnecting
+FIRST_S = 60.0  # time allowed for the first connection
 BYE_S = 0.2
-UNREAD_BYTES_MAX = 8 << 20  # of answers that the front end does not read; then they are dropped
+UNREAD_BYTES_MAX = 8 << 20  # further output is dropped while this much is unread
 
 Message = dict[str, Any]
 
 
 class Frontend:
-    """The end of the socket that the session holds."""
+    """The session's end of the socket."""
 
     def __init__(self, place: CommandContext, token: str) -> None:
         self.gone: asyncio.Future[str] = asyncio.get_running_loop().create_future()
@@ -58,17 +58,17 @@ class Frontend:
         self._watching: asyncio.Task[None] | None = None
 
     def watch(self, pid: int, start_ticks: int) -> None:
-        """End with this process."""
+        """End the session when this process exits."""
         self._watching = asyncio.create_task(wait_for_exit(pid, start_ticks))
         self._watching.add_done_callback(lambda _: self.announce_end("the terminal was closed"))
 
     def announce_end(self, reason: str) -> None:
-        """The session is to end, for this reason."""
+        """Request the end of the session. The first reason wins."""
         if not self.gone.done():
             self.gone.set_result(reason)
 
     async def listen(self, path: Path) -> asyncio.Server:
-        """Take the front end's connections."""
+        """Accept connections from the front end."""
         return await asyncio.start_unix_server(self._serve, sock=listen(str(path)), limit=LINE_BYTES_MAX)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -84,7 +84,7 @@ class Frontend:
             while line := await reader.readline():
                 await self._receive(json.loads(line))
         except (ValueError, OSError, AttributeError):
-            pass  # it sent something malformed, or is gone
+            pass  # malformed message or lost connection
         finally:
             if self._writer is writer:
                 self._writer = None
@@ -110,7 +110,7 @@ class Frontend:
             except Error as error:
                 self.send({"of": id, "by": "front", "over": error.exit_code, "result": str(error)})
             else:
-                if request.is_over:  # it was asked before the connection, or the session, broke
+                if request.is_over:  # resent after a reconnection or crash
                     self.send_result(request)
         elif "cancel" in message:
             self.cancel()
@@ -120,21 +120,21 @@ class Frontend:
             self.announce_end("")
 
     def send(self, message: Message) -> None:
-        """Tell the front end; nothing happens when there is none."""
+        """Send a message to the front end, if one is connected."""
         if self._writer is not None and self._writer.transport.get_write_buffer_size() < UNREAD_BYTES_MAX:
             self._writer.write(json.dumps(message).encode() + b"\n")
 
     def send_output(self, request: SessionRequest, stream: str, text: str) -> None:
-        """Something that a request prints."""
+        """Forward a request's output."""
         self.send({"of": request.id, "by": request.by, "do": request.do, stream: text})
 
     def send_result(self, request: SessionRequest) -> None:
-        """A request is over."""
+        """Report that a request has finished."""
         code = request.code if request.code is not None else 1
         self.send({"of": request.id, "by": request.by, "over": code, "result": request.result})
 
     async def close(self, reason: str) -> None:
-        """The last word. Returns when no client is served any more."""
+        """Send `bye`, close the connection, and wait briefly for its handlers to finish."""
         self.send({"bye": reason})
         if (writer := self._writer) is not None:
             with suppress(TimeoutError, OSError):

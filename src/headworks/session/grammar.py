@@ -1,17 +1,17 @@
-"""Grammar: what a line in a session means. Pure.
+"""Parses the lines typed in a session. Pure.
 
-    ps                              any command of `hw`
-    ! date                          a command of the shell
-    every 5s: ps                    again and again          in 10m: …    at 12:00: …    every day at 12:00: …
+    ps                              any `hw` command
+    ! date                          a shell command
+    every 5s: ps                    repeatedly                  in 10m: …    at 12:00: …    every day at 12:00: …
     on web ready: why web           when a unit's state changes
-    on event RunFailed: …           when something happens      on event RunFailed web: …
-    on store /user/recipes: …       when an entry of the store changes, or one below it
-    on log web /ERROR/: …           when a unit writes a line in which the pattern is found
+    on event RunFailed: …           on a platform event         on event RunFailed web: …
+    on store /user/recipes: …       when a store key or one below it changes
+    on log web /ERROR/: …           when a unit logs a line that matches the pattern
     site = north                    a variable; `$site` or `${site}` in any later line
-    publish level = 5               a value that all sessions, units and people can read
+    publish level = 5               a value that all sessions, units and users can read
 
-A line is split at the first colon that is followed by a blank or the end, so that addresses and times stay whole.
-Next: `plans.py` (when what was planned is due).
+A line is split at the first colon followed by whitespace or the end, so that URLs and times stay intact. Next:
+`plans.py` (when timers and triggers fire).
 """
 
 from __future__ import annotations
@@ -33,20 +33,20 @@ STATES = ("started", "ready", "degraded", "recovered", "stopping", "stopped", "d
 EVERY_S_MIN = 0.1
 LINE_CHARS_MAX = 4000
 _COLON = re.compile(r":(?:\s+|$)")
-_COLON_OF_LOG = re.compile(r"(?<=/):(?:\s+|$)")  # a pattern may have colons
+_COLON_OF_LOG = re.compile(r"(?<=/):(?:\s+|$)")  # a pattern may contain colons
 _ASSIGNED = re.compile(r"(?:set\s+)?([A-Za-z_]\w{0,62})\s*=(?!=)\s*(.*)", re.ASCII | re.DOTALL)
 _PUBLISHED = re.compile(r"publish\s+([A-Za-z_]\w{0,62})(?:\s*=\s*(.*))?", re.ASCII | re.DOTALL)
 _VARIABLE = re.compile(r"\$(?:(\$)|\{(\w+)\}|([A-Za-z_]\w*))", re.ASCII)
 
 
 class Do(NamedTuple):
-    """Do this now."""
+    """A command to run now."""
 
     text: str
 
 
 class Plan(NamedTuple):
-    """Do something whenever a clock says so. `at`: seconds since midnight, else `every_s` counts from now."""
+    """A timer definition. `at` is seconds since midnight; without it, `every_s` counts from now."""
 
     when: str
     text: str
@@ -56,7 +56,7 @@ class Plan(NamedTuple):
 
 
 class Watch(NamedTuple):
-    """Do something whenever something happens. What `about` and `word` are depends on the kind."""
+    """A trigger definition. The meaning of `about` and `word` depends on `kind`."""
 
     when: str
     text: str
@@ -66,7 +66,7 @@ class Watch(NamedTuple):
 
 
 class Assign(NamedTuple):
-    """Set a variable; with `publish` for all to read. `value` None: the one that the variable has."""
+    """Sets a variable, and optionally publishes it. A `value` of None keeps the current value."""
 
     name: str
     value: str | None
@@ -77,14 +77,14 @@ Line = Do | Plan | Watch | Assign
 
 
 def parse(text: str) -> Line:
-    """What this line means. Raises Refused for one that begins like a plan and is none."""
+    """Parse a line. Raises `Refused` if it starts like a timer or trigger but is invalid."""
     text = text.strip()
     if len(text) > LINE_CHARS_MAX:
         raise Refused(f"cannot accept a line longer than {LINE_CHARS_MAX} characters")
     first = text.partition(" ")[0]
     if first in _PLANS:
-        found = (_COLON_OF_LOG if text.startswith("on log ") else _COLON).search(text)
-        when, rest = (text[: found.start()], text[found.end() :].strip()) if found else (text, "")
+        match = (_COLON_OF_LOG if text.startswith("on log ") else _COLON).search(text)
+        when, rest = (text[: match.start()], text[match.end() :].strip()) if match else (text, "")
         if not rest:
             raise Refused(
                 f"cannot schedule {when!r}: no command given", hint=f"add a command after a colon, as in `{when}: ps`"
@@ -92,10 +92,10 @@ def parse(text: str) -> Line:
         if parse(rest).__class__ in (Plan, Watch):
             raise Refused("cannot nest timers or triggers: the colon must be followed by a command")
         return _PLANS[first](" ".join(when.split()), rest)
-    if first == "publish" and (found := _PUBLISHED.fullmatch(text)):
-        return Assign(found[1], found[2], publish=True)
-    if found := _ASSIGNED.fullmatch(text):
-        return Assign(found[1], found[2])
+    if first == "publish" and (match := _PUBLISHED.fullmatch(text)):
+        return Assign(match[1], match[2], publish=True)
+    if match := _ASSIGNED.fullmatch(text):
+        return Assign(match[1], match[2])
     return Do(text)
 
 
@@ -158,14 +158,14 @@ _PLANS: dict[str, Callable[[str, str], Line]] = {"every": _every, "in": _in, "at
 
 
 def filled(text: str, variables: Mapping[str, object]) -> str:
-    """The text with the values of its variables; `$$` is a dollar. Raises Refused for one that is not set.
+    """Expand the variables in `text`; `$$` is a literal dollar. Raises `Refused` for an unset variable.
 
-    For the shell nothing is filled in: it gets the variables in its environment, so that no value is read as code.
+    Shell commands are not expanded. They get the variables in their environment, so that no value is parsed as code.
     """
 
-    def value(found: re.Match[str]) -> str:
-        name = found[2] or found[3]
-        if found[1]:
+    def value(match: re.Match[str]) -> str:
+        name = match[2] or match[3]
+        if match[1]:
             return "$"
         if name not in variables:
             raise Refused(
@@ -177,39 +177,38 @@ def filled(text: str, variables: Mapping[str, object]) -> str:
 
 
 def command_of(text: str, variables: Mapping[str, object]) -> tuple[str, str]:
-    """As `filled`, for a command that is split into words afterwards; and a hint if a value became several words.
+    """Like `filled`, for a command that is later split into words. Also returns a hint if a value became several.
 
-    Within quotation marks a value stays as it is, whatever characters it has. Outside of them it counts as typed, so
-    one variable can stand for several words.
+    Inside quotes, a value is preserved exactly. Outside, it is split as if typed, so it can yield several arguments.
     """
-    several: list[str] = []
+    hints: list[str] = []
 
-    def value(found: re.Match[str]) -> str:
-        plain, quote = filled(found[0], variables), _open_quote(text[: found.start()])
-        if found[1]:
+    def value(match: re.Match[str]) -> str:
+        plain, quote = filled(match[0], variables), _open_quote(text[: match.start()])
+        if match[1]:
             return plain
         if quote:
             return plain.replace("'", "'\"'\"'") if quote == "'" else re.sub(r'(["\\])', r"\\\1", plain)
         words = _typed(plain)
         if len(words) > 1:
-            several.append(f'`{found[0]}` expands to {len(words)} arguments; use `"{found[0]}"` to pass one')
+            hints.append(f'`{match[0]}` expands to {len(words)} arguments; use `"{match[0]}"` to pass one')
         return " ".join(map(shlex.quote, words))
 
-    return (text, "") if text.startswith("!") else (_VARIABLE.sub(value, text), "; ".join(several))
+    return (text, "") if text.startswith("!") else (_VARIABLE.sub(value, text), "; ".join(hints))
 
 
 def _typed(value: str) -> list[str]:
-    """The words of a value outside of quotation marks."""
+    """Split an unquoted value into words."""
     if not re.search(r"""[\s"']""", value):
         return [value] if value else []
     try:
         return shlex.split(value)
-    except ValueError:  # an apostrophe
+    except ValueError:  # an unmatched quote, such as an apostrophe
         return value.split()
 
 
 def _open_quote(text: str) -> str:
-    """The quotation mark that is still open at the end of a text, by the rules of `shlex`."""
+    """The quote character left open at the end of `text`, by the rules of `shlex`."""
     quote, escaped = "", False
     for char in text:
         if escaped:

@@ -1,11 +1,10 @@
 """The timers and triggers of a session, and when they are due. Pure.
 
-A timer keeps the instant at which it fires next, a trigger the place up to which it has seen what happens. Both are
-written down after the request that they make, and that request is named by the timer and its instant, or by the trigger
-and what it saw. So a session that dies between the two makes the same request again, which is known then: each fires
-once.
+A timer stores its next firing time, and a trigger the position it has read up to. Both are saved after the request that
+they create, whose ID is derived from the timer and its time, or the trigger and its position. A session that crashes in
+between creates the same request again, which is deduplicated, so each fires exactly once.
 
-Instants of `every` are on a clock that is not moved; times of day are those of the wall's clock.
+Intervals use a monotonic clock, and times of day use the wall clock.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from headworks.model.state import Now
 from headworks.names import spellings
 from headworks.session.grammar import Plan, Watch
 
-KINDS = {  # which events of the platform's history mean that a unit has come into a state
+KINDS = {  # the event kinds that signal each unit state
     "started": ("RunStarted",),
     "ready": ("RunReady",),
     "degraded": ("RunDegraded",),
@@ -36,7 +35,7 @@ KINDS = {  # which events of the platform's history mean that a unit has come in
 
 
 class Timer(msgspec.Struct, frozen=True):
-    """A request that a clock makes."""
+    """A command that runs on a schedule."""
 
     id: str
     when: str  # as it was typed
@@ -48,12 +47,12 @@ class Timer(msgspec.Struct, frozen=True):
     fired: int = 0
 
     def due_at(self, now: Now) -> float:
-        """Seconds until it fires; not above 0 when it is due."""
+        """Seconds until the timer fires; zero or less if it is due."""
         return self.next_at - (now.steady if self.at is None else now.wall)
 
 
 class Trigger(msgspec.Struct, frozen=True):
-    """A request that something that happens makes."""
+    """A command that runs in response to an event, a store change or a log line."""
 
     id: str
     when: str
@@ -61,24 +60,24 @@ class Trigger(msgspec.Struct, frozen=True):
     kind: str  # unit | event | store | log
     about: str
     word: str = ""
-    seen: dict[str, int] = {}  # up to where it has looked: `events`, `store`, or a log's instance
+    seen: dict[str, int] = {}  # read position, keyed by `events`, `store` or a log's instance
     fired: int = 0
 
 
 def timer(id: str, plan: Plan, now: Now) -> Timer:
-    """The timer that a plan becomes."""
+    """Create a timer from its definition."""
     next_at = now.steady + plan.every_s if plan.at is None else _next_time(plan.at, now.wall)
     return Timer(id, plan.when, plan.text, next_at, plan.every_s, plan.at, plan.once)
 
 
 def resumed(old: Timer, now: Now) -> Timer:
-    """The timer as a session that has crashed finds it: at most a period away, if the clock was set back meanwhile."""
+    """Adjust a timer after a crash so that it is at most one period away, in case the clock went backwards."""
     far = old.at is None and old.next_at > now.steady + old.every_s
     return msgspec.structs.replace(old, next_at=now.steady + old.every_s) if far else old
 
 
 def advanced(old: Timer, now: Now) -> Timer | None:
-    """The timer after it has fired; None when it was to fire once. What was missed meanwhile is not made up for."""
+    """The timer after it has fired, or None for a one-shot timer. Missed firings are skipped."""
     if old.once:
         return None
     if old.at is not None:
@@ -90,8 +89,9 @@ def advanced(old: Timer, now: Now) -> Timer | None:
 
 
 def _next_time(second: int, after: float) -> float:
-    """The next instant after `after` at which this machine's clock shows this time of day. The C library says so:
-    `schedules/` needs the name of a zone, and `TZ` need not be one.
+    """The first time after `after` at which the local clock shows this time of day.
+
+    Uses the C library, because `schedules/` needs a zone name and `TZ` need not be one.
     """
     day = datetime.fromtimestamp(after).replace(hour=0, minute=0, second=0, microsecond=0)
     for days in range(3):
@@ -102,16 +102,16 @@ def _next_time(second: int, after: float) -> float:
 
 
 def trigger(id: str, watch: Watch, seen: dict[str, int]) -> Trigger:
-    """The trigger that a watch becomes; what is up to `seen` does not count."""
+    """Create a trigger from its definition. It ignores everything up to `seen`."""
     return Trigger(id, watch.when, watch.text, watch.kind, watch.about, watch.word, seen)
 
 
 def is_hit(one: Trigger, event: Mapping[str, Any]) -> bool:
-    """Whether an event (an entry of `hw.events/1`) is what the trigger waits for."""
+    """Whether an event (an entry of `hw.events/1`) matches the trigger."""
     kinds = KINDS.get(one.word, ()) if one.kind == "unit" else (one.word,)
     return event["kind"] in kinds and (not one.about or one.about in spellings(str(event["about"])))
 
 
 def matches(one: Trigger, line: bytes) -> bool:
-    """Whether a line of a log is what the trigger waits for."""
+    """Whether a log line matches the trigger."""
     return finds(re.compile(one.word.encode()), line)

@@ -1,10 +1,10 @@
 """The scheduler fires the timers and triggers of a session: it adds their requests to the executor's queue.
 
-Each trigger remembers how far it has looked: the number of an event, a revision of the store, an offset in a log. It
-continues from there, so it misses nothing while the system process, or this session, is away. If a request caused the
-event, the trigger's request becomes its child, and the TTL ends a chain that goes in circles.
+Each trigger stores its position: an event number, a store revision or a log offset. It resumes from there, so it misses
+nothing while the system process or this session is down. If a request caused the event, the trigger's request becomes
+its child, and the TTL breaks cycles.
 
-When something is due: `plans.py`. What runs the requests: `executor.py`.
+See `plans.py` for when they fire, and `executor.py` for how requests run.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ from headworks.session.system_api import SystemClient
 from headworks.streams.log.journal_reader import JournalReader
 
 EVENTS_WAIT_S = 20.0
-LOOK_S = 0.3  # so often logs and the store are looked at, while a trigger waits for them
+LOOK_S = 0.3  # polling interval for log and store triggers
 AGAIN_S = 0.5
 FOLLOWS_S = 60.0
-WALL_S = 10.0  # the clock may be set
+WALL_S = 10.0  # longest sleep, since the wall clock may be stepped
 
 
 class Scheduler:
@@ -47,13 +47,14 @@ class Scheduler:
         self._changed = asyncio.Event()
 
     def planned(self) -> None:
-        """Plans have changed: look at them again."""
+        """Wake the loops after the timers or triggers have changed."""
         self._changed.set()
         self._changed = asyncio.Event()
 
     async def resolve(self, watch: Watch) -> Watch:
-        """The watch with the whole name of its unit or instance. Raises NotFound for a unit that does not exist: its
-        trigger would wait for ever. An event may also be about something else.
+        """Expand the watch's subject to a full unit or instance name.
+
+        A unit trigger raises `NotFound` for an unknown unit, as it would never fire. Events may have other subjects.
         """
         if watch.kind == "store" or not watch.about:
             return watch
@@ -69,7 +70,7 @@ class Scheduler:
         return watch._replace(about=f"{first['app']}/{first['name']}" + (f".{number}" if number is not None else ""))
 
     async def start_position(self, watch: Watch) -> dict[str, int]:
-        """The place from which a new trigger looks: now."""
+        """The current position, from which a new trigger starts."""
         if watch.kind == "log":
             names = self._logs(watch.about)
             if not names:
@@ -84,7 +85,7 @@ class Scheduler:
     # --- timers
 
     async def run_timers(self) -> None:
-        """Fire each timer at its time; ends by being cancelled."""
+        """Fire each timer when it is due, until cancelled."""
         for id, timer in self._state.timers.items():
             self._state.timers[id] = resumed(timer, self._clock.now())
         while True:
@@ -97,7 +98,7 @@ class Scheduler:
                 pass
 
     def fire(self, id: str) -> float:
-        """Fire this timer if it is due; seconds until it is due the next time."""
+        """Fire the timer if it is due. Returns the seconds until it is next due."""
         timer: Timer = self._state.timers[id]
         now = self._clock.now()
         if (left_s := timer.due_at(now)) > 0:
@@ -118,7 +119,7 @@ class Scheduler:
     # --- triggers
 
     async def follow_events(self) -> None:
-        """Fire triggers that wait for events, as long as there are any."""
+        """Fire the unit and event triggers. Polls only while there are any."""
         after = 0
         while True:
             changed, waiting = self._changed, self._triggers("unit", "event")
@@ -126,56 +127,57 @@ class Scheduler:
                 after = 0
                 await changed.wait()
                 continue
-            after = max(after, min(one.seen["events"] for one in waiting))
+            after = max(after, min(candidate.seen["events"] for candidate in waiting))
             try:
-                found = await self._api.call("GET", "/v1/events", after=after, limit=1000, wait_s=EVENTS_WAIT_S)
+                response = await self._api.call("GET", "/v1/events", after=after, limit=1000, wait_s=EVENTS_WAIT_S)
             except Error:
                 await asyncio.sleep(AGAIN_S)
                 continue
-            for event in found["events"]:
+            for event in response["events"]:
                 for trigger in self._triggers("unit", "event"):
                     if event["seq"] > trigger.seen["events"] and is_hit(trigger, event):
                         cause = await self._cause(event)
                         self.hit(trigger, str(event["seq"]), {"events": event["seq"]}, cause)
-            after = found["next"]
+            after = response["next"]
 
     async def run_triggers(self) -> None:
-        """Fire triggers that wait for logs and the store, as long as there are any."""
+        """Fire the log and store triggers. Polls only while there are any."""
         while True:
             changed, waiting = self._changed, self._triggers("log", "store")
             if not waiting:
                 await changed.wait()
             for trigger in waiting:
                 if trigger.kind == "log":
-                    self._look_at_logs(trigger)
+                    self._poll_logs(trigger)
                 else:
-                    await self._look_at_store(trigger)
+                    await self._poll_store(trigger)
             await asyncio.sleep(LOOK_S)
 
     def _triggers(self, *kinds: str) -> list[Trigger]:
-        return [one for one in self._state.triggers.values() if one.kind in kinds]
+        return [trigger for trigger in self._state.triggers.values() if trigger.kind in kinds]
 
     def hit(self, trigger: Trigger, place: str, seen: dict[str, int], cause: dict[str, Any] | None = None) -> None:
-        """The request first, then the place: after a death between them the same request is made again."""
+        """Queue the trigger's request, then save its position. A crash in between repeats the same request ID."""
         if trigger.id not in self._state.triggers:  # dropped meanwhile
             return
         now = self._clock.now().wall
         name = f"{self._session}-{trigger.id}-{place}"
         self._ask(SessionRequest(name, trigger.do, trigger.id, now, deadline_s=PLANNED_S_MAX, **(cause or {})))
-        known = self._state.triggers[trigger.id]
-        more = msgspec.structs.replace(known, seen={**known.seen, **seen}, fired=known.fired + 1)
-        self._state.put_trigger(trigger.id, more)
+        current = self._state.triggers[trigger.id]
+        updated = msgspec.structs.replace(current, seen={**current.seen, **seen}, fired=current.fired + 1)
+        self._state.put_trigger(trigger.id, updated)
 
     async def _cause(self, event: dict[str, Any]) -> dict[str, Any]:
-        """The request that an event comes from, as the parent of what follows; nothing when there is none, or when it
-        was over long before: a service that fails a week after a restart does not fail because of it.
+        """The fields that make the request behind an event the parent of a new request.
+
+        Empty if there is none or it finished long ago: a failure a week after a restart is not caused by that restart.
         """
         try:
             id = event["about"] if event["kind"].startswith("Request") else None
             if run := event["data"].get("run"):
                 unit = await self._api.call("GET", f"/v1/units/{event['about']}")
-                runs = [one[name] for one in unit["instances"] for name in ("run", "last") if one[name]]
-                id = next((one["request"] for one in runs if one["id"] == run), None)
+                runs = [instance[name] for instance in unit["instances"] for name in ("run", "last") if instance[name]]
+                id = next((entry["request"] for entry in runs if entry["id"] == run), None)
             if id is None:
                 return {}
             request = (await self._api.call("GET", f"/v1/requests/{id}"))["requests"][0]
@@ -186,21 +188,21 @@ class Scheduler:
         ancestors = (id, *request["ancestors"])[:REQUEST_TTL]
         return {"parent": id, "ancestors": ancestors, "ttl": request["ttl"] - 1}
 
-    async def _look_at_store(self, trigger: Trigger) -> None:
+    async def _poll_store(self, trigger: Trigger) -> None:
         try:
-            found = await self._api.call("GET", "/v1/changes", prefix=trigger.about, after=trigger.seen["store"])
+            response = await self._api.call("GET", "/v1/changes", prefix=trigger.about, after=trigger.seen["store"])
         except Error:
             return
-        for change in found["changes"]:
+        for change in response["changes"]:
             self.hit(trigger, str(change["revision"]), {"store": change["revision"]})
 
-    def _look_at_logs(self, trigger: Trigger) -> None:
+    def _poll_logs(self, trigger: Trigger) -> None:
         for name in self._logs(trigger.about):
             for offset, line in self._lines(name, trigger.seen.get(name, 0)):
-                trigger.seen[name] = offset + 1  # in memory only: who looks again finds the same
+                trigger.seen[name] = offset + 1  # not saved; rereading gives the same result
                 if matches(trigger, line):
-                    place = f"{zlib.crc32(name.encode()):08x}.{offset}"
-                    self.hit(trigger, place, {name: offset + 1})
+                    position = f"{zlib.crc32(name.encode()):08x}.{offset}"
+                    self.hit(trigger, position, {name: offset + 1})
 
     def _lines(self, name: str, offset: int) -> Iterator[tuple[int, bytes]]:
         with self._log(name) as reader:

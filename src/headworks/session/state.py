@@ -1,10 +1,10 @@
-"""What a session remembers, in the four folders that every runtime process has.
+"""A session's persistent state, in the four journal directories that every runtime process has.
 
-It is written before it counts. So a session that was killed comes back with its variables, timers and triggers, and
-with all its requests: it runs those that waited, and marks the one that ran as interrupted, since nothing tells how far
-it came. Nothing is done twice.
+Changes are written before they take effect, so a killed session restarts with its variables, timers, triggers and
+requests. It runs the queued requests and marks the running one as interrupted, since its progress is unknown. Nothing
+runs twice.
 
-How it is written: `headworks/system/journals/process_folders.py`. What changes it: `executor.py`, `builtins.py`,
+The storage is in `headworks/system/journals/process_folders.py`. Modified by `executor.py`, `builtins.py` and
 `scheduler.py`.
 """
 
@@ -24,7 +24,7 @@ from headworks.model.state import REQUEST_TTL
 from headworks.session.plans import Timer, Trigger
 from headworks.system.journals.process_folders import ProcessTable
 
-CLOSED_MAX = 200  # requests that are over and can still be asked about; all of them are in the journal
+CLOSED_MAX = 200  # finished requests kept in memory; the journal has all of them
 RESULT_CHARS_MAX = 2000
 
 
@@ -36,14 +36,14 @@ class SessionRequest(msgspec.Struct, frozen=True):
     by: str
     at: float
     status: Literal["waiting", "open", "done", "failed"] = "waiting"
-    result: str = ""  # the end of what it printed
+    result: str = ""  # the tail of its output
     code: int | None = None
     began_at: float | None = None
     ended_at: float | None = None
     parent: str | None = None
     ancestors: tuple[str, ...] = ()
     ttl: int = REQUEST_TTL
-    deadline_s: float | None = None  # from when its turn has come
+    deadline_s: float | None = None  # counted from when it starts running
 
     @property
     def is_over(self) -> bool:
@@ -51,7 +51,7 @@ class SessionRequest(msgspec.Struct, frozen=True):
 
 
 class SessionState:
-    """The memory of one session."""
+    """The requests, timers, triggers and variables of one session."""
 
     def __init__(self, home: Path, id: str, clock: Clock) -> None:
         self.folder, self._clock = home / Layout.SESSIONS_FOLDER / id, clock
@@ -60,12 +60,12 @@ class SessionState:
         self.requests = self._read("requests", SessionRequest)
         self.timers = self._read("scheduler", Timer)
         self.triggers = self._read("triggers", Trigger)
-        for one in [one for one in self.requests.values() if one.status == "open"]:
+        for request in [request for request in self.requests.values() if request.status == "open"]:
             self.put_request(
                 msgspec.structs.replace(
-                    one,
+                    request,
                     status="failed",
-                    result=f"{one.result}\ninterrupted: the session ended while this command was running".strip(),
+                    result=f"{request.result}\ninterrupted: the session ended while this command was running".strip(),
                     ended_at=self.now_s(),
                 )
             )
@@ -82,8 +82,8 @@ class SessionState:
         return self._tables["data"].entries
 
     def values(self) -> dict[str, str]:
-        """The variables alone."""
-        return {name: one["value"] for name, one in self.variables.items()}
+        """The value of each variable, by name."""
+        return {name: variable["value"] for name, variable in self.variables.items()}
 
     def put_variable(self, name: str, value: str, *, published: bool) -> None:
         self._put("data", name, {"value": value, "published": published, "at": self.now_s()})
@@ -99,33 +99,33 @@ class SessionState:
 
     def put_request(self, request: SessionRequest) -> None:
         self._put("requests", request.id, request, self.requests)
-        closed = [one.id for one in self.requests.values() if one.is_over]
+        closed = [stored.id for stored in self.requests.values() if stored.is_over]
         for old in closed[: max(0, len(closed) - CLOSED_MAX)]:
             del self.requests[old]
             self._tables["requests"].entries.pop(old, None)
 
-    def _put(self, name: str, key: str, value: Any, known: dict[str, Any] | None = None) -> None:
+    def _put(self, name: str, key: str, value: Any, cache: dict[str, Any] | None = None) -> None:
         self._tables[name].put({key: value}, self.now_s())
-        if known is not None and value is None:
-            known.pop(key, None)
-        elif known is not None:
-            known[key] = value
+        if cache is not None and value is None:
+            cache.pop(key, None)
+        elif cache is not None:
+            cache[key] = value
 
     def new_id(self, letter: str) -> str:
-        """`t1`, `t2` …: the first that no timer or trigger has."""
-        known = self.timers.keys() | self.triggers.keys()
-        return next(name for number in range(1, len(known) + 2) if (name := f"{letter}{number}") not in known)
+        """The first unused ID of the form `t1`, `t2`, …."""
+        used = self.timers.keys() | self.triggers.keys()
+        return next(name for number in range(1, len(used) + 2) if (name := f"{letter}{number}") not in used)
 
-    # --- care
+    # --- maintenance
 
     def refresh(self) -> None:
-        """Write everything again, with a note of what the views reflect."""
+        """Rewrite all tables and the views file."""
         for table in self._tables.values():
             table.refresh(self.now_s())
         self.note_views()
 
     def note_views(self) -> None:
-        """Say which journal each view reflects, and up to which offset."""
+        """Record which journal each view reflects, and up to which offset."""
         topic = f"runtime.sessions.{self.folder.name}"
         views = [
             {"view": f"{topic}.{name}", "topic": f"{topic}.{name}", "offset": table.next_offset}
@@ -135,26 +135,26 @@ class SessionState:
         files.replace(self._views, json.dumps({"at": self.now_s(), "views": views}).encode(), durable=False)
 
     def archive(self, to: Path) -> int:
-        """Put the variables away; how many records."""
+        """Archive the variables, and return the number of records."""
         return self._tables["data"].archive(to)
 
     def restore(self, away: Path) -> int:
-        """Bring variables back."""
+        """Restore archived variables, and return the number of records."""
         return self._tables["data"].restore(away)
 
     def end(self) -> None:
-        """The session is over: its timers and triggers with it."""
+        """Remove all timers and triggers, and fail the unfinished requests."""
         for id in list(self.timers):
             self.put_timer(id, None)
         for id in list(self.triggers):
             self.put_trigger(id, None)
-        for one in [one for one in self.requests.values() if not one.is_over]:
+        for request in [request for request in self.requests.values() if not request.is_over]:
             self.put_request(
-                msgspec.structs.replace(one, status="failed", result="the session ended", ended_at=self.now_s())
+                msgspec.structs.replace(request, status="failed", result="the session ended", ended_at=self.now_s())
             )
         files.remove(self._views)
 
     def close(self) -> None:
-        """Give the folders back. No sync: it only has to outlive the process."""
+        """Close the tables without syncing, as the data only has to outlive the process."""
         for table in self._tables.values():
             table.close(durable=False)

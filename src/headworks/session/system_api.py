@@ -1,4 +1,4 @@
-"""An asyncio client of the API: a session has a single thread, which must not wait for the system process."""
+"""An asyncio API client, because a session's single thread must not block on the system process."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ class SystemClient:
         self._socket = str(home / Layout.SYSTEM_SOCKET)
 
     async def call(self, method: str, path: str, body: Any = None, *, wait_s: float = 0.0, **query: Any) -> Any:
-        """One call; raises what it answers, `Unavailable` without an answer within `wait_s` and a little more."""
-        sent = b"" if body is None else json.dumps(body).encode()
-        message = request(method, with_query(path, {**query, "wait": wait_s or None}), sent)
+        """Send a request. Raises the API's error, or `Unavailable` after `wait_s` + `ANSWER_S` without a response."""
+        payload = b"" if body is None else json.dumps(body).encode()
+        message = request(method, with_query(path, {**query, "wait": wait_s or None}), payload)
         connection = connect(self._socket, CONNECT_S)
         reader, writer = await asyncio.open_unix_connection(sock=connection, limit=ANSWER_BYTES_MAX)
         try:
@@ -36,7 +36,7 @@ class SystemClient:
             raise Unavailable("cannot get a response from the platform", hint="try again") from error
         finally:
             writer.close()
-        answer = json.loads(received) if received else {}
+        response = json.loads(received) if received else {}
         if status >= 400:
-            raise from_dict(answer)
-        return answer
+            raise from_dict(response)
+        return response
