@@ -1,11 +1,11 @@
-"""References between JSON Schemas: puts a schema and those that it refers to into one text. Pure.
+"""Bundles a JSON Schema and the schemas that it references into one document. Pure.
 
-A reference has a name, and `$ref` says that name, or an address that means the same beside the schema's own `$id`:
+`$ref` holds the name of a reference, or a URL that resolves to that name against the schema's `$id`:
 
     {"$id": "http://shop/order.json", "properties": {"to": {"$ref": "address.json"}}}
     references: [{"name": "http://shop/address.json", "subject": "address", "version": 1}]
 
-Only the judgement of records and of changes needs one text. Clients get each schema as it was registered.
+Only validation and compatibility checks need the bundle. Clients get each schema as it was registered.
 """
 
 from __future__ import annotations
@@ -14,45 +14,45 @@ from collections.abc import Mapping
 from typing import Any
 from urllib.parse import urldefrag, urljoin
 
-USED = "hw-used"  # where the used schemas stand; no keyword of JSON Schema
+USED = "hw-used"  # the key that holds the referenced schemas; not a JSON Schema keyword
 
 
 class UnknownReference(Exception):
-    """A `$ref` that leads to no reference."""
+    """A `$ref` that matches none of the schema's references."""
 
 
 class Bundle:
-    """Schemas with their places in one text. `used`: by name, where a schema that is referred to stands."""
+    """Collects schemas into one document. `used` maps the name of each reference to its JSON pointer."""
 
     def __init__(self) -> None:
         self._parts = dict[str, Any]()
 
     def add(self, content: Any, used: Mapping[str, str]) -> str:
-        """Take in a schema that is referred to; where it stands."""
-        place = f"/{USED}/{len(self._parts)}"
-        self._parts[place.rpartition("/")[2]] = _moved(content, _Places(content, used, place))
-        return place
+        """Add a referenced schema, and return its JSON pointer."""
+        pointer = f"/{USED}/{len(self._parts)}"
+        self._parts[pointer.rpartition("/")[2]] = _moved(content, _Places(content, used, pointer))
+        return pointer
 
     def whole(self, content: Any, used: Mapping[str, str]) -> Any:
-        """This schema with all that were added."""
-        found = _moved(content, _Places(content, used, ""))
-        return {**found, USED: self._parts} if isinstance(found, dict) and self._parts else found
+        """The root schema with all added schemas embedded."""
+        root = _moved(content, _Places(content, used, ""))
+        return {**root, USED: self._parts} if isinstance(root, dict) and self._parts else root
 
 
 class _Places:
-    """Where the `$ref`s of one schema lead. `own`: where it stands itself."""
+    """Resolves the `$ref`s of one schema. `own` is that schema's JSON pointer."""
 
     def __init__(self, content: Any, used: Mapping[str, str], own: str) -> None:
         id = content.get("$id", "") if isinstance(content, dict) else ""
         self._base = urldefrag(id).url if isinstance(id, str) else ""
-        self._known = {urljoin(self._base, name): place for name, place in used.items()}
+        self._known = {urljoin(self._base, name): pointer for name, pointer in used.items()}
         self._known[self._base] = own
 
     def of(self, reference: str) -> str:
-        """The same reference within the whole."""
+        """Rewrite a reference to point into the bundle."""
         address, fragment = urldefrag(reference)
         address = urljoin(self._base, address) if address else self._base
-        if fragment and not fragment.startswith("/"):  # a name that stands in the schema
+        if fragment and not fragment.startswith("/"):  # a named anchor
             return f"#{fragment}"
         if address not in self._known:
             raise UnknownReference(reference)
@@ -61,12 +61,12 @@ class _Places:
 
 def _moved(node: Any, places: _Places) -> Any:
     if isinstance(node, list):
-        return [_moved(one, places) for one in node]
+        return [_moved(child, places) for child in node]
     if not isinstance(node, dict):
         return node
-    found = {key: _moved(one, places) for key, one in node.items()}
+    rewritten = {key: _moved(child, places) for key, child in node.items()}
     if isinstance(node.get("$ref"), str):
-        found["$ref"] = places.of(node["$ref"])
-    if isinstance(id := node.get("$id"), str) and not id.startswith("#"):  # it would begin another text
-        del found["$id"]
-    return found
+        rewritten["$ref"] = places.of(node["$ref"])
+    if isinstance(id := node.get("$id"), str) and not id.startswith("#"):  # it would change the base URI
+        del rewritten["$id"]
+    return rewritten

@@ -1,10 +1,10 @@
-"""What is registered: subjects with their versions, and schemas with their ids. Pure.
+"""The registry's state: subjects with their versions, and schemas with their IDs. Pure.
 
-`fold` takes in a stored record; everything that changes something returns the records to store. So all registries of
-a topic have the same.
+`fold` applies a stored record, and methods that make changes return the records to store. All registries on a topic
+therefore have the same state.
 
-A schema has the same id in all subjects, for ever: records name it. A removed subject keeps its versions until it is
-removed for good.
+A schema has one permanent ID across all subjects, because records refer to it. A soft-deleted subject keeps its
+versions until it is permanently deleted.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from headworks.schema_registry.schema import AVRO, KINDS, InvalidSchema, Missing
 from headworks.streams.log.record_batch import Record
 
 LEVELS = ("NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE")
-LEVEL = "BACKWARD"  # unless one is chosen
+LEVEL = "BACKWARD"  # the default
 SUBJECT_CHARS_MAX = 1000
 _LATEST = ("latest", "-1")
 Outcome = tuple[Any, list[Record]]
 
 
 class Problem(Exception):
-    """An answer that is an error. The first three digits of its code are those of HTTP."""
+    """An error response. The first three digits of `code` are the HTTP status."""
 
     def __init__(self, code: int, message: str) -> None:
         super().__init__(message)
@@ -32,29 +32,29 @@ class Problem(Exception):
 
 
 class Version(NamedTuple):
-    """A version of a subject. `is_removed`: it is shown only to those who ask for removed ones."""
+    """A version of a subject. `is_removed` marks it as soft-deleted, and hidden unless requested."""
 
     id: int
     is_removed: bool
 
 
 class Registry:
-    """All that is registered."""
+    """All subjects, schemas and compatibility levels."""
 
     def __init__(self) -> None:
         self.subjects: dict[str, dict[int, Version]] = {}
         self._schemas: dict[int, Schema] = {}
         self._ids: dict[tuple[Any, ...], int] = {}
         self._guids: dict[int, str] = {}
-        self._levels: dict[str, str] = {}  # by subject; "" for all others
+        self._levels: dict[str, str] = {}  # by subject; "" is the global level
         self._last_id = 0
         self._waiting = list[Record]()  # stored schemas whose references have not been read yet
 
     # --- stored records
 
     def fold(self, record: Record) -> None:
-        """Take in what was stored. Unknown records are left out: other programs keep more there."""
-        self._waiting = [one for one in self._waiting if one.key != record.key]
+        """Apply a stored record. Unknown records are ignored, since other registries store more kinds."""
+        self._waiting = [pending for pending in self._waiting if pending.key != record.key]
         try:
             key = json.loads(record.key or b"")
             value = json.loads(record.value) if record.value is not None else None
@@ -74,7 +74,9 @@ class Registry:
             self._last_id = max(self._last_id, value["lastId"])
         elif kind == "DELETE_SUBJECT" and value is not None:
             versions = self.subjects.get(subject, {})
-            versions.update({n: one._replace(is_removed=True) for n, one in versions.items() if n <= value["version"]})
+            versions.update(
+                {n: entry._replace(is_removed=True) for n, entry in versions.items() if n <= value["version"]}
+            )
         elif kind == "SCHEMA":
             versions = self.subjects.setdefault(subject, {})
             versions.pop(key["version"], None)
@@ -90,31 +92,31 @@ class Registry:
                 self.fold(record)
 
     def _add(self, id: int, value: Mapping[str, Any]) -> None:
-        self._last_id = max(self._last_id, id)  # also if it is of a kind that we do not know
+        self._last_id = max(self._last_id, id)  # even if its type is unsupported
         if id not in self._schemas:
             schema = self.schema(value)
             self._schemas[id] = schema
             self._ids.setdefault(schema.identity, id)
             self._guids[id] = str(value.get("guid") or schema.guid)
 
-    # --- questions
+    # --- queries
 
     def schema(self, asked: Mapping[str, Any]) -> Schema:
-        """The schema in a request or a stored record."""
+        """Parse the schema in a request or a stored record."""
         kind, text = asked.get("schemaType") or AVRO, asked.get("schema")
         if kind not in KINDS:
             raise InvalidSchema(f"schema type {kind} is not supported; use one of {', '.join(KINDS)}")
         if not isinstance(text, str):
             raise InvalidSchema("the string field `schema` is required")
         references, used = [], list[Schema]()
-        for one in asked.get("references") or ():
-            reference = Reference(str(one["name"]), str(one["subject"]), int(one["version"]))
-            found = self.subjects.get(reference.subject, {}).get(reference.version)
-            if found is None:
+        for item in asked.get("references") or ():
+            reference = Reference(str(item["name"]), str(item["subject"]), int(item["version"]))
+            version = self.subjects.get(reference.subject, {}).get(reference.version)
+            if version is None:
                 about = f"version {reference.version} of {reference.subject}"
                 raise MissingReference(f"it refers to {about}, which does not exist")
             references.append(reference)
-            used.append(self._schemas[found.id])
+            used.append(self._schemas[version.id])
         return Schema(kind, text, references, used)
 
     def by_id(self, id: int) -> Schema:
@@ -124,31 +126,31 @@ class Registry:
         return self._schemas[id]
 
     def guid(self, id: int) -> str:
-        """The other name of a schema, which is the same in all registries. Serializers can write it into a header."""
+        """A schema's GUID, which is the same in all registries. Serializers can write it into a header."""
         return self._guids[id]
 
     def by_guid(self, guid: str) -> int:
-        """The id of the schema that is called so."""
-        found = next((id for id, one in self._guids.items() if one == guid.lower()), None)
-        if found is None:
+        """The ID of the schema with this GUID."""
+        schema_id = next((id for id, candidate in self._guids.items() if candidate == guid.lower()), None)
+        if schema_id is None:
             raise Problem(40403, f"Schema {guid} not found")
-        return found
+        return schema_id
 
     def uses_of(self, id: int, *, removed: bool) -> list[tuple[str, int]]:
-        """The subjects and versions that have a schema."""
+        """The subjects and versions that use a schema."""
         return [
             (subject, number)
             for subject, versions in sorted(self.subjects.items())
-            for number, one in sorted(versions.items())
-            if one.id == id and (removed or not one.is_removed)
+            for number, version in sorted(versions.items())
+            if version.id == id and (removed or not version.is_removed)
         ]
 
     def users_of(self, subject: str, number: int, *, removed: bool = False) -> list[int]:
         """The ids of schemas that refer to this version."""
-        everything = (one for versions in self.subjects.values() for one in versions.values())
-        used = {one.id for one in everything if removed or not one.is_removed}
-        place = (subject, number)
-        return sorted(id for id in used if any(one[1:] == place for one in self._schemas[id].references))
+        all_versions = (version for versions in self.subjects.values() for version in versions.values())
+        used = {version.id for version in all_versions if removed or not version.is_removed}
+        target = (subject, number)
+        return sorted(id for id in used if any(reference[1:] == target for reference in self._schemas[id].references))
 
     def names(self, prefix: str = "", *, removed: bool = False) -> list[str]:
         """The subjects with this prefix, which may begin with the wildcard context `:*:` or the default one, `:.:`."""
@@ -158,16 +160,16 @@ class Registry:
 
     def _numbers(self, subject: str, *, removed: bool = False) -> list[int]:
         versions = self.subjects.get(subject, {})
-        return sorted(number for number, one in versions.items() if removed or not one.is_removed)
+        return sorted(number for number, version in versions.items() if removed or not version.is_removed)
 
     def versions(self, subject: str, *, removed: bool = False) -> list[int]:
         """The versions of a subject."""
-        if found := self._numbers(subject, removed=removed):
-            return found
+        if numbers := self._numbers(subject, removed=removed):
+            return numbers
         raise Problem(40401, f"Subject '{subject}' not found.")
 
     def check_present(self, subject: str, version: str = "") -> None:
-        """Tell who wants to remove what is removed already how it goes for good."""
+        """Reject a soft delete of something already soft-deleted, explaining how to delete it permanently."""
         how = "was soft deleted. Set permanent=true to delete permanently"
         numbers = self._numbers(subject, removed=True)
         if numbers and not version and not self._numbers(subject):
@@ -176,7 +178,7 @@ class Registry:
             raise Problem(40406, f"Subject '{subject}' Version {version} {how}")
 
     def number(self, subject: str, version: str, *, removed: bool = False) -> int:
-        """A version by its number or `latest`."""
+        """Resolve a version string, either a number or `latest`."""
         if version not in _LATEST and not (version.isdecimal() and 0 < int(version) < 2**31):
             raise Problem(42202, f"The specified version '{version}' is not a valid version id.")
         numbers = self.versions(subject, removed=removed)
@@ -187,7 +189,7 @@ class Registry:
         return int(version)
 
     def described(self, subject: str, number: int) -> dict[str, Any]:
-        """A version as clients get it."""
+        """A version in its API representation."""
         id = self.subjects[subject][number].id
         about = {"subject": subject, "version": number, "id": id, "guid": self._guids[id]}
         return {**about, **schema_fields(self._schemas[id])}
@@ -199,31 +201,33 @@ class Registry:
         return next((number for number in numbers if self.subjects[subject][number].id == id), None)
 
     def level(self, subject: str = "", *, own: bool = False) -> str:
-        """Which changes a subject allows. `own`: only if that was chosen for it."""
+        """A subject's compatibility level. With `own`, raise instead of falling back to the global level."""
         if own and subject not in self._levels:
             raise Problem(40408, f"Subject '{subject}' does not have subject-level compatibility configured")
         return self._levels.get(subject) or self._levels.get("", LEVEL)
 
     def conflicts(self, subject: str, schema: Schema, numbers: Iterable[int]) -> list[str]:
-        """Why a schema may not follow these versions; empty when it may."""
-        level, found = self.level(subject), list[str]()
+        """The reasons why a schema is incompatible with these versions, at the subject's compatibility level."""
+        level, problems = self.level(subject), list[str]()
         chosen = sorted(numbers) if level.endswith("_TRANSITIVE") else sorted(numbers)[-1:]
         for number in chosen if level != "NONE" else ():
             old = self._schemas[self.subjects[subject][number].id]
             if not level.startswith("FORWARD"):
-                found += [
-                    f"{why}, so the new schema cannot read version {number}" for why in schema.changes_that_hide(old)
+                problems += [
+                    f"{reason}, so the new schema cannot read version {number}"
+                    for reason in schema.changes_that_hide(old)
                 ]
             if not level.startswith("BACKWARD"):
-                found += [
-                    f"{why}, so version {number} cannot read the new schema" for why in old.changes_that_hide(schema)
+                problems += [
+                    f"{reason}, so version {number} cannot read the new schema"
+                    for reason in old.changes_that_hide(schema)
                 ]
-        return found
+        return problems
 
     # --- changes
 
     def register(self, subject: str, schema: Schema) -> Outcome:
-        """A new version, unless the subject has this schema."""
+        """Register a new version, unless the subject already has this schema."""
         if not subject or len(subject) > SUBJECT_CHARS_MAX or not subject.isprintable():
             raise Problem(42208, f"A subject must have 1 to {SUBJECT_CHARS_MAX} printable characters")
         if (number := self.find(subject, schema)) is not None:
@@ -239,27 +243,27 @@ class Registry:
         return {"id": id, "version": number, "guid": guid}, [_stored((subject, number), id, schema, guid)]
 
     def remove(self, subject: str, numbers: Iterable[int], *, for_good: bool) -> list[Record]:
-        """Remove versions that exist. For good only what was removed before."""
-        found = list[Record]()
+        """Delete existing versions. Permanent deletion (`for_good`) requires a prior soft delete."""
+        records = list[Record]()
         for number in numbers:
-            one = self.subjects[subject][number]
+            version = self.subjects[subject][number]
             if users := self.users_of(subject, number):
                 about = f"One or more references exist to the schema {subject} version {number}"
                 raise Problem(42206, f"{about}: {', '.join(map(str, users))}")
-            if for_good and not one.is_removed:
+            if for_good and not version.is_removed:
                 about = f"Subject '{subject}' Version {number} was not deleted first before being permanently deleted"
                 raise Problem(40407, about)
-            schema = None if for_good else self._schemas[one.id]
-            found.append(_stored((subject, number), one.id, schema, self._guids[one.id], is_removed=True))
+            schema = None if for_good else self._schemas[version.id]
+            records.append(_stored((subject, number), version.id, schema, self._guids[version.id], is_removed=True))
         last = Record(_key("NOOP"), json.dumps({"lastId": self._last_id}).encode())
-        return [last, *found] if for_good else found
+        return [last, *records] if for_good else records
 
     def forget_level(self, subject: str) -> list[Record]:
-        """A subject that is removed has no level of its own any more."""
+        """Clear the compatibility level of a deleted subject."""
         return self.choose_level(subject, None) if subject in self._levels else []
 
     def choose_level(self, subject: str, level: str | None) -> list[Record]:
-        """Choose which changes are allowed; None: as for all others."""
+        """Set the compatibility level. None reverts to the default."""
         if level is not None and level not in LEVELS:
             raise Problem(42203, f"Invalid compatibility level. Valid values are {', '.join(LEVELS)}")
         value = json.dumps({"compatibilityLevel": level}).encode() if level is not None else None
@@ -267,27 +271,27 @@ class Registry:
 
 
 def schema_fields(schema: Schema) -> dict[str, Any]:
-    """A schema as clients get it: Avro is what they expect when no type is named."""
-    found: dict[str, Any] = {"schema": schema.text}
+    """A schema in its API representation. `schemaType` is omitted for Avro, the default."""
+    fields: dict[str, Any] = {"schema": schema.text}
     if schema.kind != AVRO:
-        found["schemaType"] = schema.kind
+        fields["schemaType"] = schema.kind
     if schema.references:
-        found["references"] = [one._asdict() for one in schema.references]
-    return found
+        fields["references"] = [reference._asdict() for reference in schema.references]
+    return fields
 
 
-def _stored(place: tuple[str, int], id: int, schema: Schema | None, guid: str, *, is_removed: bool = False) -> Record:
-    """The record of a version. It names the guid only if another registry has chosen it."""
-    (subject, number), key = place, _key("SCHEMA", subject=place[0], version=place[1])
+def _stored(slot: tuple[str, int], id: int, schema: Schema | None, guid: str, *, is_removed: bool = False) -> Record:
+    """The record of a version. It includes the GUID only if another registry assigned a different one."""
+    (subject, number), key = slot, _key("SCHEMA", subject=slot[0], version=slot[1])
     if schema is None:
         return Record(key, None)
-    told = {"subject": subject, "version": number, "id": id, **schema_fields(schema), "deleted": is_removed}
+    value = {"subject": subject, "version": number, "id": id, **schema_fields(schema), "deleted": is_removed}
     if guid != schema.guid:
-        told["guid"] = guid
-    return Record(key, json.dumps(told, ensure_ascii=False).encode())
+        value["guid"] = guid
+    return Record(key, json.dumps(value, ensure_ascii=False).encode())
 
 
 def _key(kind: str, **about: Any) -> bytes:
-    """As Confluent's registry writes it, byte by byte: compaction compares keys."""
+    """A record key, byte-identical to that of Confluent's registry, because compaction compares keys."""
     magic = 1 if kind == "SCHEMA" else 0
     return json.dumps({"keytype": kind, **about, "magic": magic}, separators=(",", ":"), ensure_ascii=False).encode()

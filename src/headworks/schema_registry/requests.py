@@ -1,4 +1,4 @@
-"""What a request asks of the registry, and its answer: the part of Confluent's interface that clients use.
+"""Routes and handlers for the subset of Confluent's REST API that clients use.
 
 Read next: `registry.py`.
 """
@@ -13,7 +13,7 @@ from headworks.schema_registry.schema import KINDS, InvalidSchema, Schema
 from headworks.schema_registry.topic import StoredRegistry
 
 MODE = "READWRITE"
-MISSING = {  # of what clients can send and expect to work: registries that have it store it
+MISSING = {  # unsupported fields, rejected because clients would expect them to be stored
     "subjects": ("metadata", "ruleSet", "schemaTagsToAdd", "schemaTagsToRemove"),
     "config": ("alias", "compatibilityGroup", "defaultMetadata", "overrideMetadata", "defaultRuleSet",
                "overrideRuleSet"),
@@ -22,8 +22,10 @@ T = TypeVar("T")
 
 
 class Request:
-    """One request. `path`: its parts, decoded. `has_new_fields`: the client takes more than an id when it registers a
-    schema. Lines that begin with `case` are the interface.
+    """One API request. The `case` clauses define the routes.
+
+    `path` holds the decoded segments. `has_new_fields` means that the client accepts more than an ID when it registers
+    a schema.
     """
 
     def __init__(
@@ -39,7 +41,7 @@ class Request:
         self._has_new_fields = has_new_fields
 
     def answer(self, stored: StoredRegistry) -> Any:
-        """What the client gets, as JSON. Raises Problem."""
+        """The JSON response body. Raises `Problem`."""
         if self._method == "GET":
             return self._read(stored)
         match self._method, *self._path:
@@ -55,7 +57,7 @@ class Request:
                 return {"mode": MODE}
         return stored.write(self._change())
 
-    # --- questions
+    # --- queries
 
     def _read(self, stored: StoredRegistry) -> Any:
         match self._path:
@@ -88,25 +90,25 @@ class Request:
                 return {"compatibilityLevel": stored.read(lambda registry: registry.level(subject, own=own))}
         raise _unknown()
 
-    def _chosen(self, stored: StoredRegistry, question: Callable[[Registry, bool], list[T]]) -> list[T]:
-        """Subjects or versions. `question` is asked whether removed ones count."""
+    def _chosen(self, stored: StoredRegistry, query: Callable[[Registry, bool], list[T]]) -> list[T]:
+        """List subjects or versions. The second argument of `query` selects whether soft-deleted ones are included."""
         if not self._is("deletedOnly"):
-            return self._page(stored.read(lambda registry: question(registry, self._is("deleted"))))
+            return self._page(stored.read(lambda registry: query(registry, self._is("deleted"))))
 
         def removed(registry: Registry) -> list[T]:
-            everything = question(registry, True)
+            everything = query(registry, True)
             try:
-                present = question(registry, False)
-            except Problem:  # none is left
+                present = query(registry, False)
+            except Problem:  # all are deleted
                 present = []
-            return [one for one in everything if one not in present]
+            return [item for item in everything if item not in present]
 
         return self._page(stored.read(removed))
 
-    def _page(self, found: list[T]) -> list[T]:
-        """The part of a long answer that the client wants."""
+    def _page(self, items: list[T]) -> list[T]:
+        """Apply the `offset` and `limit` parameters."""
         start, count = (self._number(name, default) for name, default in (("offset", 0), ("limit", -1)))
-        return found[max(0, start) :][: count if count >= 0 else None]
+        return items[max(0, start) :][: count if count >= 0 else None]
 
     def _number(self, name: str, default: int) -> int:
         try:
@@ -116,18 +118,18 @@ class Request:
 
     def _everything(self, registry: Registry) -> list[dict[str, Any]]:
         """All versions of all subjects, or the newest of each."""
-        removed, found = self._is("deleted"), []
+        removed, versions = self._is("deleted"), []
         for subject in registry.names(self._query.get("subjectPrefix", ""), removed=removed):
             numbers = registry.versions(subject, removed=removed)
             chosen = numbers[-1:] if self._is("latestOnly") else numbers
-            found += [registry.described(subject, number) for number in chosen]
-        return self._page(found)
+            versions += [registry.described(subject, number) for number in chosen]
+        return self._page(versions)
 
     def _read_id(self, stored: StoredRegistry, id: int, rest: Sequence[str]) -> Any:
         def known(registry: Registry) -> tuple[Schema, str]:
             return registry.by_id(id), registry.guid(id)
 
-        try:  # what an id means never changes, so this works without the broker
+        try:  # IDs are immutable, so this works without the broker
             schema, guid = stored.read_known(known)
         except Problem:
             schema, guid = stored.read(known)
@@ -147,8 +149,8 @@ class Request:
         if rest == ["referencedby"]:
             return self._page(registry.users_of(subject, registry.number(subject, version), removed=removed))
         number = registry.number(subject, version, removed=removed)
-        told = registry.described(subject, number)
-        return registry.by_id(told["id"]).content if rest else told
+        description = registry.described(subject, number)
+        return registry.by_id(description["id"]).content if rest else description
 
     def _find(self, registry: Registry, subject: str) -> Any:
         removed = self._is("deleted")
@@ -162,8 +164,8 @@ class Request:
         schema = self._schema(registry)
         try:
             _check(schema)
-            known = registry.versions(subject) if subject in registry.names() else []
-            numbers = [registry.number(subject, version)] if version and (known or version != "latest") else known
+            existing = registry.versions(subject) if subject in registry.names() else []
+            numbers = [registry.number(subject, version)] if version and (existing or version != "latest") else existing
             problems = registry.conflicts(subject, schema, numbers)
         except Problem as problem:
             if problem.code != 42201 or not self._is("verbose"):
@@ -207,8 +209,8 @@ class Request:
 
     def _register(self, registry: Registry, subject: str) -> Outcome:
         try:
-            answer, records = registry.register(subject, self._schema(registry))
-            return (answer if self._has_new_fields else {"id": answer["id"]}), records
+            response, records = registry.register(subject, self._schema(registry))
+            return (response if self._has_new_fields else {"id": response["id"]}), records
         except InvalidSchema as error:
             raise _invalid(error) from error
 

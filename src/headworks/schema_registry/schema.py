@@ -1,4 +1,4 @@
-"""The kinds of schemas: whether a text is one, and whether its readers can read what another one wrote. Pure."""
+"""Schema types, with their validation and compatibility checks. Pure."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ from headworks.schema_registry.json_references import Bundle, UnknownReference
 
 AVRO, JSON = "AVRO", "JSON"
 KINDS = (AVRO, JSON)
-CHARS_MAX = 900_000  # a record of a topic has a megabyte
+CHARS_MAX = 900_000  # a topic record is limited to a megabyte
 
 
 class InvalidSchema(Exception):
-    """Why a text is no schema."""
+    """The schema is invalid. The message gives the reason."""
 
 
 class MissingReference(InvalidSchema):
-    """What it refers to is not registered, or not yet known."""
+    """A referenced schema is not registered, or has not been read yet."""
 
 
 class Reference(NamedTuple):
-    """A schema that is used by its `name`, and where it is registered."""
+    """The `name` by which a schema is referenced, and the subject and version where it is registered."""
 
     name: str
     subject: str
@@ -35,34 +35,34 @@ class Reference(NamedTuple):
 
 
 class Schema:
-    """One schema. `used`: the schemas of its references, in their order."""
+    """A parsed schema. `used` holds the schemas of `references`, in the same order."""
 
     def __init__(self, kind: str, text: str, references: Sequence[Reference] = (), used: Sequence[Schema] = ()) -> None:
         self.kind, self.references, self._used = kind, tuple(references), tuple(used)
         try:
-            found = json.loads(text)
+            parsed = json.loads(text)
         except (ValueError, RecursionError) as error:
             if kind != AVRO or not text.isidentifier():  # `string` stands for `"string"`
                 raise InvalidSchema(f"it is not JSON: {error}") from None
-            found = text
-        self.content = _simplest(found) if kind == AVRO else found
+            parsed = text
+        self.content = _normalize_avro(parsed) if kind == AVRO else parsed
         self.text = json.dumps(self.content, separators=(",", ":"), ensure_ascii=False)
 
     @cached_property
     def identity(self) -> tuple[Any, ...]:
-        """The same for schemas that differ only in the order of their keys and in white space."""
+        """A key that is equal for schemas that differ only in key order and whitespace."""
         return self.kind, json.dumps(self.content, sort_keys=True), self.references
 
     @property
     def guid(self) -> str:
-        """A name that only depends on the schema."""
+        """A UUID derived solely from the schema."""
         return str(UUID(bytes=hashlib.blake2b(json.dumps(self.identity).encode(), digest_size=16).digest(), version=5))
 
     def check(self) -> None:
-        """Raise InvalidSchema when no record can be judged or read by it."""
+        """Raise `InvalidSchema` if the schema cannot be used to validate or read records."""
         if len(self.text) > CHARS_MAX:
             raise InvalidSchema(f"it is longer than {CHARS_MAX:,} characters")
-        if other := next((one for one in self._used if one.kind != self.kind), None):
+        if other := next((used for used in self._used if used.kind != self.kind), None):
             raise InvalidSchema(f"a schema of type {self.kind} cannot refer to one of type {other.kind}")
         if self.kind == AVRO:
             _ = self.avro
@@ -71,32 +71,32 @@ class Schema:
 
     @cached_property
     def whole(self) -> Any:
-        """A JSON Schema in one text with those that it refers to."""
-        bundle, places = Bundle(), dict[tuple[Any, ...], str]()
+        """The JSON Schema, bundled with the schemas that it references."""
+        bundle, pointers = Bundle(), dict[tuple[Any, ...], str]()
 
         def used_by(schema: Schema) -> dict[str, str]:
-            found = {}
-            for reference, one in zip(schema.references, schema._used, strict=True):
-                if one.identity not in places:
-                    places[one.identity] = bundle.add(one.content, used_by(one))
-                found[reference.name] = places[one.identity]
-            return found
+            by_name = {}
+            for reference, referenced in zip(schema.references, schema._used, strict=True):
+                if referenced.identity not in pointers:
+                    pointers[referenced.identity] = bundle.add(referenced.content, used_by(referenced))
+                by_name[reference.name] = pointers[referenced.identity]
+            return by_name
 
         try:
             return bundle.whole(self.content, used_by(self))
         except UnknownReference as error:
             raise InvalidSchema(f"it refers to {error}, which is not among its `references`") from None
 
-    def _collect(self, found: dict[tuple[Any, ...], Schema]) -> None:
-        """All schemas that this one needs, each before those that need it."""
-        for one in self._used:
-            if one.identity not in found:
-                one._collect(found)
-                found[one.identity] = one
+    def _collect(self, collected: dict[tuple[Any, ...], Schema]) -> None:
+        """Add the transitive references to `collected`, dependencies first."""
+        for referenced in self._used:
+            if referenced.identity not in collected:
+                referenced._collect(collected)
+                collected[referenced.identity] = referenced
 
     @cached_property
     def avro(self) -> tuple[Any, Mapping[str, Any]]:
-        """An Avro schema with full names, and the named types in it."""
+        """The Avro schema with fully qualified names, and its named types."""
         try:
             from fastavro.schema import parse_schema
         except ImportError as error:
@@ -106,14 +106,14 @@ class Schema:
         try:
             used = dict[tuple[Any, ...], Schema]()
             self._collect(used)
-            for one in used.values():
-                parse_schema(one.content, named)
+            for referenced in used.values():
+                parse_schema(referenced.content, named)
             return parse_schema(self.content, named), named
-        except Exception as error:  # the library has many kinds
+        except Exception as error:  # fastavro raises many exception types
             raise InvalidSchema(str(error) or type(error).__name__) from None
 
     def changes_that_hide(self, writer: Schema) -> list[str]:
-        """Why readers with this schema may not understand records of `writer`; empty when they do."""
+        """The reasons why this schema may fail to read records of `writer`. Empty if it is compatible."""
         if self.kind != writer.kind:
             return [f"the data is written as {writer.kind} but read as {self.kind}"]
         if self.kind == JSON:
@@ -123,19 +123,21 @@ class Schema:
         return unreadable(self.avro, writer.avro)
 
 
-def _simplest(avro: Any) -> Any:
-    """`{"type": "string"}` says the same as `"string"`."""
+def _normalize_avro(avro: Any) -> Any:
+    """Normalize an Avro schema by reducing `{"type": "string"}` to `"string"`."""
     if isinstance(avro, list):
-        return [_simplest(one) for one in avro]
+        return [_normalize_avro(branch) for branch in avro]
     if not isinstance(avro, dict):
         return avro
     if avro.keys() == {"type"} and isinstance(avro["type"], str):
         return avro["type"]
-    found = {key: _simplest(value) if key in ("type", "items", "values") else value for key, value in avro.items()}
-    fields = found.get("fields")
+    normalized = {
+        key: _normalize_avro(value) if key in ("type", "items", "values") else value for key, value in avro.items()
+    }
+    fields = normalized.get("fields")
     if isinstance(fields, list):
-        found["fields"] = [
-            {**one, "type": _simplest(one["type"])} if isinstance(one, dict) and "type" in one else one
-            for one in fields
+        normalized["fields"] = [
+            {**field, "type": _normalize_avro(field["type"])} if isinstance(field, dict) and "type" in field else field
+            for field in fields
         ]
-    return found
+    return normalized

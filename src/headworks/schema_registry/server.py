@@ -1,6 +1,6 @@
-"""The web server of the registry: reads requests, and says in Confluent's form what went wrong.
+"""The registry's HTTP server, which parses requests and reports errors in Confluent's format.
 
-Each client keeps its connection, and asks rarely: it remembers schemas. Read next: `requests.py`.
+Clients keep their connections open and cache schemas, so requests are rare. Read next: `requests.py`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ log = logging.getLogger("headworks")
 
 
 class RegistryServer(ThreadingHTTPServer):
-    """Answers on this place until it is ended."""
+    """Serves the registry at the given host and port."""
 
     daemon_threads = True
     request_queue_size = 128
@@ -38,7 +38,7 @@ class RegistryServer(ThreadingHTTPServer):
         super().__init__(place, Handler)
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """A client that went away is no fault."""
+        """Stay silent, since a client disconnecting is not an error."""
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -94,15 +94,15 @@ class Handler(BaseHTTPRequestHandler):
             raise
         if self.command not in ("POST", "PUT"):
             return {}
-        if "json" not in self.headers.get("Content-Type", ""):  # no page in a browser may send that to another site
+        if "json" not in self.headers.get("Content-Type", ""):  # prevents cross-site requests from browsers
             raise Problem(415, f"HTTP 415 Unsupported Media Type: send {TYPE}")
         try:
-            found = json.loads(data)
+            parsed = json.loads(data)
         except (ValueError, RecursionError):
-            found = None
-        if not isinstance(found, dict):
+            parsed = None
+        if not isinstance(parsed, dict):
             raise Problem(400, "The request is not a JSON object")
-        return found
+        return parsed
 
     def _answer(self, status: int, body: Any) -> None:
         data = json.dumps(body, ensure_ascii=False).encode("utf-8", "surrogatepass")
@@ -113,4 +113,4 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(data)
 
     def log_message(self, format: str, *args: object) -> None:
-        """Nothing: errors are logged where they arise."""
+        """Disable the access log. Errors are logged where they occur."""

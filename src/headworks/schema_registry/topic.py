@@ -1,8 +1,8 @@
-"""Where the registry keeps everything: a topic with one partition, compacted, so that it stays small.
+"""Persists the registry in a compacted topic with a single partition.
 
-Several registries may run, such as the old and the new one during an update. Before a registry decides about a change
-it takes over the transactional id, which locks out the others, and reads what they have written. So each decision is
-made with everything before it, and none is made twice.
+Several registries may run at once, for example during an update. Before deciding on a change, a registry claims the
+transactional ID, which fences off the others, and reads what they have written. Each decision therefore sees all
+earlier ones, and none is made twice.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ WRITER = "headworks.schema-registry"
 AGAIN_S = 0.2
 WAIT_MS = 1000
 LOOK_S = 0.01
-UNKNOWN_ERROR = "kafka_-1"  # Apache Kafka may answer so to a commit while another registry takes over
+UNKNOWN_ERROR = "kafka_-1"  # Apache Kafka may return this for a commit that races with being fenced
 
 
 class StoredRegistry:
-    """A registry and its topic. For several threads."""
+    """A registry backed by its topic. Thread-safe."""
 
     def __init__(self, client: KafkaClient, topic: str = TOPIC) -> None:
         self._client, self._topic = client, topic
@@ -37,7 +37,7 @@ class StoredRegistry:
         self._lock = threading.RLock()
 
     def open(self) -> None:
-        """Make the topic if it is missing, and read it."""
+        """Create the topic if it is missing, and read it."""
         configs = {"cleanup.policy": "compact", "retention.ms": "-1"}
         try:
             partitions = len(self._client.topics([self._topic])[self._topic].partitions)
@@ -57,7 +57,7 @@ class StoredRegistry:
             self._client.persist(self._catch_up)
 
     def read(self, question: Callable[[Registry], Any]) -> Any:
-        """Ask the registry. While the broker is away it knows what it knew before."""
+        """Catch up and run a query. While the broker is unavailable, the last known state is used."""
         with self._lock:
             try:
                 self._catch_up()
@@ -66,35 +66,37 @@ class StoredRegistry:
             return question(self._registry)
 
     def read_known(self, question: Callable[[Registry], Any]) -> Any:
-        """Ask for what never changes."""
+        """Run a query without catching up. Only for immutable data."""
         return question(self._registry)
 
     def write(self, change: Callable[[Registry], Outcome]) -> Any:
-        """Change the registry; what `change` answers. It may be called again when another registry was faster."""
-        until = time.monotonic() + self._client.patience_s
+        """Apply `change` and return its result. It may be called again if another registry writes first."""
+        deadline = time.monotonic() + self._client.patience_s
         with self._lock:
             while True:
                 try:
                     return self._try_to_write(change)
-                except Error as error:  # another registry took over, the broker has forgotten the id, or it is away
+                except Error as error:  # fenced, or the broker has expired the ID or is unavailable
                     self._give_up()
-                    is_away = isinstance(error, Unavailable) and error.code != UNKNOWN_ERROR
-                    if is_away or time.monotonic() > until:  # whether it was stored is seen when the client asks again
+                    is_unavailable = isinstance(error, Unavailable) and error.code != UNKNOWN_ERROR
+                    if (
+                        is_unavailable or time.monotonic() > deadline
+                    ):  # the client's retry finds out whether it was stored
                         raise
-                time.sleep(random.uniform(0, AGAIN_S))  # so that one of them gets done
+                time.sleep(random.uniform(0, AGAIN_S))  # jitter, so that one competing registry wins
 
     def _try_to_write(self, change: Callable[[Registry], Outcome]) -> Any:
         writer = self._writer or self._take_over()
         self._catch_up()
-        answer, records = change(self._registry)
+        result, records = change(self._registry)
         if records:
             first = writer.append(self._topic, records, 0)[0]
             writer.commit(WRITER, {})
             self._catch_up(first + len(records))
-        return answer
+        return result
 
     def close(self) -> None:
-        """Give all connections back."""
+        """Close the writer's connection."""
         with self._lock:
             self._give_up()
 
@@ -110,11 +112,11 @@ class StoredRegistry:
         self._writing = self._writer = None
 
     def _catch_up(self, at_least: int = 0) -> None:
-        """Read what was written since. `at_least`: up to this offset, which a cluster may show a moment later."""
-        until = time.monotonic() + self._client.patience_s
+        """Read the new records, waiting until offset `at_least`, which a cluster may expose after a short delay."""
+        deadline = time.monotonic() + self._client.patience_s
         self._read_on()
         while self._next < at_least:
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 raise Unavailable(f"cannot read back the records written to {self._topic}")
             time.sleep(LOOK_S)
             self._read_on()
@@ -122,11 +124,11 @@ class StoredRegistry:
     def _read_on(self) -> None:
         end = self._client.offsets([self._place], END)[self._place]
         while self._next < end:
-            found = list(self._client.fetch({self._place: self._next}, WAIT_MS))
-            for batch in found:
+            batches = list(self._client.fetch({self._place: self._next}, WAIT_MS))
+            for batch in batches:
                 for record in batch.records:
                     if record.offset >= self._next:  # batches are fetched whole
                         self._registry.fold(record)
                 self._next = batch.following
-            if not found:  # only marks of transactions are left
+            if not batches:  # only transaction markers remain
                 return
