@@ -38,16 +38,16 @@ if TYPE_CHECKING:
 __all__ = ["ANY_BYTES", "CHANGE_S", "Answer", "Client", "find_home"]
 
 Answer = dict[str, Any]
-READ_S = 10.0  # a system process that does not answer a question for so long counts as away
+READ_S = 10.0  # a system process that is silent for this long counts as unavailable
 REMOTE_S = 30.0  # added for a request to one other node, which may have a slow link
 CHANGE_S = 60.0
-SHORT_S = 3.0  # for a process that is being started, even if the caller cannot wait
-TELL_S = 3.0  # after this the caller learns why it waits
-UNIT_S = 0.05  # more for each unit of a new configuration, on a slow or busy machine
-AWAY_S = 60.0  # so long a system process may be away before a command gives up
+SHORT_S = 3.0  # minimum wait for a starting process, even if the caller does not wait
+TELL_S = 3.0  # delay before the reason for waiting is reported
+UNIT_S = 0.05  # added per unit of a new configuration, for slow or busy machines
+AWAY_S = 60.0  # how long a command waits for an unavailable system process
 AGAIN_S = 0.1
-ANY_BYTES = "surrogateescape"  # how Python keeps what was typed and is no UTF-8
-TWICE_IS_ONCE = ("/v1/requests", "/v1/topics", "/v1/values", "/v1/store/")  # by an id, or since the last word counts
+ANY_BYTES = "surrogateescape"  # Python's error handler for arguments that are not valid UTF-8
+TWICE_IS_ONCE = ("/v1/requests", "/v1/topics", "/v1/values", "/v1/store/")  # idempotent: by ID, or last write wins
 
 
 class Client:
@@ -86,21 +86,21 @@ class Client:
         """Send an API request and return the decoded response. Query parameters that are None are omitted."""
         if method == "GET" and self.node is not None:
             query.setdefault("node", self.node)
-        sent = None if body is None else json.dumps(body).encode()
+        payload = None if body is None else json.dumps(body).encode()
         target = with_query(target, query)
         if query.get("node") not in (None, EVERY) or "@" in target or "%40" in target:
             timeout_s = (timeout_s or self._read_s) + REMOTE_S
-        status, received = self.exchange(method, target, sent, timeout_s=timeout_s)
+        status, received = self.exchange(method, target, payload, timeout_s=timeout_s)
         try:
-            answer = json.loads(received) if received else {}
+            response = json.loads(received) if received else {}
         except ValueError as error:
             raise Corrupt(f"cannot parse the platform's response (HTTP {status})") from error
         if status >= 400:
-            refusal = from_dict(answer.get("error", answer) if isinstance(answer, dict) else {})
+            refusal = from_dict(response.get("error", response) if isinstance(response, dict) else {})
             if refusal.code == "no_such_call":
                 refusal.hint += "; if the system process runs older code, run `hw self-update --installed`"
             raise refusal
-        return answer if isinstance(answer, dict) else {"items": answer}
+        return response if isinstance(response, dict) else {"items": response}
 
     def exchange(
         self, method: str, target: str, body: bytes | None = None, *, timeout_s: float | None = None
@@ -118,7 +118,7 @@ class Client:
                 patience.refused(error)
             time.sleep(AGAIN_S)
 
-    # -- looking
+    # -- queries
 
     def node_addresses(self) -> dict[str, str]:
         """Return the address at which this machine reaches each node."""
@@ -158,20 +158,20 @@ class Client:
         Only a client that cannot wait falls back to the boot process, which lacks instances that have never run.
         """
         try:
-            answer = self.call("GET", "/v1/units", names=1)
+            response = self.call("GET", "/v1/units", names=1)
         except Unavailable:
             if self._away_s:
                 raise
-            answer = self.units()
-        return answer.get("names") or [name_of(unit) for unit in answer["units"]]
+            response = self.units()
+        return response.get("names") or [name_of(unit) for unit in response["units"]]
 
     def resolve(self, *words: str) -> list[str]:
         """Expand abbreviations to full instance names. Raises NotFound or Refused."""
-        answer = self.call("GET", "/v1/units", names=1, name=words)
-        if "names" not in answer:  # an older system process still runs
-            known = [name_of(unit) for unit in answer["units"]]
+        response = self.call("GET", "/v1/units", names=1, name=words)
+        if "names" not in response:  # an older system process still runs
+            known = [name_of(unit) for unit in response["units"]]
             return list(resolve_all(words, known)) if words else known
-        return list(answer["names"])
+        return list(response["names"])
 
     def unit(self, name: str) -> Answer:
         """Return a unit and its instances (`hw.unit/1`)."""
@@ -203,8 +203,8 @@ class Client:
 
     def requests(self, *, only_open: bool = False, old_too: bool = False, of_sessions: bool = False) -> Answer:
         """Return change requests (`hw.requests/1`), optionally including old and session requests."""
-        wanted = {"open": only_open, "all": old_too, "sessions": of_sessions}
-        return self.call("GET", "/v1/requests", **{name: 1 for name, given in wanted.items() if given})
+        flags = {"open": only_open, "all": old_too, "sessions": of_sessions}
+        return self.call("GET", "/v1/requests", **{name: 1 for name, given in flags.items() if given})
 
     def next(self, name: str | None = None, count: int | None = None, **query: Any) -> Answer:
         """Return upcoming scheduled runs (`hw.next/1`). Query parameters: since, until, suppressed."""
@@ -227,7 +227,7 @@ class Client:
         return read_logs(self.home, chosen, LogQuery(**wanted))
 
     def _resolve_for_output(self, words: Sequence[str]) -> tuple[str, ...]:
-        """The instances whose output these names mean, also when nothing runs."""
+        """Resolve names to the instances whose logs to read, even if the platform is down."""
         from headworks.host.output.files import instances
         from headworks.host.output.removed_units import resolve_with_removed
 
@@ -238,7 +238,7 @@ class Client:
         return resolve_with_removed(self.home, words, current)
 
     def _expand(self, name: str) -> tuple[str, ...]:
-        """The same for one name. The whole name of an instance needs no call, and need not have output."""
+        """Like `_resolve_for_output`, for one name. A full instance name needs no request, and may have no logs."""
         from headworks.host.output.files import has_folder, was_unit
 
         if is_instance(name) and (has_folder(self.home, name) or not was_unit(self.home, name)):
@@ -266,13 +266,13 @@ class Client:
 
         if "@" in instance:
             query = {"find": find or None, "stream": stream or None, "level": level or None, **place}
-            query["redacted"] = 1  # no other node gets secrets, so it must not find them either
+            query["redacted"] = 1  # secrets never leave a node, so a remote search must not match them either
             return self.call("GET", f"/v1/logs/{quote(instance, errors=ANY_BYTES)}", None, node=None, **query)
         instance = self._expand(instance)[0]
-        found: Answer = to_builtins(
+        page: Answer = to_builtins(
             read_part(self.home, instance, part_query(find, stream, level, redact), LogRange(**place))
         )
-        return found
+        return page
 
     def search_logs(
         self,
@@ -293,9 +293,9 @@ class Client:
         from headworks.host.output.pages import part_query
         from headworks.host.output.search import search
 
-        chosen = {one for name in names for one in self._expand(name)}
-        found = search(self.home, chosen, part_query(find, stream, level, redact), **place)
-        return dict(to_builtins(found))
+        chosen = {instance for name in names for instance in self._expand(name)}
+        matches = search(self.home, chosen, part_query(find, stream, level, redact), **place)
+        return dict(to_builtins(matches))
 
     def log_lines(
         self, instance: str, *, find: str = "", stream: str = "", level: str = "", redact: Redactor | None = None
@@ -314,18 +314,18 @@ class Client:
         from headworks.host.output.pages import part_query
         from headworks.host.output.reader import ReadBudget, read_logs
 
-        wanted = part_query(find, stream, level, redact)
+        query = part_query(find, stream, level, redact)
         if "@" in instance:
             from headworks.client.node_output import all_lines
 
             addresses = self.node_addresses()
             lines = all_lines(self.home, instance, addresses, find=find, stream=stream or None, level=level or None)
         else:
-            lines = read_logs(self.home, self._expand(instance)[:1], replace(wanted, effort=ReadBudget(), unread=True))
+            lines = read_logs(self.home, self._expand(instance)[:1], replace(query, effort=ReadBudget(), unread=True))
         for line in lines:
-            yield line.at, wanted.shown(line).data
+            yield line.at, query.shown(line).data
 
-    # -- changing
+    # -- changes
 
     def ask(
         self, verb: str, targets: Sequence[str], *, id: str | None = None, node: str | None = None, **args: Any
@@ -335,9 +335,9 @@ class Client:
         `id` is an idempotency key; the response contains the ID to use afterwards. `node` is the node for names without
         `@`. `args` may include `labels` and `app` to select units.
         """
-        choice: Answer = {name: args.pop(name) for name in ("labels", "app") if name in args}
-        asked = {"id": id or os.urandom(6).hex(), "verb": verb, "targets": list(targets), "args": args, **choice}
-        body = {**asked, **request_chain(os.environ.get("HEADWORKS_REQUEST", ""))}
+        selectors: Answer = {name: args.pop(name) for name in ("labels", "app") if name in args}
+        request = {"id": id or os.urandom(6).hex(), "verb": verb, "targets": list(targets), "args": args, **selectors}
+        body = {**request, **request_chain(os.environ.get("HEADWORKS_REQUEST", ""))}
         return request_of(self.call("POST", "/v1/requests", body, timeout_s=CHANGE_S, node=node))
 
     def request(self, id: str, *, wait_s: float | None = None) -> Answer:
@@ -398,7 +398,7 @@ class SystemWait:
         self._home, self._away_s, self._tell = home, away_s, tell
         self._began = time.monotonic()
         self._told = False
-        self.over = False  # the reason was raised
+        self.over = False  # the wait has ended with an error
 
     def refused(self, error: Unavailable) -> None:
         """Wait until a failed request can be retried, or raise the cause of the failure."""
@@ -411,16 +411,16 @@ class SystemWait:
         from headworks.client.offline import unavailable_reason
 
         error = Unavailable("cannot get a response from the platform yet")
-        reason, comes_back = unavailable_reason(self._home, error)
+        reason, may_recover = unavailable_reason(self._home, error)
         if reason is error:
             return False
-        self._wait(reason, comes_back)
+        self._wait(reason, may_recover)
         return True
 
-    def _wait(self, reason: Unavailable, comes_back: bool) -> None:
+    def _wait(self, reason: Unavailable, may_recover: bool) -> None:
         wait_s = max(self._away_s, SHORT_S if reason.detail.get("soon") else 0.0)
         waited_s = time.monotonic() - self._began
-        if not comes_back or waited_s >= wait_s:
+        if not may_recover or waited_s >= wait_s:
             self.over = True
             raise reason from None
         if waited_s >= TELL_S and not self._told:

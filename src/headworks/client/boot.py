@@ -1,4 +1,4 @@
-"""Connects to boot directly: for `hw up` and `hw down`, and while the system process is away.
+"""Connects directly to the boot process, for `hw up` and `hw down` and while the system process is unavailable.
 
 Read next: `host/boot_client_blocking.py`.
 """
@@ -20,7 +20,7 @@ LOOK_S = 0.05
 
 
 def connect_to_boot(home: Path, *, timeout_s: float = 10.0) -> BootConnection:
-    """A connection to the boot of a home, with errors that say what a person can do."""
+    """Connect to a home's boot process. Errors include a hint for the user."""
     try:
         connection = connect(str(home / Layout.BOOT_SOCKET), timeout_s)
     except Unavailable:
@@ -33,38 +33,38 @@ def connect_to_boot(home: Path, *, timeout_s: float = 10.0) -> BootConnection:
 
 
 def pid_of(home: Path, process: str = "boot") -> int | None:
-    """The pid of the home's living boot (or `system`), from its pid file; None when there is none."""
+    """The PID of the home's boot (or `system`) process from its PID file, or None if it is not running."""
     return running_pid(home / Layout.RUNTIME / process / "pid")
 
 
 def wait_gone(pid: int, timeout_s: float) -> bool:
-    """Wait until a process (not our child) has ended; False when it still lives after `timeout_s`."""
+    """Wait for a process that is not our child to exit. Returns False if it is still running after `timeout_s`."""
     try:
         descriptor = os.pidfd_open(pid)
     except ProcessLookupError:
         return True
-    except (OSError, AttributeError):  # a machine without process descriptors
-        return _wait_unseen(pid, timeout_s)
+    except (OSError, AttributeError):  # no pidfd support
+        return _poll_until_gone(pid, timeout_s)
     try:
         return polling.is_readable(descriptor, timeout_s)
     finally:
         os.close(descriptor)
 
 
-def _wait_unseen(pid: int, timeout_s: float) -> bool:
+def _poll_until_gone(pid: int, timeout_s: float) -> bool:
     """`wait_gone` by polling."""
-    until, start = time.monotonic() + timeout_s, stat(pid).start_ticks
+    deadline, start = time.monotonic() + timeout_s, stat(pid).start_ticks
     while is_running(pid, start):
-        if time.monotonic() > until:
+        if time.monotonic() > deadline:
             return False
         time.sleep(LOOK_S)
     return True
 
 
 def installed_boot() -> Path:
-    """The folder of the installed package hwboot, found without importing it: each home runs a copy of its own."""
+    """The directory of the installed hwboot package, found without importing it. Each home runs its own copy."""
     from importlib.util import find_spec
 
-    found = find_spec("hwboot")
-    assert found is not None and found.origin is not None
-    return Path(found.origin).parent
+    spec = find_spec("hwboot")
+    assert spec is not None and spec.origin is not None
+    return Path(spec.origin).parent

@@ -1,7 +1,7 @@
-"""Calls of the platform's API, with errors that say what a person can do. Read next: `headworks/http_client.py`.
+"""Requests to the platform API, with errors that include a hint for the user. Read next: `headworks/http_client.py`.
 
-While boot replaces the system process, a call waits in the queue of its socket, and the next system process answers it.
-A busy process is as silent as one that is away, so `SystemWait` (`__init__.py`) asks boot which it is.
+While boot replaces the system process, a request waits in the socket's backlog until the new process serves it. A busy
+process looks the same as an absent one, so `SystemWait` (`__init__.py`) asks boot which it is.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from typing import Any
 from headworks import http_client, sockets
 from headworks.errors import Denied, Unavailable, from_dict
 
-SILENCE_S = 60.0  # the platform says something more often than that in a stream, if only an empty line
+SILENCE_S = 60.0  # streams send data more often than this, if only an empty line
 
 
 def connect(path: str, timeout_s: float) -> socket.socket:
-    """A connection to the socket at `path`."""
+    """Connect to the Unix socket at `path`."""
     try:
         return sockets.connect(path, timeout_s)
     except PermissionError as error:
@@ -40,7 +40,7 @@ def exchange(
     timeout_s: float = 10.0,
     is_away: Callable[[], bool] = lambda: False,
 ) -> tuple[int, bytes]:
-    """Status and body of the answer; raises Unavailable when none comes. `is_away`: see `http.exchange`."""
+    """Return the response's status and body, or raise Unavailable. For `is_away`, see `http_client.exchange`."""
     with connect(path, timeout_s) as connection:
         try:
             return http_client.exchange(connection, http_client.request(method, target, body), timeout_s, is_away)
@@ -52,7 +52,7 @@ def exchange(
 
 
 def stream(path: str, target: str) -> Iterator[Any]:
-    """The objects of an answer that does not end, one a line. Raises Unavailable when the connection breaks."""
+    """Yield the objects of a JSON Lines stream. Raises Unavailable when the connection ends."""
     with connect(path, SILENCE_S) as connection, connection.makefile("rb") as file:
         try:
             connection.sendall(http_client.request("GET", target))

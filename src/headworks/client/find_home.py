@@ -1,20 +1,19 @@
-"""Finds the home directory of the platform that a command or program means.
+"""Selects the platform that a command or program operates on, and finds its home directory.
 
-One rule for all commands and programs; what decides first counts:
+All commands and programs use the first of these rules that applies:
 
 1. `--home` or `HEADWORKS_HOME`: a path, or the name of a platform in ~/.headworks
-2. `--node` or `HEADWORKS_NODE`: the home that is this node, if the machine has several
-3. the platform.yaml of this folder or one above: the home that belongs to its folder, else the one that its `platform:`
-   names
-4. the only platform that runs
-5. the only platform there is
+2. `--node` or `HEADWORKS_NODE`: the home of that node, if the machine has several
+3. the nearest platform.yaml in or above this directory: its directory's home, or else the one its `platform:` names
+4. the only running platform
+5. the only existing platform
 
-When none of these decides, the error lists what there is. A platform.yaml that cannot be read is an error too: a user
-beside one means its platform.
+If none applies, the error lists the existing platforms. An unreadable platform.yaml is also an error, because a user in
+its directory intends that platform.
 
-A home belongs to the folder that it was configured from. Another folder whose `platform:` is the same has no home until
-it gets one of its own, or takes this one (`home_for`). A folder whose `platform:` was changed while its platform runs
-gets no second one either, unless the user asks for it.
+A home belongs to the directory that it was configured from. Another directory with the same `platform:` has no home
+until it gets its own or takes this one over (`home_for`). Likewise, changing `platform:` while the platform is running
+does not create a second home unless the user asks for one.
 """
 
 from __future__ import annotations
@@ -36,13 +35,13 @@ from headworks.home import Layout
 if TYPE_CHECKING:
     from headworks.nodes.identity import Identity
 
-LISTED_MAX = 8  # platforms in an error
+LISTED_MAX = 8  # platforms listed in an error
 SERVICE = Path("/var/lib/headworks")  # the home of the machine's service, if it has one
-OTHER_FOLDER = "other_folder"  # code of the error when a home belongs to another folder
+OTHER_FOLDER = "other_folder"  # error code for a home that belongs to another directory
 
 
 def find_home(given: str | None = None, *, folder: Path | None = None, env: Mapping[str, str] | None = None) -> Path:
-    """The home that is meant. Raises Refused, with the list of platforms, when that is not clear."""
+    """Select the home. Raises Refused, listing the platforms, if the choice is ambiguous."""
     env = os.environ if env is None else env
     if word := given or env.get("HEADWORKS_HOME"):
         return home_named(word, env)
@@ -53,9 +52,9 @@ def find_home(given: str | None = None, *, folder: Path | None = None, env: Mapp
         return home_for(naming.name_of_platform([file]), file.parent, env)
     homes = known_homes(env)
     running = [home for home in homes if is_running(home)]
-    for some in (running, homes):
-        if len(some) == 1:
-            return some[0]
+    for candidates in (running, homes):
+        if len(candidates) == 1:
+            return candidates[0]
     if not homes:
         _check_service_access()
         raise Refused(
@@ -79,12 +78,14 @@ def _check_service_access() -> None:
 
 
 def home_named(word: str, env: Mapping[str, str] | None = None) -> Path:
-    """What `--home` and HEADWORKS_HOME mean: the path of a home, or the name of a platform in ~/.headworks."""
+    """Resolve a value of `--home` or HEADWORKS_HOME: the path of a home, or the name of a platform in ~/.headworks."""
     return Path(word).expanduser().absolute() if is_path(word, env) else home_of(word, env)
 
 
 def is_path(word: str, env: Mapping[str, str] | None = None) -> bool:
-    """Whether such a word is a path: one with a slash is. So is what exists, unless only a platform of that name is a
+    """Whether a `--home` value is a path rather than a platform name.
+
+    Anything with a slash is a path. So is an existing file or directory, unless only the platform of that name is a
     home, or it is a configuration directory that has never been a home.
     """
     if "/" in word or word.startswith("~") or word in (".", ".."):
@@ -95,39 +96,39 @@ def is_path(word: str, env: Mapping[str, str] | None = None) -> bool:
 
 
 def home_with_node(node: str, env: Mapping[str, str] | None = None, folder: Path | None = None) -> Path:
-    """The home on this machine that is the node of this name: of the platform that this folder describes, if several
-    platforms have one.
-    """
-    homes = {home: own for home in known_homes(env) if (own := _node_in(home)) is not None}
-    found = [home for home, own in homes.items() if own.name == node]
-    if len(found) > 1 and (file := file_above(folder or here())) is not None:
-        found = [home for home in found if homes[home].platform == naming.platform_name(file)] or found
-    if len(found) == 1:
-        return found[0]
-    if found:
-        named = ", ".join(name_of(home, env) for home in found)
+    """The local home of the named node. If several platforms have one, prefer the platform configured in `folder`."""
+    homes = {home: identity for home in known_homes(env) if (identity := _node_in(home)) is not None}
+    matches = [home for home, identity in homes.items() if identity.name == node]
+    if len(matches) > 1 and (file := file_above(folder or here())) is not None:
+        matches = [home for home in matches if homes[home].platform == naming.platform_name(file)] or matches
+    if len(matches) == 1:
+        return matches[0]
+    if matches:
+        named = ", ".join(name_of(home, env) for home in matches)
         raise Refused(
             f"cannot select node {node}: several platforms have a node with this name", hint=f"use --home with {named}"
         )
-    named = ", ".join(own.name for own in homes.values()) or "none"
+    named = ", ".join(identity.name for identity in homes.values()) or "none"
     raise NotFound(f"cannot find the node {node} on this machine", hint=f"local nodes: {named}", code="no_such_node")
 
 
 def home_for_node(platform: str, node: str, env: Mapping[str, str] | None = None) -> Path:
-    """The home for a new node of a platform: the usual one, or if that is another node, one with the name of both.
-    Without a name it is the usual one in any case. On a server that boot.sh has set up, that is the service's home.
+    """The home for a new node of a platform.
+
+    This is the default home, or `PLATFORM.NODE` if the default holds another node and a name is given. On a server set
+    up by boot.sh, the default is the service's home.
     """
-    usual = home_of(platform, env)
-    if not usual.exists():
+    default = home_of(platform, env)
+    if not default.exists():
         if not known_homes(env):
             _check_service_access()
-        usual = SERVICE if _is_home(SERVICE) else usual
-    own = _node_in(usual)
-    return usual if own is None or node in ("", own.name) else home_of(f"{platform}.{node}", env)
+        default = SERVICE if _is_home(SERVICE) else default
+    identity = _node_in(default)
+    return default if identity is None or node in ("", identity.name) else home_of(f"{platform}.{node}", env)
 
 
 def _node_in(home: Path) -> Identity | None:
-    """Which node a home is, if its platform has several."""
+    """The home's node identity, or None if it is not in a cluster."""
     from headworks.nodes.identity import load
 
     try:
@@ -137,23 +138,24 @@ def _node_in(home: Path) -> Identity | None:
 
 
 def home_of(platform: str, env: Mapping[str, str] | None = None) -> Path:
-    """Where a platform of this name lives unless the user names another place."""
+    """The default home for a platform of this name."""
     return platforms_folder(env) / platform
 
 
 def home_for(platform: str, folder: str | Path, env: Mapping[str, str] | None = None, *, move: bool = False) -> Path:
-    """The home of the platform that is described in a folder. Raises Refused when the one that its name stands for
-    belongs to another folder, unless that is to `move` here; and when the folder's platform runs under a former name,
-    unless `move` gives it the new one.
+    """The home of the platform configured in `folder`.
+
+    Raises Refused if the default home belongs to another directory, or if this directory's platform is running under a
+    former name. With `move`, that home is returned instead, to be taken over or renamed.
     """
-    usual = home_of(platform, env)
-    if not usual.exists() and _is_home(SERVICE) and shown_name(SERVICE) == platform:
-        usual = SERVICE
-    owner = applied_from(usual)
+    default = home_of(platform, env)
+    if not default.exists() and _is_home(SERVICE) and shown_name(SERVICE) == platform:
+        default = SERVICE
+    owner = applied_from(default)
     is_own, is_taken = _belongs(owner, folder), bool(owner.layers)
     if move and is_taken and not is_own:
-        return usual
-    own = [usual] if is_own else [home for home in _namesakes(platform, env) if _belongs(applied_from(home), folder)]
+        return default
+    own = [default] if is_own else [home for home in _namesakes(platform, env) if _belongs(applied_from(home), folder)]
     if len(own) > 1:
         named = ", ".join(name_of(home, env) for home in own)
         raise Refused(f"cannot select a platform: several belong to {folder}", hint=f"use --home with {named}")
@@ -167,118 +169,118 @@ def home_for(platform: str, folder: str | Path, env: Mapping[str, str] | None = 
         raise _renamed(running, platform, folder, env)
     if own:
         return own[0]
-    check_folder(usual, folder, env)
-    return usual
+    check_folder(default, folder, env)
+    return default
 
 
 def former_homes(platform: str, folder: str | Path, env: Mapping[str, str] | None = None) -> list[Path]:
-    """The homes that were configured from this folder when the same files had another `platform:`."""
+    """The homes that were configured from this directory when the same files had a different `platform:`."""
     return [home for home in known_homes(env) if _belongs(applied_from(home), folder) and _takes_name(home, platform)]
 
 
 def _takes_name(home: Path, platform: str) -> bool:
-    """Whether the files that this home was configured from call its platform so now, and did not before."""
+    """Whether this home's configuration files have since renamed its platform to `platform`."""
     if shown_name(home) == platform:
         return False
     try:
         return naming.name_of_platform(applied_from(home).layers) == platform
-    except (Error, IndexError):  # they are gone, or have a mistake
+    except (Error, IndexError):  # the files are missing or invalid
         return False
 
 
-def _renamed(running: list[Path], platform: str, folder: str | Path, env: Mapping[str, str] | None) -> Refused:
-    """The error when these homes run what the folder described before its `platform:` was changed."""
-    path, name = shlex.quote(os.path.relpath(folder, here())), name_of(running[0], env)
+def _renamed(running: list[Path], platform: str, directory: str | Path, env: Mapping[str, str] | None) -> Refused:
+    """The error for a directory whose platform is still running under its former name."""
+    path, name = shlex.quote(os.path.relpath(directory, here())), name_of(running[0], env)
     is_free = len(running) == 1 and not applied_from(home_of(platform, env)).layers
-    ways = [
+    options = [
         f"`hw up {path} --move` renames {name} and keeps its history and topics" if is_free else "",
         f"`hw --home {name} down` stops it; then `hw up {path}` starts {platform} with a separate history",
         f"`hw up {path} --home {platform}` starts {platform} alongside it",
     ]
     return Refused(
-        f"cannot use the platform {platform} in {folder}: it was previously named "
+        f"cannot use the platform {platform} in {directory}: it was previously named "
         f"{' and '.join(shown_name(home) for home in running)}, and {name} is still running",
-        hint="\n".join(filter(None, ways)),
+        hint="\n".join(filter(None, options)),
         code=OTHER_FOLDER,
     )
 
 
 def check_folder(home: Path, folder: str | Path, env: Mapping[str, str] | None = None) -> None:
-    """Raises Refused when this home belongs to another folder: applying another one would end what runs."""
+    """Raise Refused if the home belongs to another directory, since applying this one would stop its units."""
     owner = applied_from(home)
     if not owner.is_there or _belongs(owner, folder):
         return
     path, name = shlex.quote(os.path.relpath(folder, here())), name_of(home, env)
-    beside = _free_name(Path(folder).name or name, name, env)
+    alternative = _free_name(Path(folder).name or name, name, env)
     raise Refused(
         f"cannot use the platform {name} in {folder}: it belongs to {owner.folder}",
-        hint=f"`hw up {path} --home {beside}` starts a separate platform\n`hw up {path} --move` moves {name} to "
+        hint=f"`hw up {path} --home {alternative}` starts a separate platform\n`hw up {path} --move` moves {name} to "
         f"this directory and shows the changes\n`hw --home {name} ps` shows the platform in {owner.folder}",
         code=OTHER_FOLDER,
     )
 
 
 def check_platform(home: Path, platform: str, *, move: bool = False) -> None:
-    """Raises Refused when the home is that of another platform: applying this one there would end all that runs. To
-    `move` gives it the new name that its own files have.
+    """Raise Refused if the home holds another platform, since applying this one would stop all its units.
+
+    With `move`, a rename made in the home's own configuration files is allowed.
     """
-    present = _platform_in(home)
-    if not present or present == platform:
+    current = _platform_in(home)
+    if not current or current == platform:
         return
     takes_name = _takes_name(home, platform)
     if move and takes_name:
         return
     if takes_name:
-        hint = f"use --move to rename {present}"
+        hint = f"use --move to rename {current}"
     elif not (home / Layout.PLATFORM_NAME).exists():
         hint = "that home is a cluster node; unset HEADWORKS_HOME or omit --home to use a separate home directory"
     else:
         hint = (
-            f"unset HEADWORKS_HOME or omit --home to use a separate home directory; to rename {present}, remove "
+            f"unset HEADWORKS_HOME or omit --home to use a separate home directory; to rename {current}, remove "
             f"{home}/{Layout.PLATFORM_NAME} first"
         )
     raise Refused(
-        f"cannot apply the platform {platform} to {home}: this is the home of the platform {present}", hint=hint
+        f"cannot apply the platform {platform} to {home}: this is the home of the platform {current}", hint=hint
     )
 
 
 def shown_name(home: Path) -> str:
-    """The platform's name for people: as its configuration says; the folder's until one was applied."""
+    """The platform's display name: the configured one, or the home's name until a configuration is applied."""
     return _platform_in(home) or home.name
 
 
 def _platform_in(home: Path) -> str:
-    """The platform that was applied to a home, or that it is a node of."""
+    """The name of the platform that was applied to a home, or that it is a node of."""
     try:
         return (home / Layout.PLATFORM_NAME).read_text().strip()
     except OSError:
-        own = _node_in(home)
-        return own.platform if own is not None else ""
+        identity = _node_in(home)
+        return identity.platform if identity is not None else ""
 
 
 def label(home: Path, env: Mapping[str, str] | None = None) -> str:
-    """How people tell this platform from others: by the name that `--home` takes, with the one in its configuration if
-    that differs. A home elsewhere has only the latter.
+    """A label that distinguishes this platform: its `--home` name, plus the configured name if that differs.
+
+    A home outside ~/.headworks shows only the configured name.
     """
     name = shown_name(home)
     return name if home.parent != platforms_folder(env) or home.name == name else f"{home.name} (platform: {name})"
 
 
 def name_of(home: Path, env: Mapping[str, str] | None = None) -> str:
-    """What `--home` takes for this home: its name in ~/.headworks, else its path."""
+    """The `--home` value for this home: its name in ~/.headworks, or else its path."""
     return home.name if home.parent == platforms_folder(env) else str(home)
 
 
 def platforms_folder(env: Mapping[str, str] | None = None) -> Path:
-    """The folder with all homes of this user."""
+    """The directory that holds this user's homes."""
     env = os.environ if env is None else env
     return Path(env.get("HOME") or os.path.expanduser("~")) / ".headworks"
 
 
 def known_homes(env: Mapping[str, str] | None = None) -> list[Path]:
-    """All homes of this user, that of the machine's service included. If root has none: those of the user who called
-    `sudo`.
-    """
+    """This user's homes, including the service's. If root has none, those of the user who ran `sudo`."""
     env = os.environ if env is None else env
     homes = [*_homes_in(platforms_folder(env)), *([SERVICE] if _is_home(SERVICE) else [])]
     if homes or os.geteuid() or "SUDO_USER" not in env:
@@ -286,33 +288,34 @@ def known_homes(env: Mapping[str, str] | None = None) -> list[Path]:
     return _homes_in(Path(os.path.expanduser(f"~{env['SUDO_USER']}"), ".headworks"))
 
 
-def _homes_in(folder: Path) -> list[Path]:
-    return [entry for entry in sorted(folder.iterdir()) if _is_home(entry)] if os.access(folder, os.R_OK) else []
+def _homes_in(directory: Path) -> list[Path]:
+    return [entry for entry in sorted(directory.iterdir()) if _is_home(entry)] if os.access(directory, os.R_OK) else []
 
 
-def _is_home(folder: Path) -> bool:
-    return os.path.isdir(folder / Layout.RUNTIME)  # no, if it is closed to this user
+def _is_home(directory: Path) -> bool:
+    return os.path.isdir(directory / Layout.RUNTIME)  # false if this user has no access
 
 
 def is_running(home: Path) -> bool:
-    """Whether its boot lives."""
+    """Whether the home's boot process is running."""
     from headworks.host.processes import running_pid
 
     return running_pid(home / Layout.BOOT_PID) is not None
 
 
 def command(home: Path, env: Mapping[str, str] | None = None) -> str:
-    """How people call `hw` for this home from here: with `--home` when they would reach another one without it."""
+    """The `hw` command that selects this home from here, with `--home` only if it is needed."""
     try:
-        is_meant = find_home(env=env) == home
+        is_selected = find_home(env=env) == home
     except Error:
-        is_meant = False
-    return "hw" if is_meant else f"hw --home {shlex.quote(name_of(home, env))}"
+        is_selected = False
+    return "hw" if is_selected else f"hw --home {shlex.quote(name_of(home, env))}"
 
 
 def not_running(home: Path, env: Mapping[str, str] | None = None) -> Unavailable:
-    """What a command says when nothing runs in this home: a platform that never was is a misspelt name, unless a
-    platform.yaml here describes it.
+    """The error for a home in which nothing is running.
+
+    A platform that does not exist is treated as a misspelt name, unless the nearest platform.yaml defines it.
     """
     name = label(home, env)
     if _is_home(home):
@@ -341,19 +344,19 @@ def _near(name: str, env: Mapping[str, str] | None) -> str:
 
 
 def here() -> Path:
-    """The folder of this process, by the names that were typed on the way to it."""
+    """The logical working directory, with symlinks unresolved."""
     return Path(as_typed("."))
 
 
 def file_above(folder: Path) -> Path | None:
-    """The platform.yaml of this folder or the nearest one above: above by the names that lead here, else in truth."""
-    really = folder.resolve()
-    files = (locate.file_in(place) for place in dict.fromkeys((folder, *folder.parents, *really.parents)))
+    """The nearest platform.yaml in or above `folder`, searching the logical path first and then the resolved one."""
+    resolved = folder.resolve()
+    files = (locate.file_in(directory) for directory in dict.fromkeys((folder, *folder.parents, *resolved.parents)))
     return next((Path(file) for file in files if file is not None), None)
 
 
 def platform_name(file: Path) -> str | None:
-    """The name of the platform that a file describes; None when it does not say. For programs that call it."""
+    """The platform name that a file declares, or None. Provided for external programs."""
     return naming.platform_name(file) or None
 
 
@@ -361,24 +364,26 @@ def _namesakes(platform: str, env: Mapping[str, str] | None) -> Iterator[Path]:
     return (home for home in known_homes(env) if shown_name(home) == platform)
 
 
-def _belongs(owner: AppliedFrom, folder: str | Path) -> bool:
-    """Whether a home was configured from this folder, also if the folder was renamed."""
+def _belongs(owner: AppliedFrom, directory: str | Path) -> bool:
+    """Whether a home was configured from this directory, even if it has since been renamed."""
     names = {owner.folder, *(os.path.dirname(layer) for layer in owner.layers[:1])}
-    return str(folder) in names or any(is_same(name, folder) for name in names) or _is_next_release(owner, folder)
+    return (
+        str(directory) in names or any(is_same(name, directory) for name in names) or _is_next_release(owner, directory)
+    )
 
 
-def _is_next_release(owner: AppliedFrom, folder: str | Path) -> bool:
-    """Older versions remembered only what a link `current` led to. It leads to a neighbour of that now."""
-    leads_to = os.path.realpath(folder)
-    was_in, is_in = os.path.dirname(owner.folder), os.path.dirname(leads_to)
-    return bool(owner.folder) and not owner.led_to and leads_to != str(folder) and is_same(was_in, is_in)
+def _is_next_release(owner: AppliedFrom, directory: str | Path) -> bool:
+    """Older versions recorded only the target of a `current` symlink. Accept the link if it now points to a sibling."""
+    target = os.path.realpath(directory)
+    old_parent, new_parent = os.path.dirname(owner.folder), os.path.dirname(target)
+    return bool(owner.folder) and not owner.led_to and target != str(directory) and is_same(old_parent, new_parent)
 
 
-def _free_name(wanted: str, taken: str, env: Mapping[str, str] | None) -> str:
-    """A name for one more home that `--home` does not take for a path."""
+def _free_name(preferred: str, taken: str, env: Mapping[str, str] | None) -> str:
+    """An unused name for a new home, which `--home` would not mistake for a path."""
     from headworks.model.limits import NAME
 
-    names = [wanted, *(f"{taken}-{number}" for number in range(2, 100))]
+    names = [preferred, *(f"{taken}-{number}" for number in range(2, 100))]
     free = (name for name in names if NAME.fullmatch(name) and not is_path(name, env))
     return next((name for name in free if not home_of(name, env).exists()), "OTHERNAME")
 

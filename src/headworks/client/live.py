@@ -1,10 +1,10 @@
-"""Live: changes of the platform as they happen, over its WebSocket `/v1/live`. For programs with an event loop.
+"""An asyncio client for live platform changes, over the WebSocket `/v1/live`.
 
     async for message in follow(home, subscribe=["units", "events"]):
         …                                     # {"type": "units", "units": […], "gone": […]}, {"type": "event", …}
 
-It ends with Unavailable when the system process goes away; call it again then. What messages there are:
-`system/api/live.py`.
+It raises Unavailable when the system process exits; call it again to reconnect. See `system/api/live.py` for the
+message types.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ MESSAGE_BYTES_MAX = 1 << 28  # the first one holds all units
 
 
 async def follow(home: Path, *, subscribe: Sequence[str], names: Sequence[str] = ()) -> AsyncGenerator[dict[str, Any]]:
-    """Messages about these kinds of changes, of these instances or all."""
+    """Yield messages for the subscribed kinds of changes, for the named instances or for all."""
     path = str(home / Layout.SYSTEM_SOCKET)
     try:
         sock = await asyncio.to_thread(sockets.connect, path, CONNECT_S)
@@ -38,7 +38,7 @@ async def follow(home: Path, *, subscribe: Sequence[str], names: Sequence[str] =
             compression=None,
             max_size=MESSAGE_BYTES_MAX,
             open_timeout=CONNECT_S,
-            ping_interval=None,  # on a Unix socket the kernel says when the other end is gone
+            ping_interval=None,  # on a Unix socket, the kernel reports a dead peer
         ) as connection:
             await connection.send(json.dumps({"subscribe": list(subscribe), "names": list(names)}))
             async for text in connection:

@@ -1,10 +1,10 @@
-"""Output of other nodes: the same lines that `host/output/reader.py` reads from the files of this one.
+"""Reads the logs of other nodes, yielding the same lines that `host/output/reader.py` reads from local files.
 
     opened, failed = open_all(identity, [Source(Peer("edge-1", "10.0.0.7:7443"), ["api"])], {"tail": 100})
-    for line in opened[0].past(): …                     # those that there are
-    with AllFollower(…) as follower: …                  # as `Follower`, but with all nodes
+    for line in opened[0].past(): …                     # the existing lines
+    with AllFollower(…) as follower: …                  # like `Follower`, across all nodes
 
-Runs have names such as `main/api#7@edge-1` there. What is sent: `host/output/stream.py`.
+Remote runs have names such as `main/api#7@edge-1`. The wire format is in `host/output/stream.py`.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ from headworks.names import split_node
 from headworks.nodes.calls import call, context_of, open_tls, unreachable
 from headworks.nodes.identity import Identity, Peer, load
 
-OPEN_S = 3.0  # until a node begins to answer
-SILENT_S = 15.0  # a node that says nothing for so long is asked whether it lives
-AGAIN_S = 2.0  # after a node was lost
+OPEN_S = 3.0  # time allowed for a node to start responding
+SILENT_S = 15.0  # silence after which a node's liveness is probed
+AGAIN_S = 2.0  # reconnection interval
 LOOK_S = 1.0
 PART_BYTES = 1 << 18
 OK = 200
@@ -44,7 +44,7 @@ Tell = Callable[[str], object]
 
 
 class Source(NamedTuple):
-    """Units of another node; without names all of them."""
+    """The units to read on another node. Empty `names` selects all."""
 
     node: Peer
     names: tuple[str, ...] = ()
@@ -52,7 +52,7 @@ class Source(NamedTuple):
 
 
 class NodeOutput:
-    """The output of another node, which is asked at once. Raises Unavailable when it does not answer."""
+    """A log stream from another node. Connects on construction, and raises Unavailable if there is no response."""
 
     def __init__(self, identity: Identity, source: Source, wanted: Wanted) -> None:
         self.source, self._identity, self._received = source, identity, bytearray()
@@ -60,14 +60,14 @@ class NodeOutput:
         message = http_client.request("POST", "/v1/nodes/output", body)
         try:
             self._socket = open_tls(context_of(identity), identity.platform, source.node, source.open_s)
-            self._socket.sendall(message.replace(b"HTTP/1.1", b"HTTP/1.0", 1))  # then the end needs no other mark
+            self._socket.sendall(message.replace(b"HTTP/1.1", b"HTTP/1.0", 1))  # avoids chunked encoding
             self._read_head()
         except OSError as error:
             raise unreachable(error, source.node) from error
         self._heard_at = time.monotonic()
 
     def _read_head(self) -> None:
-        with self._socket.makefile("rb", buffering=0) as file:  # without a buffer: what follows belongs to the frames
+        with self._socket.makefile("rb", buffering=0) as file:  # unbuffered, so that no frames are consumed
             try:
                 status, _ = http_client.read_head(file)
             except Unavailable:
@@ -87,12 +87,12 @@ class NodeOutput:
         return Unavailable(text, hint="try again")
 
     def past(self) -> Iterator[Line]:
-        """The wanted lines that there are. Raises Unavailable when the node is lost before the last one."""
+        """Yield the existing lines that match. Raises Unavailable if the node is lost before the last one."""
         while True:
-            for some in whole_frames(self._received):
-                if some is None:
+            for frame in whole_frames(self._received):
+                if frame is None:
                     return
-                yield from some
+                yield from frame
             try:
                 if not self._socket.pending() and not polling.is_readable(self._socket, SILENT_S):
                     self.check_alive()
@@ -102,7 +102,7 @@ class NodeOutput:
                 raise unreachable(error, self.source.node) from error
 
     def lines(self) -> list[Line]:
-        """What has come since. Raises Unavailable when the node is lost."""
+        """The lines received since the last call. Raises Unavailable if the node is lost."""
         self._socket.settimeout(0)
         try:
             while True:
@@ -113,30 +113,30 @@ class NodeOutput:
             raise unreachable(error, self.source.node) from error
         if time.monotonic() > self._heard_at + SILENT_S:
             self.check_alive()
-        return [line for some in whole_frames(self._received) for line in some or ()]
+        return [line for frame in whole_frames(self._received) for line in frame or ()]
 
     def check_alive(self) -> None:
-        """Raises Unavailable when the node does not answer. A search may be silent for a while."""
+        """Raise Unavailable if the node does not respond. Silence alone may just be a long search."""
         call(self._identity, self.source.node, "GET", "/livez", timeout_s=self.source.open_s)
         self._heard_at = time.monotonic()
 
     def fileno(self) -> int:
-        """For `select`."""
+        """The socket's descriptor, for `select`."""
         return self._socket.fileno()
 
     def close(self) -> None:
-        """Read no more."""
+        """Close the connection."""
         self._socket.close()
 
 
 def open_all(
     identity: Identity, sources: Sequence[Source], wanted: Wanted
 ) -> tuple[list[NodeOutput], dict[Source, Error]]:
-    """The output of several nodes, which are asked at the same time, and why others give none."""
+    """Connect to several nodes concurrently. Returns the open streams, and the error of each source that failed."""
     opened, failed = list[NodeOutput](), dict[Source, Error]()
     with ThreadPoolExecutor(max(1, len(sources))) as threads:
-        asked = {source: threads.submit(NodeOutput, identity, source, wanted) for source in sources}
-    for source, future in asked.items():
+        futures = {source: threads.submit(NodeOutput, identity, source, wanted) for source in sources}
+    for source, future in futures.items():
         try:
             opened.append(future.result())
         except Error as error:
@@ -145,7 +145,7 @@ def open_all(
 
 
 def all_lines(home: Path, instance: str, addresses: Mapping[str, str], *, find: str, **wanted: Any) -> Iterator[Line]:
-    """All lines of an instance of another node that have the text `find`, in small or capital letters."""
+    """Yield the lines of a remote instance that contain `find`, ignoring case."""
     (name, node), identity = split_node(instance), load(home)
     if identity is None or node not in addresses:
         raise NotFound(
@@ -161,8 +161,9 @@ def all_lines(home: Path, instance: str, addresses: Mapping[str, str], *, find: 
 def past_of_all(
     own: Iterator[Line], outputs: Sequence[NodeOutput], tail: int | None, on_lost: Callable[[NodeOutput, Error], object]
 ) -> Iterator[Line]:
-    """The lines of several nodes, merged by time. `own`: those of this one. `on_lost` hears of nodes that are lost
-    before their last line.
+    """Merge the existing lines of several nodes by time.
+
+    `own` holds the local lines. `on_lost` is called for each node that is lost before its last line.
     """
 
     def lines_of(output: NodeOutput) -> Iterator[Line]:
@@ -171,13 +172,14 @@ def past_of_all(
         except Error as error:
             on_lost(output, error)
 
-    found = merge(own, *map(lines_of, outputs), key=attrgetter("at"))
-    return found if tail is None else iter(list(found)[-tail:] if tail else [])
+    merged = merge(own, *map(lines_of, outputs), key=attrgetter("at"))
+    return merged if tail is None else iter(list(merged)[-tail:] if tail else [])
 
 
 class AllFollower:
-    """As `Follower`, but of several nodes. One that is away is tried again; `tell` hears of it. `own`: the follower of
-    this node, if it is wanted, too.
+    """Like `Follower`, for several nodes. An unreachable node is reported to `tell` and retried.
+
+    `own` is the follower for the local node, if that is included.
     """
 
     def __init__(
@@ -185,25 +187,25 @@ class AllFollower:
     ) -> None:
         self._own, self._identity, self._wanted, self._tell = own, identity, {**wanted, "follow": True}, tell
         self._newest = dict[str, int]()  # by instance: the offset of its last line
-        self._last_at = dict[str, float]()  # by node: when that came
-        self._found = SimpleQueue[NodeOutput]()  # nodes that answer again
+        self._last_at = dict[str, float]()  # by node: the time of its last line
+        self._found = SimpleQueue[NodeOutput]()  # reconnected nodes
         self._is_closed = False
-        self._ready = select.epoll()  # tells of all of them
+        self._ready = select.epoll()  # covers all streams
         self._opened, failed = open_all(identity, sources, self._wanted)
-        for fd in (*(one.fileno() for one in self._opened), *([] if own is None else [own.fileno()])):
+        for fd in (*(output.fileno() for output in self._opened), *([] if own is None else [own.fileno()])):
             self._ready.register(fd, select.EPOLLIN)
         for source, error in failed.items():
             self._lose(source, error)
 
     def past(self) -> Iterator[Line]:
-        """The wanted lines from before."""
+        """The existing lines that match."""
         own = iter(()) if self._own is None else self._own.past()
-        found = past_of_all(own, self._opened, self._wanted.get("tail"), self._lost)
-        return (line for line in found if self._is_new(line))
+        merged = past_of_all(own, self._opened, self._wanted.get("tail"), self._lost)
+        return (line for line in merged if self._is_new(line))
 
     def lines(self) -> list[Line]:
-        """What came since the last call."""
-        found = [] if self._own is None else self._own.lines()
+        """The lines received since the last call."""
+        received = [] if self._own is None else self._own.lines()
         while not self._found.empty():
             output = self._found.get()
             self._opened.append(output)
@@ -211,20 +213,20 @@ class AllFollower:
             self._tell(f"{output.source.node.name} is reachable again")
         for output in list(self._opened):
             try:
-                found += filter(self._is_new, output.lines())
+                received += filter(self._is_new, output.lines())
             except Error as error:
                 self._lost(output, error)
-        return sorted(found, key=attrgetter("at"))
+        return sorted(received, key=attrgetter("at"))
 
     def rest(self) -> Iterator[Line]:
-        """What was not returned yet, of runs that have ended."""
+        """The remaining lines of runs that have ended."""
         own = iter(()) if self._own is None else self._own.rest()
         sources = [output.source for output in self._opened]
         opened, _ = open_all(self._identity, sources, {**self._wanted, "follow": False})
         return filter(self._is_new, past_of_all(own, opened, None, lambda *_: None))
 
     def _is_new(self, line: Line) -> bool:
-        """Whether a line was not seen yet: after an interruption some come again."""
+        """Whether a line has not been seen yet. Some are repeated after a reconnection."""
         node = split_node(line.run)[1]
         if node:
             if 0 <= line.offset <= self._newest.get(line.instance, -1):
@@ -243,17 +245,17 @@ class AllFollower:
         Thread(target=self._find_again, args=(source,), daemon=True).start()
 
     def _find_again(self, source: Source) -> None:
-        """Ask until the node answers. It continues behind the last line that came from there."""
+        """Retry until the node responds, and resume from the last line received from it."""
         while not self._is_closed:
             time.sleep(AGAIN_S)
             since = self._last_at.get(source.node.name)
-            more = {"tail": 0} if since is None else {"tail": None, "since": since}
+            resume = {"tail": 0} if since is None else {"tail": None, "since": since}
             with suppress(Error):
-                self._found.put(NodeOutput(self._identity, source, {**self._wanted, **more}))
+                self._found.put(NodeOutput(self._identity, source, {**self._wanted, **resume}))
                 return
 
     def wait(self, timeout_s: float) -> None:
-        """Return when there may be new lines, at the latest after `timeout_s` or a second."""
+        """Block until there may be new lines, for at most `timeout_s` or one second."""
         self._ready.poll(min(timeout_s, LOOK_S))
 
     def fileno(self) -> int:

@@ -1,7 +1,7 @@
-"""Answers while the system process is away: from boot, or, if that is gone too, from the files in the home.
+"""Fallback responses for when the system process is unavailable, from boot or, failing that, from the home's files.
 
-They have the shapes of the API, and one more field: `stale`, the reason. `wanted` is null in them, since only the
-system process knows it. Boot knows what runs, and so do the pid files in the folders of the instances.
+They have the API's format, plus the reason in the field `stale`. `wanted` is null, because only the system process has
+the desired state. The actual state comes from boot, or from the PID files in the instance directories.
 """
 
 from __future__ import annotations
@@ -17,17 +17,15 @@ from headworks.home import Layout
 from headworks.host.processes import running_pid
 from headworks.names import app_of, instance_of, number_of, run_number, unit_of, without_app
 
-FOUND = {"running": "unknown", "ended": "inactive"}  # boot's word → ours; all others are ways to an end
-HELD = "system_held"  # code of the error when a command keeps the system process away
+FOUND = {"running": "unknown", "ended": "inactive"}  # boot's states → ours; all others mean "stopping"
+HELD = "system_held"  # error code while a command holds the system process down
 
 
 def unavailable_reason(home: Path, error: Unavailable) -> tuple[Unavailable, bool]:
-    """What is true when the system process gave no answer, and whether waiting for it helps. Without boot nothing
-    starts it again.
-    """
+    """Diagnose why the system process did not respond, and whether waiting can help. Only boot can restart it."""
     if pid_of(home) is None:
-        is_away = "unsent" in error.detail  # else it ended while it answered
-        return _orphaned(home) or (not_running(home) if is_away else error), False
+        was_down = "unsent" in error.detail  # otherwise it exited while responding
+        return _orphaned(home) or (not_running(home) if was_down else error), False
     try:
         with connect_to_boot(home, timeout_s=2.0) as boot:
             state = boot.call("hello")["system"]["state"]
@@ -40,35 +38,37 @@ def unavailable_reason(home: Path, error: Unavailable) -> tuple[Unavailable, boo
         hint = "start it with `hw debug system release`; units keep running"
         return Unavailable("cannot reach the platform: its system process is on hold", hint=hint, code=HELD), False
     if state == "up" and "unsent" not in error.detail:
-        return error, True  # it is busy, or has ended in the middle of a word
+        return error, True  # it is busy, or exited while responding
     hint = "units keep running while the boot process retries; run `hw doctor` to diagnose the problem"
     reason = Unavailable("cannot reach the platform: its system process is starting", hint=hint)
-    reason.detail["soon"] = state == "starting"  # else boot waits before its next try
+    reason.detail["soon"] = state == "starting"  # otherwise boot is backing off
     return reason, True
 
 
 def _orphaned(home: Path) -> Unavailable | None:
-    """When boot and the system process were killed together: units that outlived them; None when there are none."""
-    count = 0 if pid_of(home, "system") else sum(running_pid(folder / "pid") is not None for folder in _folders(home))
+    """The error for units that outlived both boot and the system process, or None if there are none."""
+    count = (
+        0 if pid_of(home, "system") else sum(running_pid(directory / "pid") is not None for directory in _folders(home))
+    )
     if not count:
         return None
-    one = count == 1
-    text = f"the boot process was killed; {count} {'unit is' if one else 'units are'} still running"
-    hint = f"run `hw up` to adopt {'it' if one else 'them'}, or `hw down` to stop {'it' if one else 'them'}"
+    is_single = count == 1
+    text = f"the boot process was killed; {count} {'unit is' if is_single else 'units are'} still running"
+    hint = f"run `hw up` to adopt {'it' if is_single else 'them'}, or `hw down` to stop {'it' if is_single else 'them'}"
     return Unavailable(f"cannot reach the platform: {text}", hint=hint)
 
 
 def reason_of(error: Unavailable) -> str:
-    """What `stale` says: the reason, and what to do."""
+    """The value of the `stale` field: the error's message and hint."""
     return f"{error.message}; {error.hint}" if error.hint else str(error.message)
 
 
 def units(home: Path, reason: str) -> dict[str, Any]:
-    """`hw.ps/1` without the system process. Raises Unavailable when nothing of the platform runs either."""
+    """`hw.ps/1` without the system process. Raises Unavailable if no part of the platform is running."""
     runs = _runs(home)
     if runs is None:
-        entries = [_from_folder(folder) for folder in _folders(home)]
-        if pid_of(home) is None and not any(entry["pid"] for entry in entries):  # else boot is only busy
+        entries = [_from_folder(directory) for directory in _folders(home)]
+        if pid_of(home) is None and not any(entry["pid"] for entry in entries):  # otherwise boot is merely busy
             raise not_running(home)
     else:
         entries = [entry_of(run) for run in _newest(runs).values()]
@@ -78,9 +78,9 @@ def units(home: Path, reason: str) -> dict[str, Any]:
 
 def platform(home: Path, reason: str) -> dict[str, Any]:
     """`hw.status/1` without the system process."""
-    found = units(home, reason)
+    listing = units(home, reason)
     counts: dict[str, int] = {}
-    for entry in found["units"]:
+    for entry in listing["units"]:
         counts[entry["found"]] = counts.get(entry["found"], 0) + 1
     boot = pid_of(home)
     return {
@@ -107,37 +107,37 @@ def _newest(runs: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
 
 
 def entry_of(run: dict[str, Any]) -> dict[str, Any]:
-    """A run as boot lists it, as an entry of `hw.ps/1`."""
+    """Convert a run from boot's list to a `hw.ps/1` entry."""
     state, ended = run.get("state", ""), run.get("ended")
-    found = "ready" if run.get("ready") and state == "running" else FOUND.get(state, "stopping")
+    actual = "ready" if run.get("ready") and state == "running" else FOUND.get(state, "stopping")
     entry = _entry(instance_of(run["run"]))
     entry.update(
-        found=found,
+        found=actual,
         run=run["run"],
         kind=run.get("kind"),
-        ready=found == "ready",
-        started_at=run.get("started_at") or None,  # one that was never written down has none
+        ready=actual == "ready",
+        started_at=run.get("started_at") or None,  # missing if the run was never recorded
     )
     if ended:
         entry["exit"] = {name: ended.get(name) for name in ("code", "signal", "oom", "known")}
         entry["exit"]["signal"] = _signal_name(ended.get("signal"))
     else:
         entry["pid"] = run.get("pid")
-        entry["reason"] = "running; health is unknown without the system process" if found == "unknown" else ""
+        entry["reason"] = "running; health is unknown without the system process" if actual == "unknown" else ""
     return entry
 
 
 def _signal_name(number: int | None) -> str | None:
-    """`TERM` for 15, as the system process says it."""
+    """The signal's name as the system process reports it, such as `TERM` for 15."""
     try:
         return None if number is None else signal.Signals(number).name.removeprefix("SIG")
     except ValueError:
         return str(number)
 
 
-def _from_folder(folder: Path) -> dict[str, Any]:
-    app, unit, number = folder.parts[-3:]
-    pid = running_pid(folder / "pid")
+def _from_folder(directory: Path) -> dict[str, Any]:
+    app, unit, number = directory.parts[-3:]
+    pid = running_pid(directory / "pid")
     entry = _entry(f"{app}/{unit}" + ("" if number == "0" else f".{number}"))
     entry.update(
         pid=pid, found="unknown" if pid else "inactive", reason="the boot process is also unavailable" if pid else ""
@@ -146,7 +146,7 @@ def _from_folder(folder: Path) -> dict[str, Any]:
 
 
 def _folders(home: Path) -> list[Path]:
-    return [folder for folder in (home / Layout.UNITS).glob("*/*/*") if folder.name.isdigit()]
+    return [directory for directory in (home / Layout.UNITS).glob("*/*/*") if directory.name.isdigit()]
 
 
 def _entry(instance: str) -> dict[str, Any]:

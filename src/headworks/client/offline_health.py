@@ -1,7 +1,7 @@
-"""`hw.health/1` while the system process is away: what boot, the disks and the machine tell.
+"""`hw.health/1` while the system process is unavailable, from boot and from machine and disk readings.
 
-The machine is read here, and judged by the default limits: only the system process knows those of the configuration.
-How units, the store and topics are stays unknown.
+The readings are evaluated against the default thresholds, because only the system process has the configured ones. The
+health of units, the store and topics is unknown.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from headworks.home import Layout
 from headworks.host.machine.machine_reader import MachineReader
 from headworks.model.health import SEPARATOR, HealthPart, HealthReport, HealthState, all_parts, group, part
 
-BETWEEN_S = 0.5  # two readings, which tell how busy the machine is
+BETWEEN_S = 0.5  # interval between the two readings that measure load
 PROCESSES = "processes"
 UNITS = "units"
 
 
 def health(home: Path, reason: str, wanted: str | None = None) -> dict[str, Any]:
-    """The report, or only the part `wanted` of it. Raises Unavailable when nothing of the platform runs."""
+    """The report, or only its component `wanted`. Raises Unavailable if no part of the platform is running."""
     units = offline.units(home, reason)["units"]
     boot = pid_of(home)
     parts = [_processes(boot, reason), *_machine(home, boot), _units(units)]
@@ -40,14 +40,14 @@ def health(home: Path, reason: str, wanted: str | None = None) -> dict[str, Any]
 
 def _processes(boot: int | None, reason: str) -> HealthPart:
     boot_state = HealthState.OK if boot else HealthState.FAILED
-    told = (
+    boot_reason = (
         "the boot process is running, and units keep running"
         if boot
         else "the boot process is unavailable, so units are not restarted"
     )
     parts = [
         part(PROCESSES, "system", HealthState.FAILED, f"the system process is unavailable: {reason}"),
-        part(PROCESSES, "boot", boot_state, told),
+        part(PROCESSES, "boot", boot_state, boot_reason),
     ]
     return group("", PROCESSES, parts, "")
 
@@ -67,11 +67,11 @@ def _units(entries: list[dict[str, Any]]) -> HealthPart:
     return group("", UNITS, [part(UNITS, "all", HealthState.UNKNOWN, reason)], "")
 
 
-def _named(parts: list[HealthPart], wanted: str) -> HealthPart:
-    known = list(all_parts(parts))
-    found = next((one for one in known if one.id == wanted), None)
-    found = found or next((one for one in known if one.id.endswith(f"{SEPARATOR}{wanted}")), None)
-    if found is None:
-        hint = f"components available without the system process: {', '.join(one.id for one in parts)}"
-        raise NotFound(f"cannot find the component {wanted!r}", hint=hint, code="no_such_part")
-    return found
+def _named(parts: list[HealthPart], name: str) -> HealthPart:
+    components = list(all_parts(parts))
+    match = next((component for component in components if component.id == name), None)
+    match = match or next((component for component in components if component.id.endswith(f"{SEPARATOR}{name}")), None)
+    if match is None:
+        hint = f"components available without the system process: {', '.join(component.id for component in parts)}"
+        raise NotFound(f"cannot find the component {name!r}", hint=hint, code="no_such_part")
+    return match

@@ -1,7 +1,7 @@
-"""Store file: reads the state of a platform without its system process.
+"""Reads a platform's state directly from the store file, without the system process.
 
-For `hw doctor` (is the file whole?), `hw store` (what can be saved from a damaged one?), and for commands that need the
-specifications of units. The file may be damaged, locked or of another version: what cannot be read is left out.
+Used by `hw doctor` to check integrity, by `hw store` to salvage a damaged store, and by commands that need unit specs.
+The file may be damaged, locked or from another version; anything unreadable is skipped.
 """
 
 from __future__ import annotations
@@ -17,27 +17,25 @@ if TYPE_CHECKING:
 
 
 def store_damage(home: Path) -> str:
-    """What is wrong with the store's file; empty when nothing is, or when there is none."""
+    """The first defect in the store file, or an empty string if it is intact or missing."""
     from headworks.store.sqlite.tables import connect
 
     file = home / Layout.STORE_FILE
     if not file.exists():
         return ""
     try:
-        base = connect(file, read_only=True)
+        db = connect(file, read_only=True)
         try:
-            (found,) = base.execute("PRAGMA quick_check(1)").fetchone()
+            (verdict,) = db.execute("PRAGMA quick_check(1)").fetchone()
         finally:
-            base.close()
-    except Exception as error:  # SQLite's own kinds, which only the store's modules know
+            db.close()
+    except Exception as error:  # sqlite3 errors, which only the store's modules import
         return str(error)
-    return "" if found == "ok" else str(found)
+    return "" if verdict == "ok" else str(verdict)
 
 
 def damaged_entries(home: Path) -> list[str]:
-    """The keys of damaged entries that are still in the store's file. The next start of the system process restores or
-    removes them.
-    """
+    """The keys of the damaged entries still in the store file. The system process repairs them at its next start."""
     from headworks.host.damage_list import change_key
     from headworks.store.sqlite.damaged_rows import damaged_entries, damaged_history
     from headworks.store.sqlite.tables import connect, has_checksums
@@ -46,43 +44,41 @@ def damaged_entries(home: Path) -> list[str]:
     if not file.exists():
         return []
     try:
-        with closing(connect(file, read_only=True)) as base:
-            if not has_checksums(base):  # an older system process runs
+        with closing(connect(file, read_only=True)) as db:
+            if not has_checksums(db):  # an older system process is running
                 return []
-            changes = [change_key(revision, keys) for revision, keys, _ in damaged_history(base)]
-            return [entry.key for entry in damaged_entries(base)] + changes
-    except Exception:  # as above; `store_damage` tells
+            changes = [change_key(revision, keys) for revision, keys, _ in damaged_history(db)]
+            return [entry.key for entry in damaged_entries(db)] + changes
+    except Exception:  # as above; `store_damage` reports it
         return []
 
 
 def saved_entries(home: Path, file: Path) -> dict[str, bytes]:
-    """The entries below /user of a damaged store that was moved to `file`: those still readable there, and those in the
-    journal of changes.
-    """
+    """Salvage the entries below /user from a damaged store that was moved to `file`, and from the change journal."""
     from headworks.store.sqlite.tables import ENTRY, connect, has_checksums
     from headworks.streams.log.journal_reader import JournalReader
 
-    found: dict[str, bytes | None] = {}
+    entries: dict[str, bytes | None] = {}
     with JournalReader(home / Layout.STORE_CHANGES) as reader:
         offset = reader.first_offset()
         while records := reader.read(offset):
-            found.update({(record.key or b"").decode(): record.value for record in records})
+            entries.update({(record.key or b"").decode(): record.value for record in records})
             offset = records[-1].offset + 1
-    for order in ("ASC", "DESC"):  # up to the damage, from both sides
-        with suppress(Exception):  # SQLite's own kinds, as above
-            base = connect(file, read_only=True)
+    for order in ("ASC", "DESC"):  # read up to the damage from both ends
+        with suppress(Exception):  # sqlite3 errors, as above
+            db = connect(file, read_only=True)
             try:
-                whole = f"crc IS checksum({ENTRY})" if has_checksums(base) else "true"
-                wanted = f"SELECT key, value FROM entry WHERE key >= '/user/' AND key < '/user0' AND {whole}"
-                for key, value in base.execute(f"{wanted} ORDER BY key {order}"):
-                    found[key] = value
+                is_intact = f"crc IS checksum({ENTRY})" if has_checksums(db) else "true"
+                query = f"SELECT key, value FROM entry WHERE key >= '/user/' AND key < '/user0' AND {is_intact}"
+                for key, value in db.execute(f"{query} ORDER BY key {order}"):
+                    entries[key] = value
             finally:
-                base.close()
-    return {key: value for key, value in found.items() if value is not None}
+                db.close()
+    return {key: value for key, value in entries.items() if value is not None}
 
 
 def stored_units(home: Path) -> list[UnitSpec]:
-    """The specifications of all units from the store's file; nothing when it cannot be read."""
+    """The specs of all units in the store file, or an empty list if it is unreadable."""
     import msgspec
 
     from headworks.model.specs import UnitSpec
@@ -92,11 +88,11 @@ def stored_units(home: Path) -> list[UnitSpec]:
     if not file.exists():
         return []
     try:
-        base = connect(file, read_only=True)
+        db = connect(file, read_only=True)
         try:
-            found = base.execute("SELECT value FROM entry WHERE key GLOB '/app/*/specs/*'").fetchall()
+            rows = db.execute("SELECT value FROM entry WHERE key GLOB '/app/*/specs/*'").fetchall()
         finally:
-            base.close()
-        return [msgspec.json.decode(value, type=UnitSpec) for (value,) in found]
-    except Exception:  # as above; `hw doctor` tells what is wrong with it
+            db.close()
+        return [msgspec.json.decode(value, type=UnitSpec) for (value,) in rows]
+    except Exception:  # as above; `hw doctor` reports it
         return []

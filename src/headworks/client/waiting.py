@@ -10,12 +10,13 @@ from headworks.client import AWAY_S, Answer, Client
 from headworks.errors import Unavailable
 
 T = TypeVar("T")
-NOT_COMMITTED = "not_committed"  # code of the error when nothing can be written down: more room helps, not patience
+NOT_COMMITTED = "not_committed"  # error code when state cannot be persisted; needs disk space, not a retry
 
 
 def retry_unavailable(client: Client, call: Callable[[], T], *, away_s: float = AWAY_S, final: str = "") -> T:
-    """`call()`, again while the system process is away but boot lives and brings it back. `final`: the code of another
-    error that is not tried again.
+    """Retry `call()` while the system process is unavailable and boot is running to restart it.
+
+    `final` is an additional error code that is not retried.
     """
     from headworks.client.boot import pid_of
     from headworks.client.offline import HELD
@@ -31,12 +32,12 @@ def retry_unavailable(client: Client, call: Callable[[], T], *, away_s: float = 
 
 
 def trouble_of(answer: Answer) -> str:
-    """Why the platform can write nothing down, as an answer of its API tells; empty when it can."""
+    """The reason in an API response why the platform cannot persist its state, or an empty string."""
     store = answer.get("store")
     return str(answer.get("trouble") or (store.get("trouble") if isinstance(store, dict) else "") or "")
 
 
 def check_writable(units: Answer, hint: str) -> None:
-    """Raises Unavailable when nothing can be written down: then the awaited change cannot happen."""
+    """Raise Unavailable if the platform cannot persist its state, since the awaited change then cannot happen."""
     if trouble := trouble_of(units):
         raise Unavailable(f"cannot persist the platform's state: {trouble}", hint=hint)
