@@ -79,9 +79,7 @@ class StoredRegistry:
                 except Error as error:  # fenced, or the broker has expired the ID or is unavailable
                     self._give_up()
                     is_unavailable = isinstance(error, Unavailable) and error.code != UNKNOWN_ERROR
-                    if (
-                        is_unavailable or time.monotonic() > deadline
-                    ):  # the client's retry finds out whether it was stored
+                    if is_unavailable or time.monotonic() > deadline:  # the client's retry reveals the outcome
                         raise
                 time.sleep(random.uniform(0, AGAIN_S))  # jitter, so that one competing registry wins
 
