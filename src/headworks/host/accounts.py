@@ -1,4 +1,4 @@
-"""Accounts: root acts as the user of a platform, who must be able to use what root has written there."""
+"""User accounts. Root acts as the platform's user, so that this user can access the files that root writes."""
 
 from __future__ import annotations
 
@@ -13,8 +13,9 @@ from headworks.home import Layout
 
 
 def user_of(home: Path, *, new: bool = False) -> pwd.struct_passwd | None:
-    """The user that the platform in a home runs as: None for root, and for one without a name. `new`: if none has run
-    there yet, the owner of the folder.
+    """The user that the platform runs as, or None for root or a UID without a name.
+
+    With `new`, falls back to the owner of the home if no platform has run there yet.
     """
     for path in (home / Layout.RUNTIME, *([home] if new else [])):
         with suppress(OSError, KeyError):
@@ -24,7 +25,7 @@ def user_of(home: Path, *, new: bool = False) -> pwd.struct_passwd | None:
 
 
 def closed_code(user: pwd.struct_passwd, files: Sequence[str] = (__file__, os.__file__)) -> str:
-    """A file of this program or of Python that the user may not read; empty when there is none."""
+    """A file of Headworks or Python that the user cannot read, or an empty string."""
     with acting_as(user):
         for file in files:
             try:
@@ -36,7 +37,7 @@ def closed_code(user: pwd.struct_passwd, files: Sequence[str] = (__file__, os.__
 
 
 def become(user: pwd.struct_passwd) -> None:
-    """Be this user from now on. Only root can."""
+    """Switch to the user permanently. Requires root."""
     os.initgroups(user.pw_name, user.pw_gid)
     os.setgid(user.pw_gid)
     os.setuid(user.pw_uid)
@@ -45,11 +46,11 @@ def become(user: pwd.struct_passwd) -> None:
 
 @contextmanager
 def acting_as(user: pwd.struct_passwd | None) -> Iterator[None]:
-    """Use files as this user, unless it is None. Only root can."""
+    """Temporarily switch the effective user, unless `user` is None. Requires root."""
     if user is None:
         yield
         return
-    groups, group, before = os.getgroups(), os.getegid(), dict(os.environ)
+    groups, group, environment = os.getgroups(), os.getegid(), dict(os.environ)
     os.initgroups(user.pw_name, user.pw_gid)
     os.setegid(user.pw_gid)
     os.seteuid(user.pw_uid)
@@ -61,7 +62,7 @@ def acting_as(user: pwd.struct_passwd | None) -> Iterator[None]:
         os.setegid(group)
         os.setgroups(groups)
         os.environ.clear()
-        os.environ.update(before)
+        os.environ.update(environment)
 
 
 def _variables(user: pwd.struct_passwd) -> dict[str, str]:
@@ -69,8 +70,8 @@ def _variables(user: pwd.struct_passwd) -> dict[str, str]:
 
 
 def login_name() -> str:
-    """Who calls, as the history names them."""
+    """The caller's name, as recorded in the history."""
     try:
         return getpass.getuser()
-    except (KeyError, OSError):  # a number without a name: usual in containers
+    except (KeyError, OSError):  # a UID without a passwd entry, common in containers
         return str(os.geteuid())

@@ -1,14 +1,14 @@
-"""The asyncio client of boot, the process that owns all others. The system process uses it.
+"""The asyncio client for the boot process, used by the system process.
 
     boot = await BootClient.connect(home)
     reply = await boot.call("spawn", run="main/web.1#12", dir=…, argv=[…], env={…})
     async for event in boot.events(after=reply_seq): …
     await boot.close()
 
-Several requests may be pending at once; each gets its own reply. Events have a separate connection, so a slow reader
-of events delays no reply. Without a running boot every call raises `Unavailable`: connect again, `list`, and continue.
-How a boot is installed and started is in `boot_process`; the blocking client is `boot_client_blocking`; the protocol
-is in `boot_protocol`.
+Requests may be concurrent. Events use a separate connection, so a slow event consumer does not delay replies. If boot
+is down, every request raises `Unavailable`; reconnect, call `list`, and continue.
+
+Read next: `boot_process` (installing and starting boot), `boot_client_blocking`, `boot_protocol`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from headworks import errors
 from headworks.host.boot_protocol import FRAME_BYTES_MAX, encode, framed, open_connection, result_of, unreachable
 
 REPLY_BYTES_MAX = 64 << 20
-SPECS_PER_FRAME_MAX = 50  # boot serves others between two frames
+SPECS_PER_FRAME_MAX = 50  # boot serves other clients between frames
 ANSWER_S = 60.0
 
 
@@ -35,7 +35,7 @@ async def _open(home: str | Path) -> tuple[asyncio.StreamReader, asyncio.StreamW
 
 
 def _encoded(value: Any) -> bytes:
-    """JSON of a value. Arguments and file names that are no UTF-8 are rare, and only the slower module writes them."""
+    """Encode as JSON. Only the slower `json` module supports the rare arguments and paths that are not UTF-8."""
     try:
         return msgspec.json.encode(value)
     except UnicodeEncodeError:
@@ -43,7 +43,7 @@ def _encoded(value: Any) -> bytes:
 
 
 def _decoded(text: bytes) -> Any:
-    """What `_encoded` wrote, or boot."""
+    """Decode JSON, falling back to `json` for strings that are not valid UTF-8."""
     try:
         return msgspec.json.decode(text)
     except msgspec.DecodeError:
@@ -51,7 +51,7 @@ def _decoded(text: bytes) -> Any:
 
 
 class BootClient:
-    """One connection to the boot of a home."""
+    """A connection to the boot process."""
 
     def __init__(self, home: str | Path, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._home = home
@@ -67,7 +67,7 @@ class BootClient:
         return cls(home, *await _open(home))
 
     async def call(self, op: str, **fields: Any) -> dict[str, Any]:
-        """Ask for one operation; return the fields of its reply, or raise the error that boot answered with."""
+        """Send a request and return the fields of the reply, or raise the error that boot returned."""
         self._number += 1
         number = self._number
         frame = framed(_encoded({"id": number, "op": op, **fields}))
@@ -79,14 +79,14 @@ class BootClient:
             async with asyncio.timeout(ANSWER_S):
                 await self._writer.drain()
                 reply = await future
-        except OSError as problem:  # a TimeoutError has no text
+        except OSError as problem:  # a TimeoutError has no message
             raise unreachable(self._home, str(problem) or f"no response within {ANSWER_S:g} s") from None
         finally:
             self._waiting.pop(number, None)
         return result_of(reply)
 
     async def spawn_many(self, specs: Sequence[Mapping[str, Any]]) -> list[dict[str, Any] | errors.Error]:
-        """Start many runs with few frames; in the order of the specs, each reply or its error."""
+        """Start runs in batches. Returns a reply or an error for each spec, in order."""
         results: list[dict[str, Any] | errors.Error] = []
         batch: list[msgspec.Raw] = []
         size_bytes = 0
@@ -105,21 +105,21 @@ class BootClient:
         return results
 
     async def events(self, after: int = 0) -> AsyncIterator[dict[str, Any]]:
-        """The events after number `after` that boot still remembers, then all new events, without end.
+        """Yield the retained events with a sequence number above `after`, then new events indefinitely.
 
-        Boot remembers the last event of each kind for each run, until the run is forgotten. Event numbers only
-        grow, also when another boot takes over.
+        Boot retains the latest event of each kind for each run, until the run is forgotten. Sequence numbers are
+        monotonic, even across restarts of boot.
         """
         reader, writer = await _open(self._home)
         self._listeners.add(writer)
         try:
             writer.write(encode(0, "subscribe", {"after": after}))
-            while (line := await reader.readline()).endswith(b"\n"):  # a killed boot may leave half a line
+            while (line := await reader.readline()).endswith(b"\n"):  # a killed boot may leave a partial line
                 message = _decoded(line)
                 if "event" in message:
                     yield message
                 else:
-                    result_of(message)  # raises when boot refuses
+                    result_of(message)  # raises if boot rejected the subscription
             raise unreachable(self._home, "connection closed")
         except OSError as problem:
             raise unreachable(self._home, problem) from None
@@ -131,8 +131,8 @@ class BootClient:
         """Close the connection. Runs are not affected."""
         self._task.cancel()
         for writer in (self._writer, *self._listeners):
-            writer.transport.abort()  # `close` would wait until a stopped boot has read what is unsent
-        await asyncio.wait([self._task])  # unlike `await self._task`, this keeps apart who was cancelled
+            writer.transport.abort()  # `close` would block until a suspended boot reads the buffered data
+        await asyncio.wait([self._task])  # unlike `await self._task`, this raises only if the caller is cancelled
         with suppress(OSError):
             await self._writer.wait_closed()
 
@@ -146,11 +146,11 @@ class BootClient:
                     future.set_result(message)
                 elif message.get("id") is None and not message.get("ok", True):
                     problem = message["error"]["message"]
-        except (OSError, ValueError) as trouble:
-            problem = trouble
-        finally:  # also when this connection is closed: callers that still wait for a reply get an error
+        except (OSError, ValueError) as error:
+            problem = error
+        finally:  # fail pending requests, also after `close`
             self._lost = unreachable(self._home, problem)
             for future in self._waiting.values():
                 if not future.done():
                     future.set_exception(self._lost)
-                    future.exception()  # a caller that could not even send the question gets that error instead
+                    future.exception()  # mark as retrieved: a caller whose send failed never awaits it

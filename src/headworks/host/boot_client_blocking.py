@@ -1,4 +1,4 @@
-"""The blocking client of boot: for `hw`, which would take too long to import asyncio, and for listening sockets.
+"""The blocking client for boot. Used by `hw`, for which importing asyncio is too slow, and to pass listening sockets.
 
 Read next: `boot_protocol.py`, and `boot_client.py`, the asyncio client.
 """
@@ -18,16 +18,16 @@ from headworks.host.boot_protocol import encode, open_connection, result_of, unr
 
 
 class BootConnection:
-    """One connection to the boot of a home. It makes one call at a time."""
+    """A connection to the boot process, with one request in flight at a time."""
 
     def __init__(self, home: str | Path, connection: socket.socket, timeout_s: float) -> None:
         self._home, self._connection, self._timeout_s = home, connection, timeout_s
         self._number = 0
         self._lines: deque[bytearray] = deque()
-        self._begun = bytearray()  # a line that is not complete
+        self._begun = bytearray()  # an incomplete line
         self._descriptors: list[int] = []
         self._events: deque[dict[str, Any]] = deque()
-        self.hung_up = False  # boot has ended this connection: it is gone, or going
+        self.hung_up = False  # boot closed the connection: it has exited or is exiting
 
     def __enter__(self) -> BootConnection:
         return self
@@ -37,9 +37,9 @@ class BootConnection:
         self._connection.close()
 
     def call(self, op: str, held: socket.socket | None = None, **fields: Any) -> dict[str, Any]:
-        """Ask for one operation; return the fields of its reply, or raise the error that boot answered with.
+        """Send a request and return the fields of the reply, or raise the error that boot returned.
 
-        `held` is a socket to send with the request. If boot returns a socket, the reply has it as `socket`.
+        `held` is a socket to pass with the request. A socket that boot passes back is in the reply's `socket` field.
         """
         self._number += 1
         frame = encode(self._number, op, fields)
@@ -48,13 +48,13 @@ class BootConnection:
             sent = socket.send_fds(self._connection, [frame], [held.fileno()]) if held else 0
             self._connection.sendall(frame[sent:])
         except ConnectionError:
-            pass  # boot may have said why it hung up
+            pass  # boot may have sent an error before closing
         except OSError as problem:
             raise unreachable(self._home, problem.strerror or problem) from None
         for message in self._messages(self._timeout_s):
             if "event" in message:
                 self._events.append(message)
-            elif message.get("id") in (self._number, None):  # without an id boot refuses the whole connection
+            elif message.get("id") in (self._number, None):  # an error without an ID rejects the connection
                 reply = result_of(message)
                 if self._descriptors:
                     reply["socket"] = socket.socket(fileno=self._descriptors.pop())
@@ -64,7 +64,7 @@ class BootConnection:
         )
 
     def events(self, *, timeout_s: float) -> Iterator[dict[str, Any]]:
-        """The events after `subscribe`, until boot ends or `timeout_s` have passed."""
+        """Yield events after `subscribe`, until boot exits or the timeout expires."""
         while self._events:
             yield self._events.popleft()
         yield from (message for message in self._messages(timeout_s) if "event" in message)
@@ -76,19 +76,19 @@ class BootConnection:
                 yield json.loads(self._lines.popleft())
             self._connection.settimeout(max(0.001, deadline - time.monotonic()))
             try:
-                part, descriptors, _, _ = socket.recv_fds(self._connection, 1 << 18, 4)
+                chunk, descriptors, _, _ = socket.recv_fds(self._connection, 1 << 18, 4)
             except TimeoutError:
                 return
             except OSError:
-                part, descriptors = b"", []
+                chunk, descriptors = b"", []
             for descriptor in descriptors:  # recv_fds ignores its flags
                 os.set_inheritable(descriptor, False)
             self._descriptors += descriptors
-            if not part:
+            if not chunk:
                 self.hung_up = True
                 return
-            self._begun += part
-            if b"\n" in part:
+            self._begun += chunk
+            if b"\n" in chunk:
                 *lines, self._begun = self._begun.split(b"\n")
                 self._lines.extend(lines)
 
@@ -96,19 +96,19 @@ class BootConnection:
 def ask(
     home: str | Path, op: str, held: socket.socket | None = None, timeout_s: float = 10.0, **fields: Any
 ) -> dict[str, Any]:
-    """One call on a connection of its own."""
+    """Send one request on a new connection."""
     with BootConnection(home, open_connection(home, timeout_s), timeout_s) as boot:
         return boot.call(op, held, **fields)
 
 
 def take_listener(home: str | Path, name: str) -> socket.socket:
-    """A duplicate of a listening socket that boot holds; keep it, and `return_listener` it to a new boot."""
-    held = ask(home, "listen", name=name, duplicate=True).get("socket")
-    if not isinstance(held, socket.socket):
+    """Duplicate one of boot's listening sockets, so that `return_listener` can pass it to the next boot process."""
+    listener = ask(home, "listen", name=name, duplicate=True).get("socket")
+    if not isinstance(listener, socket.socket):
         raise unreachable(home, f"listener {name} is missing from the response")
-    return held
+    return listener
 
 
 def return_listener(home: str | Path, name: str, held: socket.socket) -> str:
-    """Give a new boot the listening socket that an old one held. Returns its address."""
+    """Pass a listening socket of the previous boot process to the new one. Returns its address."""
     return str(ask(home, "listen", held, name=name, returned=True)["address"])

@@ -1,7 +1,7 @@
 """Installs boot into a home, starts it and stops it.
 
 Boot runs from its own copy of `hwboot`, with the interpreter that the virtual environment was created from, so it
-still starts when the environment or this package is broken. The folder of the copy is named by a hash of its content,
+still starts when the environment or this package is broken. The copy's directory is named after its content hash,
 and the link `modules/hwboot` is replaced atomically, so boot never starts from an incomplete copy.
 """
 
@@ -31,11 +31,11 @@ from headworks.host.processes import all_pids, arguments, is_running, running_pi
 from headworks.timeline import timeline_above
 
 PRESERVED_ENVIRONMENT = ("PATH", "HOME", "USER", "LANG", "LC_ALL", "TZ", "TMPDIR")
-START_S = 90.0  # for a busy disk; a boot that cannot start is noticed much earlier
+START_S = 90.0  # allows for a busy disk; a failed start is detected much earlier
 HELLO_S = 5.0
 LOST_S = 60.0  # to shut down a boot whose home was moved or removed
 OLD_COPY_S = 3600.0
-_ERROR = re.compile(r"^\w+(?:Error|Exception): (?:\[Errno \d+\] )?")  # the last line of a traceback begins so
+_ERROR = re.compile(r"^\w+(?:Error|Exception): (?:\[Errno \d+\] )?")  # prefix of a traceback's last line
 
 
 def preserved_environment() -> dict[str, str]:
@@ -51,14 +51,14 @@ def install_boot(
     keep_code: bool = False,
     **system: Any,
 ) -> None:
-    """Copy hwboot into the home and write how the system process is started. A running boot is not disturbed.
+    """Copy hwboot into the home and save the system process's settings. A running boot is not affected.
 
-    `keep_code`: only if the home has no copy that can be started. `system` may hold `cwd`, `watchdog_s`, `load_s`,
-    `grace_s` and `backlog_bytes` (see hwboot/system_process.py).
+    With `keep_code`, an existing usable copy is kept. `system` may contain `cwd`, `watchdog_s`, `load_s`, `grace_s` and
+    `backlog_bytes` (see hwboot/system_process.py).
     """
     home = Path(home)
-    folder = home / Layout.BOOT_FOLDER
-    folder.mkdir(mode=0o711, parents=True, exist_ok=True)  # units of other users reach their notify sockets below
+    directory = home / Layout.BOOT_FOLDER
+    directory.mkdir(mode=0o711, parents=True, exist_ok=True)  # other users' units need their notify sockets
     kept = keep_code and _can_start(home / Layout.BOOT_CODE) and interpreter(home)
     if not kept:
         _copy_package(home / Layout.BOOT_CODE)
@@ -77,26 +77,26 @@ def _can_start(copy: Path) -> bool:
 
 
 def _own_interpreter() -> str:
-    """The Python that the environment of this process was created from."""
+    """The base interpreter of this process's virtual environment."""
     return getattr(sys, "_base_executable", None) or sys.executable
 
 
 def interpreter(home: str | Path) -> str:
-    """The Python that starts the boot of a home; empty when it is not known, or gone."""
+    """The interpreter that runs boot, or an empty string if it is unknown or missing."""
     try:
-        found = str(json.loads((Path(home) / Layout.BOOT_SETTINGS).read_text())["interpreter"])
+        path = str(json.loads((Path(home) / Layout.BOOT_SETTINGS).read_text())["interpreter"])
     except (OSError, ValueError, LookupError, TypeError):
         return ""
-    return found if os.access(found, os.X_OK) else ""
+    return path if os.access(path, os.X_OK) else ""
 
 
 def system_argv(home: str | Path) -> list[str]:
-    """The command by which boot starts the system process of an installed home."""
-    return [str(word) for word in json.loads((Path(home) / Layout.BOOT_SETTINGS).read_text())["system"]["argv"]]
+    """The command line with which boot starts the system process."""
+    return [str(argument) for argument in json.loads((Path(home) / Layout.BOOT_SETTINGS).read_text())["system"]["argv"]]
 
 
 def renew_code(home: str | Path) -> None:
-    """The next boot process of the home runs the code of this installation."""
+    """Make the next boot process run this installation's code."""
     _copy_package(Path(home) / Layout.BOOT_CODE)
     if interpreter(home) != _own_interpreter():
         file = Path(home) / Layout.BOOT_SETTINGS
@@ -105,7 +105,7 @@ def renew_code(home: str | Path) -> None:
 
 
 def start_system_with(home: str | Path, argv: Sequence[str]) -> bool:
-    """Change only the command by which boot starts the system process. Returns whether it was another one."""
+    """Set the command line of the system process, keeping the other settings. Returns whether it changed."""
     file = Path(home) / Layout.BOOT_SETTINGS
     if system_argv(home) == list(argv):
         return False
@@ -167,28 +167,28 @@ def _has_content(modules: Sequence[Path], content: bytes) -> bool:
 
 
 def _copy_file(source: str, target: str) -> None:
-    """With its time, by which Python knows that the compiled file fits. `shutil.copy2` takes twice as long."""
+    """Preserves the mtime, which Python uses to validate bytecode. `shutil.copy2` takes twice as long."""
     with open(source, "rb", buffering=0) as old, open(target, "wb") as new:
         new.write(old.read())
         new.flush()
-        state = os.fstat(old.fileno())
-        os.fchmod(new.fileno(), state.st_mode & 0o777)
-        os.utime(new.fileno(), ns=(state.st_atime_ns, state.st_mtime_ns))
+        status = os.fstat(old.fileno())
+        os.fchmod(new.fileno(), status.st_mode & 0o777)
+        os.utime(new.fileno(), ns=(status.st_atime_ns, status.st_mtime_ns))
 
 
 def _compile(source: Path, files: Sequence[Path]) -> None:
-    """Compile once for all homes: that halves the time of a first start."""
+    """Compile the bytecode once for all homes, which halves the time of a first start."""
     compiled = (Path(importlib.util.cache_from_source(str(file))) for file in files)
     if not all(
-        one.exists() and one.stat().st_mtime >= file.stat().st_mtime for file, one in zip(files, compiled, strict=True)
+        pyc.exists() and pyc.stat().st_mtime >= file.stat().st_mtime for file, pyc in zip(files, compiled, strict=True)
     ):
-        import compileall  # takes longer than all the rest here
+        import compileall  # slow to import
 
         compileall.compile_dir(source, maxlevels=0, quiet=2)
 
 
 def saved_env(home: str | Path) -> dict[str, str]:
-    """The environment that the system process got when the platform was started; empty when nothing was saved.
+    """The environment saved for the system process when the platform was started, or an empty dict.
 
     Units keep this PATH until the platform is down and a user starts it again.
     """
@@ -200,32 +200,29 @@ def saved_env(home: str | Path) -> dict[str, str]:
 
 
 def boot_argv(home: str | Path) -> list[str]:
-    """The command that runs the boot of a home in the foreground; a service manager uses it."""
+    """The command line that runs boot in the foreground, as under a service manager."""
     home = Path(home).absolute()
     try:
         interpreter = json.loads((home / Layout.BOOT_SETTINGS).read_text())["interpreter"]
     except (OSError, ValueError, KeyError, TypeError):
-        why = f"cannot start the boot process: {home / Layout.BOOT_SETTINGS} is missing or invalid"
-        raise errors.NotFound(why, hint="run `hw up` to recreate it") from None
+        message = f"cannot start the boot process: {home / Layout.BOOT_SETTINGS} is missing or invalid"
+        raise errors.NotFound(message, hint="run `hw up` to recreate it") from None
     return [interpreter, "-I", "-S", "-X", "utf8", str(home / Layout.BOOT_CODE), str(home)]
 
 
 def start_boot(home: str | Path) -> dict[str, Any]:
-    """Start the boot of an installed home unless it runs; return what it says to `hello`.
-
-    Many may call this at the same time: they get one boot.
-    """
+    """Start boot unless it is running, and return its `hello` reply. Concurrent callers get the same process."""
     return BootStart(home).wait()
 
 
 class BootStart:
-    """A boot that is being started, so that the caller can do something else until it answers.
+    """A start of the boot process in progress, which lets the caller do other work until boot responds.
 
-    `by_service` has a service manager start it, and returns whether that did. If not, it is started here.
+    `by_service` tries to start boot through a service manager. If it returns False, boot is launched directly.
     """
 
     def __init__(self, home: str | Path, by_service: Callable[[], bool] = lambda: False) -> None:
-        boot_argv(home)  # raises when it is not installed
+        boot_argv(home)  # raises if boot is not installed
         self._home, self._pid = home, 0
         log = Path(home) / Layout.BOOT_LOG
         self._said_before = log.stat().st_size if log.exists() else 0
@@ -235,7 +232,7 @@ class BootStart:
             self._reply = hello(home)
             if self._reply is None:
                 stop_stray_boots(home, LOST_S)
-            if self._reply is None or self._reply["closing"]:  # a new boot waits until the old one has ended in order
+            if self._reply is None or self._reply["closing"]:  # a new boot waits for the old one to shut down
                 self._reply = _first_hello(home) if by_service() else None
                 self._pid = 0 if self._reply else _launch(home)
         except BaseException:
@@ -243,35 +240,35 @@ class BootStart:
             raise
 
     def wait(self) -> dict[str, Any]:
-        """What it says to `hello`. Once only."""
+        """Wait for the `hello` reply. Call only once."""
         try:
             if self._reply is not None and not self._pid:
                 return self._reply
-            return _wait_for_answer(self._home, self._pid, self._said_before)
+            return _wait_for_hello(self._home, self._pid, self._said_before)
         finally:
             os.close(self._turn)
 
 
 def hello(home: str | Path) -> dict[str, Any] | None:
-    """What boot says about itself and the system process, or None when it does not answer."""
+    """Boot's status and that of the system process, or None if boot does not respond."""
     try:
         return ask(home, "hello", wire=1, timeout_s=HELLO_S)
     except errors.Unavailable:
-        return hello(home) if _was_stopped(home) else None
+        return hello(home) if _resume_if_suspended(home) else None
 
 
 def _first_hello(home: str | Path) -> dict[str, Any] | None:
-    """Of a boot that systemd calls started. It also says so of one that was just killed, and then starts the next."""
-    until = time.monotonic() + HELLO_S
-    while time.monotonic() < until:
+    """Poll for a reply, because systemd also reports a just-killed boot as started, and then restarts it."""
+    deadline = time.monotonic() + HELLO_S
+    while time.monotonic() < deadline:
         if (reply := hello(home)) and not reply["closing"]:
             return reply
         time.sleep(0.02)
     return None
 
 
-def _was_stopped(home: str | Path) -> bool:
-    """Whether boot was stopped (SIGSTOP). If so, this continues it."""
+def _resume_if_suspended(home: str | Path) -> bool:
+    """Send SIGCONT if boot is suspended by SIGSTOP, and return whether it was."""
     try:
         pid = running_pid(Path(home) / Layout.BOOT_PID)
         if pid is None or stat(pid).state != "T":
@@ -282,9 +279,9 @@ def _was_stopped(home: str | Path) -> bool:
     return True
 
 
-def _launch(home: str | Path, *words: str) -> int:
+def _launch(home: str | Path, *extra_args: str) -> int:
     """Start boot detached: in a new session, without a waiting parent, with only the preserved environment."""
-    argv = boot_argv(home) + list(words)
+    argv = boot_argv(home) + list(extra_args)
     log = Path(home).absolute() / Layout.BOOT_LOG
     script = 'log=$1; shift; "$@" </dev/null >>"$log" 2>&1 & echo $!'
     try:
@@ -302,73 +299,77 @@ def _launch(home: str | Path, *words: str) -> int:
     return int(started.stdout)
 
 
-def _wait_for_answer(home: str | Path, pid: int, said_before: int) -> dict[str, Any]:
-    """`said_before`: the size of boot's log before this start."""
-    until = time.monotonic() + START_S
-    while time.monotonic() < until:
-        running = is_running(pid)  # asked first: a boot that found another one ends, and then that one answers
+def _wait_for_hello(home: str | Path, pid: int, log_offset: int) -> dict[str, Any]:
+    """`log_offset` is the size of boot's log before this start."""
+    deadline = time.monotonic() + START_S
+    while time.monotonic() < deadline:
+        running = is_running(pid)  # check first: a boot that finds another one exits, and the other then responds
         if (reply := hello(home)) and not reply["closing"]:
             return reply
         if not running:
             break
         time.sleep(0.02)
     log = Path(home) / Layout.BOOT_LOG
-    words = log.read_bytes()[said_before:].decode("utf-8", "replace")[-2000:].strip() if log.exists() else ""
-    last = _ERROR.sub("", words.rpartition("\n")[2]).lower()
-    hint = "raise the limit with `ulimit -n 1024`" if "too many open files" in last else f"see {log}"
-    raise errors.Unavailable(f"cannot start the boot process for {home}: {last or 'no response'}", hint=hint, log=words)
+    output = log.read_bytes()[log_offset:].decode("utf-8", "replace")[-2000:].strip() if log.exists() else ""
+    last_line = _ERROR.sub("", output.rpartition("\n")[2]).lower()
+    hint = "raise the limit with `ulimit -n 1024`" if "too many open files" in last_line else f"see {log}"
+    raise errors.Unavailable(
+        f"cannot start the boot process for {home}: {last_line or 'no response'}", hint=hint, log=output
+    )
 
 
 def _was_not_taken_down(start: Path) -> bool:
-    """The file holds a number, and beside it the boot_id as long as that platform start was not ended in order."""
+    """The file contains a number, followed by the boot ID until the platform is shut down cleanly."""
     return start.exists() and " " in start.read_text()
 
 
 def stop_stray_boots(home: str | Path, timeout_s: float) -> bool:
-    """Shut down boots that still run for a home that was at this path and was moved or removed. False if there were
-    none.
-    """
-    lost = _lost_boots(Path(home).absolute())
-    for pid in lost:
+    """Stop boot processes whose home was moved or removed from this path. Returns whether there were any."""
+    strays = _stray_boots(Path(home).absolute())
+    for pid in strays:
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGTERM)
-    _wait_for_end(lost, timeout_s)
-    return bool(lost)
+    _wait_for_exit(strays, timeout_s)
+    return bool(strays)
 
 
-def _lost_boots(home: Path) -> list[int]:
-    """Boots that were started for this path, but hold the lock of a home that is not here."""
-    words, lock = os.fsencode(f"{home}/{Layout.BOOT_CODE}\0{home}\0"), home / Layout.BOOT_LOCK
-    found = []
+def _stray_boots(home: Path) -> list[int]:
+    """Boot processes that were started for this path but hold the lock of a home that is no longer there."""
+    argv_suffix, lock = os.fsencode(f"{home}/{Layout.BOOT_CODE}\0{home}\0"), home / Layout.BOOT_LOCK
+    pids = []
     for pid in all_pids():
-        with suppress(OSError):  # it has ended, or is another user's
-            if words in arguments(pid) and (held := _held_lock(pid)) and not (lock.exists() and held.samefile(lock)):
-                found.append(pid)
-    return found
+        with suppress(OSError):  # it has exited, or belongs to another user
+            if (
+                argv_suffix in arguments(pid)
+                and (held := _held_lock(pid))
+                and not (lock.exists() and held.samefile(lock))
+            ):
+                pids.append(pid)
+    return pids
 
 
 def _held_lock(pid: int) -> Path | None:
-    """The descriptor by which a boot holds the lock of its home."""
+    """The /proc path of the descriptor with which a boot process locks its home."""
     for file in Path(f"/proc/{pid}/fd").iterdir():
-        with suppress(FileNotFoundError):  # it opens and closes others all the time
+        with suppress(FileNotFoundError):  # other descriptors may be closed during the scan
             if f"/{Layout.BOOT_LOCK}" in os.readlink(file):
                 return file
     return None
 
 
-def _wait_for_end(pids: Sequence[int], timeout_s: float) -> None:
-    until = time.monotonic() + timeout_s
-    while left := [pid for pid in pids if is_running(pid)]:
-        if time.monotonic() > until:
-            why = f"cannot stop boot process {left[0]}: still running after {timeout_s:g} s"
-            raise errors.Unavailable(why, hint="list the remaining units with `hw ps`")
+def _wait_for_exit(pids: Sequence[int], timeout_s: float) -> None:
+    deadline = time.monotonic() + timeout_s
+    while running := [pid for pid in pids if is_running(pid)]:
+        if time.monotonic() > deadline:
+            message = f"cannot stop boot process {running[0]}: still running after {timeout_s:g} s"
+            raise errors.Unavailable(message, hint="list the remaining units with `hw ps`")
         time.sleep(0.02)
 
 
 def stop_boot(home: str | Path, timeout_s: float = 120.0) -> bool:
-    """Shut the platform down in order; return when boot has ended. False if nothing was running.
+    """Shut the platform down gracefully and wait for boot to exit. Returns False if nothing was running.
 
-    If boot was killed, a new boot adopts its children and shuts them down at once.
+    If boot was killed, a new boot adopts its children and stops them immediately.
     """
     reply = hello(home)
     if reply:
@@ -378,5 +379,5 @@ def stop_boot(home: str | Path, timeout_s: float = 120.0) -> bool:
         pid = _launch(home, "down")
     else:
         return stop_stray_boots(home, timeout_s)
-    _wait_for_end([pid], timeout_s)
+    _wait_for_exit([pid], timeout_s)
     return True

@@ -1,5 +1,4 @@
-"""Boot's protocol on the side of the clients: one JSON object per line. Description:
-docs/contributors/formats/boot-wire.md.
+"""The client side of the boot protocol: one JSON object per line. See docs/contributors/formats/boot-wire.md.
 
 `boot_client_blocking.py` is the blocking client, `boot_client.py` the asyncio client.
 """
@@ -16,18 +15,18 @@ from headworks.errors import Refused, Unavailable, from_dict
 from headworks.home import Layout
 from headworks.sockets import connect
 
-FRAME_BYTES_MAX = 1 << 20  # of a request; boot refuses longer ones
+FRAME_BYTES_MAX = 1 << 20  # boot rejects longer requests
 
 
 def unreachable(home: str | Path, problem: object) -> Unavailable:
-    """The error when boot cannot be reached."""
+    """The error for a failed connection to boot."""
     return Unavailable(
         f"cannot reach the boot process for {home}: {problem}", hint="start it with `hw up`", home=str(home)
     )
 
 
 def open_connection(home: str | Path, timeout_s: float) -> socket.socket:
-    """A connection to the boot of a home."""
+    """Connect to the boot process, or raise `Unavailable`."""
     try:
         return connect(f"{home}/{Layout.BOOT_SOCKET}", timeout_s)
     except OSError as problem:
@@ -35,12 +34,12 @@ def open_connection(home: str | Path, timeout_s: float) -> socket.socket:
 
 
 def encode(number: int, op: str, fields: Mapping[str, Any]) -> bytes:
-    """A request as boot reads it. `Refused` when it is too long."""
+    """Encode a request as a frame. Raises `Refused` if it is too long."""
     return framed(json.dumps({"id": number, "op": op, **fields}, separators=(",", ":")).encode())
 
 
 def framed(request: bytes) -> bytes:
-    """A request in JSON as it is sent. `Refused` when it is too long."""
+    """Frame a JSON-encoded request. Raises `Refused` if it is too long."""
     frame = request + b"\n"
     if len(frame) > FRAME_BYTES_MAX:
         hint = "use spawn_many() to split a long list"
@@ -49,7 +48,7 @@ def framed(request: bytes) -> bytes:
 
 
 def result_of(reply: Mapping[str, Any]) -> dict[str, Any]:
-    """The fields of a reply; raises the error that boot answered with."""
+    """Return the fields of a reply, or raise the error that it contains."""
     if not reply.get("ok"):
         raise from_dict(reply.get("error") or {})
     return {name: value for name, value in reply.items() if name not in ("id", "ok")}

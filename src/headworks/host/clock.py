@@ -1,12 +1,11 @@
-"""Clock: this instant on two clocks, and a word when the wall clock is set.
+"""The steady and wall clocks, and notification of wall clock steps.
 
-*steady* is the machine's monotonic clock plus an offset that stays constant while the machine runs. The first process
-of a home chooses the offset so that steady equals the wall clock at that moment, and stores it in a file for later
-processes. So steady never jumps, not even between processes, and measures all durations. *wall* is for schedules. The
-kernel reports a change of the wall clock by cancelling a timer; without that, a schedule could be late by up to a
-minute.
+*steady* is the monotonic clock plus an offset that is constant until the machine reboots. The first process of a home
+chooses the offset so that steady equals the wall clock, and saves it for later processes. Steady therefore never jumps,
+even across processes, and is used for all durations. *wall* is for schedules. The kernel reports a step of the wall
+clock by cancelling a timer; without that, a schedule could be up to a minute late.
 
-Next: `headworks/model/state.py:Now`, `headworks/system/startup/steady_clock.py` (chooses the offset).
+Read next: `headworks/model/state.py:Now`, `headworks/system/startup/steady_clock.py` (chooses the offset).
 """
 
 from __future__ import annotations
@@ -34,12 +33,12 @@ _CLOCK_REALTIME = 0
 _TFD_FLAGS = os.O_NONBLOCK | os.O_CLOEXEC
 _TFD_TIMER_ABSTIME = 1
 _TFD_TIMER_CANCEL_ON_SET = 2
-_FAR_S = 4 * 10**9  # the timer itself never goes off
+_FAR_S = 4 * 10**9  # the timer never expires
 
 
 class SavedClock(msgspec.Struct, frozen=True):
-    """The content of the file: `steady` is CLOCK_MONOTONIC + `offset_s` until the machine restarts, and was the wall
-    clock + `ahead_s` when the file was written.
+    """The persisted offsets. `steady` is CLOCK_MONOTONIC + `offset_s` until the machine reboots, and was the wall clock
+    + `ahead_s` when the file was written.
     """
 
     boot_id: str
@@ -48,7 +47,7 @@ class SavedClock(msgspec.Struct, frozen=True):
 
     @property
     def holds(self) -> bool:
-        """Whether the machine has not restarted since then."""
+        """Whether the offset is still valid, that is, the machine has not rebooted."""
         return self.boot_id == boot_id()
 
 
@@ -65,19 +64,19 @@ class Clock:
     @classmethod
     def of(cls, home: Path) -> Clock:
         """The clock of this home's system process."""
-        kept = saved_clock(home)
-        return cls(kept.offset_s if kept is not None and kept.holds else None)
+        saved = saved_clock(home)
+        return cls(saved.offset_s if saved is not None and saved.holds else None)
 
     def now(self) -> Now:
-        """This instant."""
+        """Read both clocks."""
         monotonic, wall = time.monotonic(), time.time()
-        if abs(wall - monotonic - self._assessed_s) >= STEP_S_MIN:  # the kernel's notice may come too late
+        if abs(wall - monotonic - self._assessed_s) >= STEP_S_MIN:  # the kernel's notification may be late
             self.assess()
             monotonic, wall = time.monotonic(), time.time()
         return Now(monotonic + self._offset_s, wall, self._settles_at, self._is_stale, self._false_gap)
 
     def assess(self) -> None:
-        """Ask the timeline how far the wall clock can be trusted."""
+        """Refresh the timeline's assessment of how far the wall clock can be trusted."""
         wall_offset_s = time.time() - time.monotonic()
         if self._timeline is not None:
             moment = self._timeline.now()
@@ -86,35 +85,36 @@ class Clock:
         self._assessed_s = wall_offset_s
 
     def keep(self, home: Path) -> None:
-        """Save it for the next process; repeated whenever the wall clock is set."""
+        """Save the offsets for the next process. Called again after each clock step."""
         now = self.now()
-        kept = SavedClock(boot_id(), self._offset_s, now.steady - now.wall)
-        with suppress(OSError):  # a full disk: the next process starts with the wall clock
-            files.replace(home / Layout.SYSTEM_CLOCK, msgspec.json.encode(kept), durable=False)
+        saved = SavedClock(boot_id(), self._offset_s, now.steady - now.wall)
+        with suppress(OSError):  # if the disk is full, the next process starts from the wall clock
+            files.replace(home / Layout.SYSTEM_CLOCK, msgspec.json.encode(saved), durable=False)
 
     def jumped_s(self) -> float:
-        """By how much the wall clock was set since the last call."""
+        """How far the wall clock has been stepped since the last call."""
         offset_s = time.time() - time.monotonic()
         before, self._told_s = self._told_s, offset_s
         return offset_s - before
 
     def steady_of(self, wall: float) -> float:
-        """The steady instant of a wall clock instant that the caller has just read."""
+        """Convert a recent wall clock reading to steady time."""
         now = self.now()
         return now.steady - (now.wall - wall)
 
     @staticmethod
     def corrected(message: Mapping[str, Any]) -> dict[str, Any]:
-        """A message from boot, with instants converted to the current wall clock: boot also sends them on
-        CLOCK_MONOTONIC (`started_mono` for `started_at`), because the wall clock may have been set since then.
+        """Recompute the timestamps in a message from boot, in case the wall clock has been stepped.
+
+        Each is derived from its CLOCK_MONOTONIC counterpart, such as `started_at` from `started_mono`.
         """
         behind_s = time.time() - time.monotonic()
-        found = {name: value for name, value in message.items() if name.endswith("_mono") and value}
-        return {**message, **{f"{name[:-5]}_at": float(value) + behind_s for name, value in found.items()}}
+        readings = {name: value for name, value in message.items() if name.endswith("_mono") and value}
+        return {**message, **{f"{name[:-5]}_at": float(value) + behind_s for name, value in readings.items()}}
 
 
 def saved_clock(home: Path) -> SavedClock | None:
-    """The values that an earlier process saved; None when there are none."""
+    """Load the offsets that an earlier process saved, if any."""
     try:
         return msgspec.json.decode((home / Layout.SYSTEM_CLOCK).read_bytes(), type=SavedClock)
     except (OSError, msgspec.DecodeError):
@@ -129,7 +129,7 @@ class ClockWatch:
         self._libc = ctypes.CDLL(None, use_errno=True)
         self._fd = self._libc.timerfd_create(_CLOCK_REALTIME, _TFD_FLAGS)
         if self._fd < 0:
-            return  # a kernel without timers: the loop looks at schedules once an hour anyway
+            return  # no timerfd; the loop checks schedules hourly anyway
         self._arm()
         asyncio.get_running_loop().add_reader(self._fd, self._cancelled)
 
@@ -143,12 +143,12 @@ class ClockWatch:
         except BlockingIOError:
             return
         except OSError:
-            pass  # ECANCELED is the news
+            pass  # ECANCELED signals the clock step
         self._arm()
         self._on_set()
 
     def close(self) -> None:
-        """Watch no more."""
+        """Stop watching."""
         if self._fd >= 0:
             asyncio.get_running_loop().remove_reader(self._fd)
             os.close(self._fd)

@@ -1,4 +1,4 @@
-"""Damaged data of a home: its bytes had changed on the disk, and it was moved aside.
+"""Lists the corrupt data that has been quarantined in a home.
 
     for damage in damages(home): print(damage.text, damage.fix)
 
@@ -9,7 +9,7 @@ acknowledges the damage. There are two kinds:
     runtime/data/damaged/<key>                    an entry of the store, by `system/startup/store_repair.py`
                                                   or the record of a change in it, by `system/journals/damage_scan.py`
 
-A journal's folder may also have a file `heal`, which describes damage that was found and not yet moved aside.
+A journal's directory may also contain a `heal` file, which describes corruption that has yet to be quarantined.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from headworks.streams.log.recovery.quarantine import REQUEST_NAME, SUFFIX, quar
 HISTORY = "/history/"
 NAME_BYTES_MAX = 200
 NAMED_MAX = 3
-KINDS = {  # by folder below `/app/<app>/`: the content of a store entry, and the effect of its loss
+KINDS = {  # by key prefix under `/app/<app>/`: the content of a store entry, and the effect of its loss
     "specs": (
         "the configuration of {}",
         "the unit will not run until you reapply the configuration with `hw up DIRECTORY`",
@@ -45,25 +45,25 @@ KINDS = {  # by folder below `/app/<app>/`: the content of a store entry, and th
 
 
 class Damage(NamedTuple):
-    """One piece of damage: the lost data, and what to do."""
+    """A description of lost data, and the remedy."""
 
     text: str
     fix: str
 
 
 def journals(home: Path) -> Iterator[Path]:
-    """The folders of all journals in a home, those of the platform itself first."""
+    """The directories of all journals in a home, starting with the platform's own."""
     return map(Path, _journals(home))
 
 
 def _journals(home: Path) -> Iterator[str]:
-    """As text, which is faster: there may be ten thousand."""
+    """Yields strings, which are faster than `Path` objects for ten thousand journals."""
     processes = [
         f"{home}/{Layout.SYSTEM_FOLDER}",
         f"{home}/{Layout.BOOT_FOLDER}",
         *_below(f"{home}/{Layout.SESSIONS_FOLDER}"),
     ]
-    yield from (f"{folder}/{name}" for folder in processes for name in Layout.JOURNALS)
+    yield from (f"{directory}/{name}" for directory in processes for name in Layout.JOURNALS)
     yield f"{home}/{Layout.HEALTH_HISTORY}"
     yield f"{home}/{Layout.STORE_CHANGES}"
     yield from (table for app in _below(f"{home}/{Layout.SHARED_DATA}") for table in _below(app))
@@ -71,14 +71,14 @@ def _journals(home: Path) -> Iterator[str]:
     yield from (f"{instance}/log" for unit in units for instance in _below(unit))
 
 
-def _below(folder: str) -> list[str]:
-    return [f"{folder}/{name}" for name in sorted(_names(folder))]
+def _below(directory: str) -> list[str]:
+    return [f"{directory}/{name}" for name in sorted(_names(directory))]
 
 
-def _names(folder: str) -> list[str]:
-    """Empty for a folder that is missing or not readable."""
+def _names(directory: str) -> list[str]:
+    """Empty if the directory is missing or unreadable."""
     try:
-        return os.listdir(folder)
+        return os.listdir(directory)
     except OSError:
         return []
 
@@ -86,47 +86,49 @@ def _names(folder: str) -> list[str]:
 def find_damage(home: Path) -> list[Damage]:
     """All known damage in a home."""
     fix = "restore the file from a backup, or let the next start quarantine the corrupt bytes"
-    found = records(home)
-    waiting = [Path(folder, REQUEST_NAME) for folder in _journals(home) if REQUEST_NAME in _names(folder)]
-    return [*entries(home), *found, *(Damage(line, fix) for file in waiting for line in lines_of(file))]
+    quarantined = records(home)
+    requests = [Path(directory, REQUEST_NAME) for directory in _journals(home) if REQUEST_NAME in _names(directory)]
+    return [*entries(home), *quarantined, *(Damage(line, fix) for file in requests for line in lines_of(file))]
 
 
 def records(home: Path) -> list[Damage]:
-    """Records that were moved aside."""
-    hurt = [Path(folder) for folder in _journals(home) if any(name.endswith(SUFFIX) for name in _names(folder))]
-    return [_records(home, folder) for folder in hurt if quarantined_files(folder)]
+    """Quarantined journal records."""
+    affected = [
+        Path(directory) for directory in _journals(home) if any(name.endswith(SUFFIX) for name in _names(directory))
+    ]
+    return [_records(home, directory) for directory in affected if quarantined_files(directory)]
 
 
-def _records(home: Path, folder: Path) -> Damage:
-    found = quarantined_files(folder)
-    count = sum(damaged.records for damaged in found)
-    files = str(found[0].file) if len(found) == 1 else f"{folder}/*{SUFFIX}"
-    what = "1 record of {} was" if count == 1 else f"{count} records of {{}} were"
+def _records(home: Path, directory: Path) -> Damage:
+    quarantined = quarantined_files(directory)
+    count = sum(damaged.records for damaged in quarantined)
+    files = str(quarantined[0].file) if len(quarantined) == 1 else f"{directory}/*{SUFFIX}"
+    template = "1 record of {} was" if count == 1 else f"{count} records of {{}} were"
     return Damage(
-        f"{what.format(describe_journal(home, folder))} corrupt; all other records are intact", _removal(files)
+        f"{template.format(describe_journal(home, directory))} corrupt; all other records are intact", _removal(files)
     )
 
 
 def describe_journal(home: Path, folder: Path) -> str:
-    """A description of a journal's content, for people."""
-    place = folder.relative_to(home / Layout.RUNTIME).parts
-    if place[0] == "units":
+    """A human-readable description of a journal's content."""
+    parts = folder.relative_to(home / Layout.RUNTIME).parts
+    if parts[0] == "units":
         return f"the output of {short(instance_in(folder.parent))}"
-    if place[:2] == ("data", "shared"):
-        return f"the shared data {place[3]} of {place[2]}"
+    if parts[:2] == ("data", "shared"):
+        return f"the shared data {parts[3]} of {parts[2]}"
     return str(folder.relative_to(home))
 
 
 def entries(home: Path) -> Iterator[Damage]:
-    """Entries of the store that were moved aside."""
-    folder = home / Layout.DAMAGED_ENTRIES
-    for name in sorted(_names(str(folder))):
-        what, meaning = describe_entry(unquote(name))
-        yield Damage(f"{what} was corrupt in the store: {meaning}", _removal(str(folder / name)))
+    """Quarantined store entries."""
+    directory = home / Layout.DAMAGED_ENTRIES
+    for name in sorted(_names(str(directory))):
+        content, effect = describe_entry(unquote(name))
+        yield Damage(f"{content} was corrupt in the store: {effect}", _removal(str(directory / name)))
 
 
 def keep_entry(home: Path, key: str, value: bytes) -> Path:
-    """Save the bytes of an entry that the store is about to lose."""
+    """Quarantine the value of an entry that is about to be dropped from the store."""
     file = home / Layout.DAMAGED_ENTRIES / quote(key, safe="")[:NAME_BYTES_MAX]
     file.parent.mkdir(mode=0o700, exist_ok=True)
     files.replace(file, value, durable=True)
@@ -134,7 +136,7 @@ def keep_entry(home: Path, key: str, value: bytes) -> Path:
 
 
 def change_key(revision: int, keys: Iterable[str]) -> str:
-    """The name under which the record of a change is kept, with some of the entries that it changed."""
+    """The quarantine key of a change record: its revision and the first few keys that it changed."""
     named = [key for key in keys if not key.startswith(f"{OUTBOX}/")]
     return "\n".join([f"{HISTORY}{revision}", *named[:NAMED_MAX], *["…"] * (len(named) > NAMED_MAX)])
 
@@ -145,15 +147,15 @@ def describe_entry(key: str) -> tuple[str, str]:
         revision, *keys = key.removeprefix(HISTORY).split("\n")
         names = ", ".join(describe_entry(changed)[0] for changed in keys)
         return f"the record of change {revision} ({names or 'history'})", "the entries themselves are intact"
-    if whole := entry_of_chunk(key):
-        what, meaning = describe_entry(whole)
-        return f"a part of {what}", meaning
-    folder, name = split_app_key(key)
-    if folder in ("deploy", "version") or (folder == "upgrade" and not name.endswith("/state")):
+    if parent_key := entry_of_chunk(key):
+        content, effect = describe_entry(parent_key)
+        return f"a part of {content}", effect
+    kind, name = split_app_key(key)
+    if kind in ("deploy", "version") or (kind == "upgrade" and not name.endswith("/state")):
         return key, "the entry will be rewritten"  # `system/processes/app_tree.py`
-    if folder in KINDS:
-        what, meaning = KINDS[folder]
-        return what.format(short(name)), meaning
+    if kind in KINDS:
+        content, effect = KINDS[kind]
+        return content.format(short(name)), effect
     if key == ALERTS_KEY:
         return "the list of open alerts", "ongoing problems will raise new alerts"
     if key.startswith("/platform/"):

@@ -1,9 +1,9 @@
-"""Disk usage: how many bytes of the disk the parts of a home occupy.
+"""Measures the disk usage of each part of a home.
 
-What counts is what files occupy, not how long they are: parts of output files are given back while they are written.
-A file with several names counts once. The disk reserve does not count.
+Usage is allocated blocks, not file size, because parts of output files are deallocated while they are written. Hard
+links count once, and the disk reserve is excluded.
 
-Who calls this: `system/cleanup/disk_cleaner.py`.
+Used by `system/cleanup/disk_cleaner.py`.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from pathlib import Path
 
 from headworks.home import Layout
 
-BLOCK_BYTES = 512  # of `st_blocks`, whatever the file system uses
-# So many steps of a path name a part; for all others the first two.
+BLOCK_BYTES = 512  # the unit of `st_blocks` on every file system
+# The number of leading path components that identify a part. The default is two.
 _STEPS = (
     (f"{Layout.UNITS}/", 5),  # runtime/units/APP/UNIT/NUMBER
     (f"{Layout.ARCHIVES}/", 4),
@@ -27,37 +27,37 @@ _STEPS = (
 
 
 def part_of(path: str) -> str:
-    """The part of a home that a folder belongs to: `modules/shop/version/1.4` for all below it."""
-    steps = next((steps for top, steps in _STEPS if path.startswith(top)), 2)
-    return "/".join(path.split("/", steps)[:steps])
+    """The part of the home that contains a directory, such as `modules/shop/version/1.4`."""
+    depth = next((depth for prefix, depth in _STEPS if path.startswith(prefix)), 2)
+    return "/".join(path.split("/", depth)[:depth])
 
 
 def used_bytes(home: Path) -> dict[str, int]:
-    """What each part of a home occupies. Folders that are links lead to other disks: what is there counts, too."""
-    found: Counter[str] = Counter()
+    """Bytes used by each part of a home. Follows symlinks in the top two levels, which may lead to other disks."""
+    usage: Counter[str] = Counter()
     seen = set[tuple[int, int]]()
-    folders = [""]
-    while folders:
-        folder = folders.pop()
-        part = part_of(folder) if folder else ""
+    pending = [""]
+    while pending:
+        directory = pending.pop()
+        part = part_of(directory) if directory else ""
         try:
-            entries = os.scandir(home / folder)
-        except OSError:  # removed meanwhile, or closed to this user
+            entries = os.scandir(home / directory)
+        except OSError:  # removed concurrently, or not readable
             continue
         with entries:
             for entry in entries:
-                name = f"{folder}/{entry.name}" if folder else entry.name
+                name = f"{directory}/{entry.name}" if directory else entry.name
                 try:
-                    about = entry.stat(follow_symlinks=name.count("/") < 2)
+                    status = entry.stat(follow_symlinks=name.count("/") < 2)
                 except OSError:
                     continue
                 if name == Layout.DISK_RESERVE:
                     continue
-                if stat.S_ISDIR(about.st_mode):
-                    folders.append(name)
-                elif about.st_nlink > 1:
-                    if (about.st_dev, about.st_ino) in seen:
+                if stat.S_ISDIR(status.st_mode):
+                    pending.append(name)
+                elif status.st_nlink > 1:
+                    if (status.st_dev, status.st_ino) in seen:
                         continue
-                    seen.add((about.st_dev, about.st_ino))
-                found[part or name] += about.st_blocks * BLOCK_BYTES
-    return dict(found)
+                    seen.add((status.st_dev, status.st_ino))
+                usage[part or name] += status.st_blocks * BLOCK_BYTES
+    return dict(usage)

@@ -1,8 +1,8 @@
-"""Failpoints: a test can end this process by SIGKILL at a named point of the code.
+"""Failpoints let a test kill this process with SIGKILL at a named point in the code.
 
-`<home>/runtime/system/die_at` holds `point` or `point:3` (at the third time). The process reads the file when it starts
-and removes it just before the kill, so that the next process lives. Further lines apply to the following processes, one
-line each. Removing the file ends the deaths. Without the file a failpoint costs nothing.
+`<home>/runtime/system/die_at` contains `point`, or `point:3` for the third hit. The process reads the first line at
+startup and removes it just before the kill, so each line applies to one process. Deleting the file disarms the
+failpoint. Without the file, a failpoint is a no-op.
 """
 
 from __future__ import annotations
@@ -16,24 +16,24 @@ Failpoint = Callable[[str], None]
 
 
 def failpoint(folder: Path) -> Failpoint:
-    """The function to call at each point."""
+    """Return the function to call with the name of each point."""
     path = folder / "die_at"
     try:
         line, _, others = path.read_text().strip().partition("\n")
     except OSError:
         return lambda here: None
     point, _, times = line.partition(":")
-    left = int(times or 1)
+    remaining = int(times or 1)
 
-    def strike(here: str) -> None:
-        nonlocal left
-        left -= here == point
-        if left == 0 and here == point:
+    def hit(here: str) -> None:
+        nonlocal remaining
+        remaining -= here == point
+        if remaining == 0 and here == point:
             try:
-                with path.open("r+") as file:  # not created again
+                with path.open("r+") as file:  # must not recreate a deleted file
                     file.truncate(file.write(others)) if others else path.unlink()
             except FileNotFoundError:
                 return
             os.kill(os.getpid(), signal.SIGKILL)
 
-    return strike
+    return hit

@@ -1,10 +1,10 @@
-"""The files below a folder whose paths match a glob pattern, with just enough data to detect new ones.
+"""Lists the files that match a glob pattern, with just enough data to detect new ones.
 
-Patterns are those of Python's `glob`: `*`, `?` and `[…]` within a name, `**` for any number of folders, and names that
-begin with a dot only where the pattern does. Each folder is listed once, without a `stat` per file: the listing has the
-name and inode. `glob` returns neither inodes nor the listed folders.
+The syntax is that of Python's `glob`: `*`, `?` and `[…]` within a name, `**` for any number of directories, and
+dotfiles only if the pattern starts with a dot. Each directory is listed once, without a `stat` per file. `glob` itself
+returns neither inodes nor the directories that it listed.
 
-Who calls this: `folder_scanner.py`.
+Used by `folder_scanner.py`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from fnmatch import translate
 _WILD = re.compile(r"[*?[]")
 ANY_DEPTH = "**"
 
-Stamp = tuple[int, int, int]  # of a folder: device, inode, time; changes when a name is added, removed or replaced
+Stamp = tuple[int, int, int]  # device, inode and mtime of a directory; changes whenever its entries do
 
 
 class Listing:
@@ -25,65 +25,65 @@ class Listing:
 
     def __init__(self, root: str, pattern: str) -> None:
         self.names = 0  # the number of names seen, matching or not
-        self.folders: dict[str, Stamp | None] = {}  # the listed folders, with their state just before
+        self.folders: dict[str, Stamp | None] = {}  # the listed directories, stamped just before listing
         self._root, self._steps = root, pattern.split("/")
 
     def __iter__(self) -> Iterator[tuple[str, int]]:
-        """Matching paths below the root, each with its inode. Some may be folders."""
+        """Yield the relative path and inode of each match. Matches may be directories."""
         return self._below("", 0, ())
 
-    def _below(self, folder: str, at: int, above: tuple[Stamp, ...]) -> Iterator[tuple[str, int]]:
-        """The paths in a folder (empty, or ending with `/`) that match the steps from `at` on."""
-        step, is_last = self._steps[at], at == len(self._steps) - 1
+    def _below(self, directory: str, index: int, ancestors: tuple[Stamp, ...]) -> Iterator[tuple[str, int]]:
+        """Match the pattern components from `index` on in `directory`, which is empty or ends with `/`."""
+        step, is_last = self._steps[index], index == len(self._steps) - 1
         if not _WILD.search(step):
-            yield from self._named(folder, at, above)
+            yield from self._named(directory, index, ancestors)
             return
-        place = stamp_of(self._root + folder)
-        if place is None or place[:2] in [one[:2] for one in above]:  # it is gone, or a link that leads back up
+        stamp = stamp_of(self._root + directory)
+        if stamp is None or stamp[:2] in [seen[:2] for seen in ancestors]:  # removed, or a symlink loop
             return
-        above = (*above, place)
-        self.folders[folder] = place
+        ancestors = (*ancestors, stamp)
+        self.folders[directory] = stamp
         if step == ANY_DEPTH and not is_last:
-            yield from self._below(folder, at + 1, above[:-1])
-        fits = re.compile(translate(step)).match
-        for entry in self._entries(folder):
+            yield from self._below(directory, index + 1, ancestors[:-1])
+        matches = re.compile(translate(step)).match
+        for entry in self._entries(directory):
             if entry.name.startswith(".") and not step.startswith("."):
                 continue
             if step == ANY_DEPTH:
                 if is_last:
-                    yield folder + entry.name, entry.inode()
+                    yield directory + entry.name, entry.inode()
                 if _is_folder(entry):
-                    yield from self._below(f"{folder}{entry.name}/", at, above)
-            elif fits(entry.name) and is_last:
-                yield folder + entry.name, entry.inode()
-            elif fits(entry.name) and _is_folder(entry):
-                yield from self._below(f"{folder}{entry.name}/", at + 1, above)
+                    yield from self._below(f"{directory}{entry.name}/", index, ancestors)
+            elif matches(entry.name) and is_last:
+                yield directory + entry.name, entry.inode()
+            elif matches(entry.name) and _is_folder(entry):
+                yield from self._below(f"{directory}{entry.name}/", index + 1, ancestors)
 
-    def _named(self, folder: str, at: int, above: tuple[Stamp, ...]) -> Iterator[tuple[str, int]]:
-        """A step without a pattern: its folder need not be listed, and may not allow it."""
-        path = folder + self._steps[at]
-        if at < len(self._steps) - 1:
-            yield from self._below(path + "/", at + 1, above)
+    def _named(self, directory: str, index: int, ancestors: tuple[Stamp, ...]) -> Iterator[tuple[str, int]]:
+        """Match a literal component without listing its directory, which may not be readable."""
+        path = directory + self._steps[index]
+        if index < len(self._steps) - 1:
+            yield from self._below(path + "/", index + 1, ancestors)
             return
         self.names += 1
-        self.folders[folder] = stamp_of(self._root + folder)
+        self.folders[directory] = stamp_of(self._root + directory)
         try:
             yield path, os.lstat(self._root + path).st_ino
         except OSError:
             return
 
-    def _entries(self, folder: str) -> Iterator[os.DirEntry[str]]:
+    def _entries(self, directory: str) -> Iterator[os.DirEntry[str]]:
         try:
-            with os.scandir(self._root + folder) as entries:
+            with os.scandir(self._root + directory) as entries:
                 for entry in entries:
                     self.names += 1
                     yield entry
-        except OSError:  # gone, or not readable for us
+        except OSError:  # removed or unreadable
             return
 
 
 def stamp_of(folder: str) -> Stamp | None:
-    """The current state of a folder; None when it is missing."""
+    """The stamp of a directory, or None if it is missing."""
     try:
         stat = os.stat(folder)
     except OSError:

@@ -1,10 +1,10 @@
-"""The package `headworks` for a Python without it. A copy of this file is in a separate folder on the PYTHONPATH of
-units (`unit_python.py`), named `headworks/__init__.py`, with `place.json` beside it.
+"""Makes `headworks` importable in a Python that does not have it installed. `unit_python.py` copies this file to
+`headworks/__init__.py` on the PYTHONPATH of units, next to `place.json`.
 
-An installed `headworks` takes precedence. Otherwise this imports the package of the platform, and searches that
-environment last for its dependencies. That requires the same Python version; another version replaces itself with the
-unit's `python`, which has everything. It does so only during the first imports: a program that has begun its work must
-not start again. Old versions run this file too, so it uses no new syntax.
+An installed `headworks` takes precedence. Otherwise the platform's package is imported, and its environment is searched
+last for dependencies. That requires the same Python version; any other version re-executes as the unit's `python`,
+which has them all. This happens only during top-level imports, because a program that has started its work must not run
+twice. Old Python versions run this file too, so it avoids new syntax.
 """
 
 import json
@@ -17,20 +17,20 @@ from typing import Any, NoReturn
 _FOLDER = os.path.dirname(os.path.abspath(__file__))
 
 
-def _hand_over(python: str) -> NoReturn:
-    """Become the Python that Headworks runs with, with the same arguments. The pid stays."""
-    on_stdin = sys.argv[:1] in ([], [""], ["-"])  # then the program is read already
+def _reexec(python: str) -> NoReturn:
+    """Exec the platform's Python with the same arguments, keeping the PID."""
+    on_stdin = sys.argv[:1] in ([], [""], ["-"])  # the script has already been consumed
     if on_stdin or any(frame.f_code.co_name != "<module>" for frame in _importers()):
         raise ImportError(
             f"cannot import the full headworks package with {sys.executable}; start the program with `python`"
         )
     with open("/proc/self/cmdline", "rb") as file:
-        words = [os.fsdecode(word) for word in file.read().split(b"\0")[:-1]]
-    os.execv(python, [python, *words[1:]])
+        argv = [os.fsdecode(argument) for argument in file.read().split(b"\0")[:-1]]
+    os.execv(python, [python, *argv[1:]])
 
 
 def _importers() -> Any:
-    """The frames that are importing now, the innermost first."""
+    """The frames that led to this import, innermost first."""
     frame: Any = sys._getframe(1)
     while frame is not None:
         if "importlib" not in frame.f_code.co_filename and frame.f_code.co_filename != __file__:
@@ -39,37 +39,37 @@ def _importers() -> Any:
 
 
 class _Needs:
-    """The import system calls this when no other finder has the module."""
+    """A last-resort finder, consulted when no other finder has the module."""
 
     def __init__(self, python: str) -> None:
         self._python = python
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> None:
         """Switch to the other Python if Headworks needs the module; other importers may have a fallback."""
-        who = next(_importers()).f_globals.get("__name__", "")
-        if path is None and who.startswith("headworks."):
-            _hand_over(self._python)
+        importer = next(_importers()).f_globals.get("__name__", "")
+        if path is None and importer.startswith("headworks."):
+            _reexec(self._python)
 
 
 def _find() -> Any:
-    """The location of the real package."""
-    others = [folder for folder in sys.path if os.path.abspath(folder) != os.path.dirname(_FOLDER)]
-    found = PathFinder.find_spec("headworks", others)
-    if found is not None and found.origin is not None:  # else it is only a folder of that name
-        return found
+    """The module spec of the real package."""
+    others = [entry for entry in sys.path if os.path.abspath(entry) != os.path.dirname(_FOLDER)]
+    spec = PathFinder.find_spec("headworks", others)
+    if spec is not None and spec.origin is not None:  # otherwise it is just a directory of that name
+        return spec
     with open(os.path.join(_FOLDER, "place.json"), encoding="utf-8") as file:
-        place = json.load(file)
+        settings = json.load(file)
     version = list(sys.version_info[:2])
-    if version < place["oldest"]:
-        _hand_over(place["python"])
-    if version == place["version"]:
-        sys.path.extend(place["packages"])
+    if version < settings["oldest"]:
+        _reexec(settings["python"])
+    if version == settings["version"]:
+        sys.path.extend(settings["packages"])
     else:
-        sys.meta_path.append(_Needs(place["python"]))
-    found = PathFinder.find_spec("headworks", [place["source"]])
-    if found is None:
-        raise ModuleNotFoundError(f"No module named 'headworks' is readable in {place['source']}", name="headworks")
-    return found
+        sys.meta_path.append(_Needs(settings["python"]))
+    spec = PathFinder.find_spec("headworks", [settings["source"]])
+    if spec is None:
+        raise ModuleNotFoundError(f"No module named 'headworks' is readable in {settings['source']}", name="headworks")
+    return spec
 
 
 _spec = _find()

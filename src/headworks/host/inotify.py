@@ -1,7 +1,7 @@
-"""Inotify: Linux reports writes in folders. Python lacks it, so this goes through ctypes.
+"""A ctypes binding for inotify, which the standard library lacks.
 
-An event only means "check the files soon", so a lost or repeated event does no harm. Users: the output of units
-(`output/output.py`, `output/follower.py`), the watcher of data triggers, and dropped archives.
+An event is only a hint to check the files, so lost or duplicate events are harmless. Used for unit output
+(`output/output.py`, `output/follower.py`), data triggers and dropped archives.
 """
 
 from __future__ import annotations
@@ -21,47 +21,48 @@ _libc.inotify_add_watch.argtypes = [ctypes.c_int, ctypes.c_char_p, ctypes.c_uint
 
 
 class Inotify:
-    """Events for writes in folders. If the machine has no free inotify instance, every `watch` fails."""
+    """Watches directories for writes. If no inotify instance is available, every `watch` fails."""
 
     def __init__(self) -> None:
         self.fd: int = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
-        self.deleted_in: set[int] = set()  # those of the last `read` in which a file was deleted; needs `touched`
+        self.deleted_in: set[int] = set()  # watches with a deletion in the last `read`; needs `touched`
         if self.fd < 0:
             self.fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)  # never readable, and cannot watch
 
     def watch(self, folder: str | Path, *, touched: bool = False) -> int:
-        """Begin to notice new files in `folder`, and writes to files there; with `touched` also when their times or
-        rights are set, or they go. Returns the number that `read` will give for it. OSError when not possible.
+        """Watch a directory for new files and writes; with `touched`, also for attribute changes and removals.
+
+        Returns the watch descriptor that `read` reports, or raises OSError.
         """
         events = _IN_MODIFY | _IN_MOVED_TO | _IN_CREATE | _IN_ONLYDIR
         events |= _IN_ATTRIB | _IN_MOVED_FROM | _IN_DELETE if touched else 0
-        number = int(_libc.inotify_add_watch(self.fd, os.fsencode(folder), events))
-        if number < 0:
+        descriptor = int(_libc.inotify_add_watch(self.fd, os.fsencode(folder), events))
+        if descriptor < 0:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-        return number
+        return descriptor
 
     def unwatch(self, number: int) -> None:
         _libc.inotify_rm_watch(self.fd, number)
 
     def read(self) -> set[int]:
-        """The numbers of folders written to since the last call; -1 among them: some notices were lost, look at all."""
-        found: set[int] = set()
+        """The watch descriptors with events since the last call. -1 means a queue overflow: check everything."""
+        changed: set[int] = set()
         self.deleted_in = set()
         while True:
             try:
                 data = os.read(self.fd, _READ_BYTES)
             except BlockingIOError:
-                return found
-            at = 0
-            while at < len(data):
-                number, mask, _, size = _EVENT.unpack_from(data, at)
-                at += _EVENT.size + size
+                return changed
+            offset = 0
+            while offset < len(data):
+                descriptor, mask, _, size = _EVENT.unpack_from(data, offset)
+                offset += _EVENT.size + size
                 if mask & _IN_DELETE:
-                    self.deleted_in.add(number)
+                    self.deleted_in.add(descriptor)
                 if not mask & _IN_IGNORED:
-                    found.add(-1 if mask & _IN_Q_OVERFLOW else number)
-            if len(data) + _EVENT_BYTES_MAX <= _READ_BYTES:  # there was room for another one
-                return found
+                    changed.add(-1 if mask & _IN_Q_OVERFLOW else descriptor)
+            if len(data) + _EVENT_BYTES_MAX <= _READ_BYTES:  # a short read: the queue is drained
+                return changed
 
     def close(self) -> None:
         os.close(self.fd)

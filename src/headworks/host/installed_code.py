@@ -1,12 +1,10 @@
-"""Whether a process of the platform still runs the code that is installed now.
+"""Detects platform processes that run outdated code.
 
-After an update of Headworks, processes that were started before still run the old code. The version number does not
-show this, since it stays the same between releases. So each of these processes has a file `code` with a digest of the
-modules that it can load, and the name of the run or process. A process without such a
-file was started by a version that did not write it.
+After an update of Headworks, existing processes keep running the old code. The version number does not reveal this,
+because it is constant between releases. Each process therefore has a `code` file with a digest of the modules that it
+can load, and the name of the run or process. A process without the file predates this mechanism.
 
-Who uses this: system/processes/own_process.py (replaces an older process), system/__main__.py; the notes are
-compared in cli/drift.py.
+Used by system/processes/own_process.py (replaces outdated processes), system/__main__.py and cli/drift.py.
 """
 
 from __future__ import annotations
@@ -41,40 +39,42 @@ BROKER = (
 )
 EVERYTHING = ("",)
 FILE = "code"
-CODE = (".py", ".js", ".css", ".html", ".svg")  # the console reads the files of its page once, like modules
+CODE = (".py", ".js", ".css", ".html", ".svg")  # the console loads its static files once, like modules
 
 
 def digest(parts: tuple[str, ...]) -> str:
-    """Names the installed code of these modules and packages. Takes up to 50 ms of processor time."""
-    found = hashlib.blake2b(digest_size=16)
+    """Hash the installed code of these modules and packages. Takes up to 50 ms of CPU time."""
+    hasher = hashlib.blake2b(digest_size=16)
     root = headworks.__path__[0]
     for part in parts:
         for path in _modules(os.path.join(root, part)):
-            found.update(path[len(root) :].encode())
+            hasher.update(path[len(root) :].encode())
             with open(path, "rb", buffering=0) as file:  # quicker than `Path.read_bytes`, for a thousand files
-                found.update(file.read())
-    return found.hexdigest()
+                hasher.update(file.read())
+    return hasher.hexdigest()
 
 
 def _modules(path: str) -> Iterator[str]:
     if path.endswith(CODE):
         yield path
         return
-    with os.scandir(path) as found:
-        names = sorted(one.name for one in found if one.name.endswith(CODE) or one.is_dir(follow_symlinks=False))
+    with os.scandir(path) as entries:
+        names = sorted(
+            entry.name for entry in entries if entry.name.endswith(CODE) or entry.is_dir(follow_symlinks=False)
+        )
     for name in names:
         if name != "__pycache__":
             yield from _modules(os.path.join(path, name))
 
 
 def record(folder: Path, parts: tuple[str, ...], owner: str) -> None:
-    """Write down that `owner` runs the installed code. `folder` is that of the process."""
-    with suppress(OSError):  # a full disk: it counts as older, and is replaced once more than necessary
+    """Record in the process's directory that `owner` runs the installed code."""
+    with suppress(OSError):  # if the disk is full, the process counts as outdated and is needlessly replaced
         files.replace(folder / FILE, f"{digest(parts)} {owner}".encode(), durable=False)
 
 
 def recorded(folder: Path) -> tuple[str, str]:
-    """The digest and the owner; empty when neither is known."""
+    """The recorded digest and owner, or empty strings."""
     try:
         code, _, owner = (folder / FILE).read_text().partition(" ")
     except (OSError, ValueError):

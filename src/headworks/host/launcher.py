@@ -1,16 +1,16 @@
-"""Launcher: becomes the system process, of the version of Headworks that is to run.
+"""Selects the version of Headworks to run, and execs its system process.
 
-`hw upgrade` copies this file into `modules/headworks` of the home and has boot start the copy. So it works with each
-boot process, old ones too, and when the package `headworks` is broken: it uses the standard library alone. Beside it,
-`versions.json` says which versions there are, and which one is `current`.
+`hw upgrade` copies this file into `modules/headworks` of the home and has boot start the copy, which works with any
+version of boot. It uses only the standard library, so it also runs when the `headworks` package is broken. Next to it,
+`versions.json` lists the versions and names the `current` one.
 
-A new version is on trial until it was ready for a minute (`system/startup/version_trial.py`). The launcher starts it at
-most three times. Then it notes the last words of that version, and starts the newest one that has proved itself.
-A proved version is skipped if its environment is broken, for example after the operating system has replaced Python.
+A new version is on trial until it has been ready for a minute (`system/startup/version_trial.py`). After three failed
+starts, the launcher records the tail of its log and rolls back to the last known good version.
+A good version is skipped if its environment is broken, for example after the operating system has replaced Python.
 
     {"current": 2, "units": "", "versions": [{"number": 1, "state": "good", "python": "/usr/…", …}, …]}
 
-`host/platform_versions.py` has the meaning of each field, and uses the functions of this module.
+`host/platform_versions.py` documents the fields and builds on this module.
 """
 
 from __future__ import annotations
@@ -26,21 +26,21 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 FILE, LOCK, SYSTEM_LOG = "versions.json", "lock", "runtime/system/log"
-VARIABLE = "HEADWORKS_PLATFORM_VERSION"  # tells the system process the number of its version
-REHEARSAL = "HEADWORKS_REHEARSAL"  # set by `hw upgrade`, which first starts a version with a copy of the state
+VARIABLE = "HEADWORKS_PLATFORM_VERSION"  # passes the version number to the system process
+REHEARSAL = "HEADWORKS_REHEARSAL"  # set by `hw upgrade` for a dry run on a copy of the state
 STARTS_MAX = 3
-FORGIVE_S = 600.0  # a version that has lasted so long gets all its starts again
-LOCK_S_MAX = 5.0  # the one who holds the lock may have been stopped
+FORGIVE_S = 600.0  # the start count is reset after this long
+LOCK_S_MAX = 5.0  # the lock holder may be suspended
 REASON_LINES, REASON_BYTES = 5, 2000
 
 
 @contextmanager
 def locked(folder: str) -> Iterator[None]:
-    """One process at a time changes the versions."""
+    """Serialize changes to `versions.json`. Proceeds without the lock after `LOCK_S_MAX`."""
     lock = os.open(f"{folder}/{LOCK}", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
-        until = time.monotonic() + LOCK_S_MAX
-        while time.monotonic() < until:
+        deadline = time.monotonic() + LOCK_S_MAX
+        while time.monotonic() < deadline:
             with suppress(BlockingIOError):
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 break
@@ -51,43 +51,43 @@ def locked(folder: str) -> Iterator[None]:
 
 
 def read(folder: str) -> dict[str, Any]:
-    """What `versions.json` says. Raises OSError or ValueError."""
+    """Load `versions.json`. Raises OSError or ValueError."""
     with open(f"{folder}/{FILE}", encoding="utf-8") as file:
-        found = json.load(file)
-    if not isinstance(found, dict) or not current(found):
+        record = json.load(file)
+    if not isinstance(record, dict) or not current(record):
         raise ValueError(f"{folder}/{FILE} does not specify a version")
-    return found
+    return record
 
 
 def write(folder: str, record: dict[str, Any]) -> None:
-    """Replace `versions.json`, so that it survives a power cut, or leave it as it was and raise OSError."""
-    new = f"{folder}/{FILE}.{os.getpid()}"
+    """Replace `versions.json` atomically and durably. Raises OSError."""
+    temporary = f"{folder}/{FILE}.{os.getpid()}"
     try:
-        with open(new, "w", encoding="utf-8") as file:
+        with open(temporary, "w", encoding="utf-8") as file:
             json.dump(record, file, indent=1)
             file.flush()
             os.fsync(file.fileno())
-        os.replace(new, f"{folder}/{FILE}")
+        os.replace(temporary, f"{folder}/{FILE}")
     except OSError:
         with suppress(OSError):
-            os.unlink(new)
+            os.unlink(temporary)
         raise
-    names = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
+    directory_fd = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        os.fsync(names)
+        os.fsync(directory_fd)
     finally:
-        os.close(names)
+        os.close(directory_fd)
 
 
 def current(record: dict[str, Any]) -> dict[str, Any]:
-    """The version that is to run; empty when the record is damaged."""
-    return next((one for one in record["versions"] if one["number"] == record["current"]), {})
+    """The version to run, or an empty dict if the record is corrupt."""
+    return next((version for version in record["versions"] if version["number"] == record["current"]), {})
 
 
 def proved(record: dict[str, Any]) -> list[dict[str, Any]]:
-    """The versions that were ready for a minute and still exist, the newest proof first."""
-    good = [one for one in record["versions"] if one["state"] == "good"]
-    return sorted(good, key=lambda one: -float(one["proved_at"]))
+    """The versions that passed their trial and are still installed, most recently passed first."""
+    good = [version for version in record["versions"] if version["state"] == "good"]
+    return sorted(good, key=lambda version: -float(version["proved_at"]))
 
 
 def count_start(record: dict[str, Any], now: float, log: str) -> bool:
@@ -105,7 +105,7 @@ def count_start(record: dict[str, Any], now: float, log: str) -> bool:
 
 
 def reject(record: dict[str, Any], reason: str, now: float) -> None:
-    """The current version has failed; the last one that has proved itself returns."""
+    """Mark the current version as failed, and roll back to the last known good one."""
     version = current(record)
     version["state"], version["reason"], version["ended_at"] = "rejected", reason, now
     proved(record)[0]["ended_at"] = None
@@ -113,10 +113,10 @@ def reject(record: dict[str, Any], reason: str, now: float) -> None:
 
 
 def last_words(log: str, start: int) -> str:
-    """The last lines that were printed after `start`."""
+    """The last lines of the log after the offset `start`."""
     with suppress(OSError), open(log, "rb") as file:
         size = _size(log)
-        file.seek(max(start if start <= size else 0, size - REASON_BYTES))  # it may have begun again
+        file.seek(max(start if start <= size else 0, size - REASON_BYTES))  # the log may have been truncated
         lines = file.read(REASON_BYTES).decode("utf-8", "replace").splitlines()
         return "\n".join([line.rstrip() for line in lines if line.strip()][-REASON_LINES:])
     return ""
@@ -127,7 +127,7 @@ def _size(path: str) -> int:
 
 
 def arguments(folder: str, version: dict[str, Any], home: str) -> list[str]:
-    """The command of a version. The paths of those in this folder are relative, since a home can be moved."""
+    """The command line of a version. Paths inside `folder` are stored as relative, because a home can be moved."""
     return [os.path.join(folder, version["python"]), "-X", "utf8", "-m", "headworks.system", home]
 
 
@@ -149,31 +149,31 @@ def defect(folder: str, python: str) -> str:
 
 
 def main(home: str) -> None:
-    """Become the system process. Returns only when no version can be started."""
-    folder = os.path.dirname(os.path.abspath(__file__))
-    with locked(folder):
-        record = read(folder)
-        order = [current(record), *proved(record)]
+    """Exec the system process. Returns only if no version can be started."""
+    directory = os.path.dirname(os.path.abspath(__file__))
+    with locked(directory):
+        record = read(directory)
+        candidates = [current(record), *proved(record)]
         try:
             if count_start(record, time.time(), f"{home}/{SYSTEM_LOG}"):
-                write(folder, record)
-                order = [current(record), *proved(record)]
-        except OSError as problem:  # a start that cannot be counted could be repeated for ever
+                write(directory, record)
+                candidates = [current(record), *proved(record)]
+        except OSError as problem:  # an uncounted start could be retried forever
             print(f"cannot record the start attempt of the trial version: {problem}", file=sys.stderr)
-            order = proved(record) or order
-    order.sort(key=lambda version: version["state"] == "good" and bool(defect(folder, version["python"])))
-    for version in order:
-        words = arguments(folder, version, home)
+            candidates = proved(record) or candidates
+    candidates.sort(key=lambda version: version["state"] == "good" and bool(defect(directory, version["python"])))
+    for version in candidates:
+        argv = arguments(directory, version, home)
         os.environ[VARIABLE] = str(version["number"])
         try:
-            os.execv(words[0], words)
+            os.execv(argv[0], argv)
         except OSError as problem:
-            reason = f"cannot start Headworks {version['name']} with {words[0]}: {problem.strerror}"
+            reason = f"cannot start Headworks {version['name']} with {argv[0]}: {problem.strerror}"
             print(reason, file=sys.stderr)
             if version["state"] == "trial":
                 reject(record, reason, time.time())
                 with suppress(OSError):
-                    write(folder, record)
+                    write(directory, record)
 
 
 if __name__ == "__main__":

@@ -1,9 +1,9 @@
-"""needrestart: it restarts services after apt has updated a library that they use; on Ubuntu without asking.
+"""Excludes our services from needrestart, which restarts services after library updates, on Ubuntu without asking.
 
-A restart of ours stops all units, or cuts the connections through port 443. So they are listed as exceptions, also
-while needrestart is not installed: it may come later. It then still names them.
+A restart would stop all units or drop the connections through port 443. The exceptions are written even if needrestart
+is not installed yet. It still lists the services as needing a restart.
 
-Who calls this: `cli/commands/install_service.py` and `cli/commands/install_nginx.py`, as root.
+Used by `cli/commands/install_service.py` and `cli/commands/install_nginx.py`, as root.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from headworks.errors import Refused
 from headworks.host.systemd import SYSTEM_UNITS
 
 EXCEPTIONS = Path("/etc/needrestart/conf.d/headworks.conf")
-MARK = b"# Written by `hw install-"  # the files of our services begin so
-_PLAIN_NAME = re.compile(r"[A-Za-z0-9_.-]+")  # the file is a program in Perl
+MARK = b"# Written by `hw install-"  # the first line of our unit files
+_PLAIN_NAME = re.compile(r"[A-Za-z0-9_.-]+")  # names are interpolated into Perl code
 
 
 def write_exceptions() -> None:
-    """List the services that the machine has from us now; without any the file is removed. Raises Refused."""
+    """Write an exception for each of our installed services, or remove the file if there are none. Raises Refused."""
     units = sorted(file.name for file in SYSTEM_UNITS.glob("*headworks*.service") if _is_ours(file))
     lines = ["# Written by Headworks, which writes it again. Restart these services yourself after an update."]
     lines += [f"$nrconf{{override_rc}}{{qr(^{re.escape(unit)}$)}} = 0;" for unit in units]
@@ -30,8 +30,8 @@ def write_exceptions() -> None:
         if not units:
             files.remove_durably(EXCEPTIONS)
             return
-        for folder in (EXCEPTIONS.parent.parent, EXCEPTIONS.parent):
-            folder.mkdir(mode=0o755, exist_ok=True)
+        for directory in (EXCEPTIONS.parent.parent, EXCEPTIONS.parent):
+            directory.mkdir(mode=0o755, exist_ok=True)
         files.replace(
             EXCEPTIONS, "".join(f"{line}\n" for line in lines).encode(), durable=True, mode=0o644, shared=True
         )

@@ -1,9 +1,9 @@
-"""A large set of numbers in memory, and in a separate file when it is too large for a store entry.
+"""A compact set of integers, saved in a separate file when it is too large for a store entry.
 
-Eight bytes per number, little-endian, sorted. A file is written once and never changed: another list gets another
-file, so a commit that names a file can rely on its content. A damaged byte costs one number.
+The format is sorted, little-endian, eight bytes per number. Files are immutable, so a commit that refers to one can
+rely on its content. A corrupt byte loses one number.
 
-Who uses this: `system/triggers/new_files.py`, for files that had their run.
+Used by `system/triggers/new_files.py` to remember processed files.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ class NumberSet:
         self._numbers = array("Q", sorted(numbers))
 
     def __contains__(self, number: int) -> bool:
-        place = bisect_left(self._numbers, number)
-        return place < len(self._numbers) and self._numbers[place] == number
+        index = bisect_left(self._numbers, number)
+        return index < len(self._numbers) and self._numbers[index] == number
 
     def __len__(self) -> int:
         return len(self._numbers)
@@ -45,7 +45,7 @@ class NumberSet:
         return cls(numbers)
 
     def write(self, path: Path) -> None:
-        """Write them to a new file, which survives a power failure once this returns."""
+        """Write the set durably to a new file."""
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         numbers = array("Q", self._numbers)
         if sys.byteorder == "big":

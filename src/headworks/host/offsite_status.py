@@ -47,7 +47,7 @@ class BackupStatus(msgspec.Struct):
     surveyed_at: float | None = None
     pruned_at: float | None = None
     maintenance_error: str = ""
-    locked_at: float | None = None  # since when a lock in the repository has been in the way
+    locked_at: float | None = None  # since when a repository lock has been blocking
     parts: dict[str, Part] = {}  # by the path that they hold; "" for the files of the last backup
 
 

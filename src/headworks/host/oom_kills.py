@@ -1,7 +1,7 @@
-"""Whether the kernel killed a process because memory had run out (OOM killer), read from the kernel's log.
+"""Detects OOM kills from the kernel log.
 
-Boot sees only a SIGKILL. The kernel's log tells more, but only root can read it, or everyone where `dmesg` is open to
-all users. Without it the run counts as "killed by KILL". Caller: `headworks/system/boot/connection.py`.
+Boot sees only a SIGKILL. Reading the log requires root unless `dmesg` is unrestricted; without it, the run is reported
+as "killed by KILL". Used by `headworks/system/boot/connection.py`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any
 
 _READ_ALL = 3  # SYSLOG_ACTION_READ_ALL: the newest lines that fit
 _BYTES_MAX = 256 << 10
-_EARLY_S = 60.0  # the log has a clock of its own, which may run a little ahead or behind
+_EARLY_S = 60.0  # the log's clock may drift slightly
 _KILLED = re.compile(rb"^<\d+>\[ *(\d+\.\d+)[^]]*\] oom-kill:.*,pid=(\d+),", re.MULTILINE)
 _COUNT = re.compile(rb"^oom_kill (\d+)$", re.MULTILINE)
 
@@ -25,41 +25,39 @@ OomKills = tuple[tuple[float, int], ...]  # seconds since the machine's boot, an
 
 
 def with_oom(message: Mapping[str, Any]) -> Mapping[str, Any]:
-    """An `ended` event of boot, with `oom` set from the kernel's log. Any other message is returned unchanged."""
+    """Set `oom` in an `ended` event from boot, based on the kernel log. Other messages are returned unchanged."""
     if message.get("event") != "ended" or message.get("signal") != signal.SIGKILL or message.get("oom"):
         return message
-    began = time.monotonic() - (time.time() - float(message["started_at"]))
-    return {**message, "oom": includes(_killed(), int(message["pid"]), began - _EARLY_S)}
+    started = time.monotonic() - (time.time() - float(message["started_at"]))
+    return {**message, "oom": includes(_killed(), int(message["pid"]), started - _EARLY_S)}
 
 
 def includes(killed: OomKills, pid: int, since: float) -> bool:
-    """Whether this process is among them, killed after `since` (seconds since boot)."""
-    return any(one == pid and at >= since for at, one in killed)
+    """Whether the PID was killed after `since`, in seconds since the machine booted."""
+    return any(victim == pid and at >= since for at, victim in killed)
 
 
 def oom_kills_in(log: bytes) -> OomKills:
     """The OOM kills in this part of the kernel's log."""
-    return tuple((float(found[1]), int(found[2])) for found in _KILLED.finditer(log))
+    return tuple((float(match[1]), int(match[2])) for match in _KILLED.finditer(log))
 
 
 def _killed() -> OomKills:
-    """Reading the log takes milliseconds and delays a restart, so it is read only when the kernel's counter of OOM
-    kills has changed.
-    """
+    """Reading the log takes milliseconds and delays a restart, so it is cached until the OOM kill counter changes."""
     try:
         count = _COUNT.search(Path("/proc/vmstat").read_bytes())
     except OSError:
         count = None
-    return _killed_by_now(count[1]) if count else oom_kills_in(_newest())
+    return _cached_kills(count[1]) if count else oom_kills_in(_newest())
 
 
 @lru_cache(maxsize=1)
-def _killed_by_now(_count: bytes) -> OomKills:
+def _cached_kills(_count: bytes) -> OomKills:
     return oom_kills_in(_newest())
 
 
 def _newest() -> bytes:
-    """The end of the log; empty without the permission to read it."""
+    """The tail of the kernel log, or nothing without permission to read it."""
     buffer = ctypes.create_string_buffer(_BYTES_MAX)
     size = ctypes.CDLL(None).klogctl(_READ_ALL, buffer, _BYTES_MAX)
     return buffer.raw[: max(0, size)]

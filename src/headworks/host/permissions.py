@@ -1,8 +1,7 @@
-"""Permissions: closes the data folders of a home to all other users, including members of the user's group.
-The home itself stays passable: units with a `user:` reach their socket there.
+"""Makes the data directories of a home private to its user, excluding the group too.
 
-New folders are created closed. Folders of older versions were open to the group; the system process closes them when it
-starts. Who calls this: `system/assemble.py`.
+The home itself stays traversable, because units with a `user:` need their sockets. New directories are created private.
+Older versions granted group access, which the system process revokes at startup (`system/assemble.py`).
 """
 
 from __future__ import annotations
@@ -27,18 +26,18 @@ DATA = (
 
 
 def close_to_others(home: Path) -> None:
-    """Idempotent and cheap."""
+    """Revoke group and other permissions. Idempotent and cheap."""
     for path in (*(home / name for name in DATA), *(home / Layout.BOOT_FOLDER / name for name in Layout.JOURNALS)):
         _close(path)
     units = home / Layout.UNITS
     with suppress(FileNotFoundError):
         if units.stat().st_mode & OTHERS != PASSAGE & OTHERS:
-            for folder in _of_instances(units):
-                _close(folder)
-            units.chmod(PASSAGE)  # last: this marks all folders below it as checked
+            for directory in _instance_directories(units):
+                _close(directory)
+            units.chmod(PASSAGE)  # last, because it marks all subdirectories as checked
 
 
-def _of_instances(units: Path) -> Iterator[Path]:
+def _instance_directories(units: Path) -> Iterator[Path]:
     for name in ("log", "stdio", "log.damaged.*"):
         yield from units.glob(f"*/*/*/{name}")
 

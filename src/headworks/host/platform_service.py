@@ -1,11 +1,11 @@
-"""The service of a platform: where `hw install-service` has made one, systemd starts boot, also for `hw up`.
+"""The platform's systemd service. If `hw install-service` has created one, `hw up` also starts boot through systemd.
 
-A boot that a command starts itself belongs to that log-in, and systemd does not start it again when it is killed.
+A boot process launched directly belongs to the login session, and systemd does not restart it if it is killed.
 
-Root becomes the user of a platform before it touches its files, and that user may not start a service of the machine.
-So root leaves a child behind that can do this one thing (`keep_right_to_start`).
+Root switches to the platform's user before touching its files, and that user cannot start system services. Root
+therefore first spawns a privileged helper that can do only that (`keep_right_to_start`).
 
-Who calls this: `cli/platform_start.py`; `cli/checks/processes.py` reports a platform that runs outside its service.
+Used by `cli/platform_start.py`; `cli/checks/processes.py` reports a platform that runs outside its service.
 """
 
 from __future__ import annotations
@@ -21,33 +21,33 @@ from headworks.home import Layout
 from headworks.host import systemd
 from headworks.host.accounts import login_name
 
-# It waits for a line. After a start that has failed, systemd would try again without end.
+# Waits for a line on stdin. Stops the unit after a failed start, or systemd would retry forever.
 START = 'read -r _ || exit 1; systemctl "$@" start "$0" || { systemctl "$@" stop "$0"; exit 1; }'
 
-_of_root: dict[Path, subprocess.Popen[bytes]] = {}  # by home: children that are still root
+_of_root: dict[Path, subprocess.Popen[bytes]] = {}  # privileged helpers, by home
 
 
 class Service(NamedTuple):
-    """`unit`: the name of its file. `of_machine`: else the systemd of this user has it."""
+    """A systemd unit: a system service if `of_machine`, otherwise a user service."""
 
     unit: str
     of_machine: bool
 
     @property
     def ends_at_logout(self) -> bool:
-        """The systemd of a user does so, unless it is told otherwise."""
+        """User services stop at logout unless lingering is enabled."""
         return not self.of_machine and not systemd.lingers(login_name())
 
 
 def service_of(home: Path) -> Service | None:
-    """The service that starts the boot of this home, if systemd runs. Another home may have the same name."""
+    """The service that starts this home's boot process, if any. Matched by path, since names are not unique."""
     if not systemd.is_running():
         return None
-    for folder in dict.fromkeys((systemd.SYSTEM_UNITS, systemd.units_folder())):
+    for directory in dict.fromkeys((systemd.SYSTEM_UNITS, systemd.units_folder())):
         with suppress(OSError):
-            for file in sorted(folder.glob("headworks*.service")):
+            for file in sorted(directory.glob("headworks*.service")):
                 if _starts(file, home):
-                    return Service(file.name, folder == systemd.SYSTEM_UNITS)
+                    return Service(file.name, directory == systemd.SYSTEM_UNITS)
     return None
 
 
@@ -55,27 +55,29 @@ def _starts(file: Path, home: Path) -> bool:
     with suppress(OSError, ValueError):
         for line in file.read_text().splitlines():
             if line.startswith("ExecStart="):
-                *_, code, place = shlex.split(line.replace("%%", "%").replace("$$", "$"))
-                return code.endswith(Layout.BOOT_CODE) and home.samefile(place)
+                *_, code, service_home = shlex.split(line.replace("%%", "%").replace("$$", "$"))
+                return code.endswith(Layout.BOOT_CODE) and home.samefile(service_home)
     return False
 
 
 def keep_right_to_start(home: Path) -> None:
-    """For root, before it becomes the user of this home. `give_up_right` ends it, and so does the end of root."""
+    """Spawn the helper before root drops privileges. It exits on `give_up_right` or when this process does."""
     if home not in _of_root and (service := service_of(home)):
         with suppress(OSError):
             _of_root[home] = _starter(service)
 
 
 def give_up_right(home: Path) -> None:
-    """Boot runs, or will not be started."""
+    """Dismiss the helper, once boot is running or will not be started."""
     if child := _of_root.pop(home, None):
         child.communicate()
 
 
 def start_service(home: Path) -> bool:
-    """Have systemd start boot. False if the home has no service, if this user may not start it, or if it fails. Also
-    if it would end at the log-out, which `ssh HOST hw up -d` must outlive.
+    """Start boot through systemd.
+
+    Returns False if there is no service, permission is denied, or the start fails. Also if the service would stop at
+    logout, which `ssh HOST hw up -d` must survive.
     """
     if (service := service_of(home)) is None or service.ends_at_logout:
         return False
@@ -100,7 +102,7 @@ def _starter(service: Service) -> subprocess.Popen[bytes]:
 
 
 def outside(home: Path, service: Service) -> tuple[str, str]:
-    """What to tell of a platform that runs without its service, and the commands that hand it over."""
+    """The warning for a platform that runs outside its service, and the commands that fix it."""
     hw = f"{'sudo ' if 'SUDO_USER' in os.environ else ''}hw --home {shlex.quote(str(home.absolute()))}"
     start = f"sudo systemctl start {service.unit}" if service.of_machine else systemd.by_hand("start", service.unit)
     linger = f"sudo loginctl enable-linger {login_name()}; " if service.ends_at_logout else ""

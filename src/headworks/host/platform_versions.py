@@ -1,16 +1,16 @@
 """The versions of Headworks that a platform can run with, since its first `hw upgrade`.
 
-In the folder `modules/headworks` of the home are
+The home's `modules/headworks` contains:
 
-    versions.json      all versions, with what became of each
+    versions.json      all versions, and their states
     launcher.py        the copy of `host/launcher.py` that starts the current one
-    version/0.2.0      the virtual environment of one
-    logs/install.log   what the last installation printed
+    version/0.2.0      a version's virtual environment
+    logs/install.log   the output of the last installation
 
 The version from before the first upgrade stays where it was installed: `python` is its absolute path. Without
 `versions.json` boot starts the installation whose `hw up` started the platform.
 
-Changes keep fields that this version does not know. Who calls this: `cli/platform_upgrade/`,
+Updates preserve unknown fields. Used by `cli/platform_upgrade/`,
 `system/startup/version_trial.py`, `system/api/apps.py`.
 """
 
@@ -33,7 +33,7 @@ from headworks.host import launcher, processes
 from headworks.host.boot_process import interpreter, start_system_with
 
 HEALTHY_FOR_S = 60.0
-KEPT = 2  # versions that have proved themselves, beside the current one
+KEPT = 2  # known good versions to keep besides the current one
 SHOWN_MAX = 50  # in the history
 BROKEN = "its environment is broken"  # prefix of a stored `reason`
 REINSTALL = "reinstall that version with `hw self-update VERSION`"
@@ -42,8 +42,10 @@ State = Literal["trial", "good", "rejected", "removed"]
 
 
 class Version(msgspec.Struct, frozen=True):
-    """One version. `python` is relative to `modules/headworks`. `starts`, `started_at`, `log_from`: of its trial.
-    `proved_at`: when it was last found to be good; `ended_at`: when another one took its place.
+    """A version of Headworks. `python` is relative to `modules/headworks`.
+
+    `starts`, `started_at` and `log_from` track its trial. `proved_at` is when it last passed a trial, and `ended_at`
+    when it was replaced.
     """
 
     number: int
@@ -63,12 +65,12 @@ class Version(msgspec.Struct, frozen=True):
 
     @property
     def is_installed_here(self) -> bool:
-        """Whether `hw upgrade` has made its environment."""
+        """Whether `hw upgrade` created its environment."""
         return not self.python.startswith("/")
 
 
 class Versions(msgspec.Struct, frozen=True):
-    """All versions, the newest last. `units`: the folder of the `python` of units, where that is not ours."""
+    """All versions, newest last. `units` is the directory of the units' `python`, if it is not ours."""
 
     current: int
     versions: tuple[Version, ...]
@@ -76,17 +78,17 @@ class Versions(msgspec.Struct, frozen=True):
 
     def get(self, number: int) -> Version | None:
         """The version with this number."""
-        return next((one for one in self.versions if one.number == number), None)
+        return next((version for version in self.versions if version.number == number), None)
 
     @property
     def rejected(self) -> Version | None:
-        """The newest version, when it has failed and an older one runs again."""
+        """The newest version, if it failed and was rolled back."""
         newest = self.versions[-1]
         return newest if newest.state == "rejected" and newest.number != self.current else None
 
 
 def versions_of(home: str | Path) -> Versions | None:
-    """None when `hw upgrade` was never used here, or its record is gone or damaged."""
+    """Load the record. None if `hw upgrade` was never used here, or the record is missing or corrupt."""
     try:
         return msgspec.convert(launcher.read(str(Path(home) / Layout.PLATFORM_VERSIONS)), Versions)
     except (OSError, msgspec.ValidationError, ValueError, LookupError, TypeError):
@@ -94,59 +96,59 @@ def versions_of(home: str | Path) -> Versions | None:
 
 
 def launcher_argv(home: str | Path) -> list[str]:
-    """How boot starts the system process of a home with versions of its own; empty for other homes."""
-    folder = Path(home).absolute() / Layout.PLATFORM_VERSIONS
+    """The launcher's command line, or an empty list if the home has no managed versions."""
+    directory = Path(home).absolute() / Layout.PLATFORM_VERSIONS
     python = interpreter(home) or shutil.which("python3")
-    if python is None or versions_of(home) is None or not (folder / "launcher.py").exists():
+    if python is None or versions_of(home) is None or not (directory / "launcher.py").exists():
         return []
-    return [python, "-I", "-S", "-X", "utf8", str(folder / "launcher.py"), str(Path(home).absolute())]
+    return [python, "-I", "-S", "-X", "utf8", str(directory / "launcher.py"), str(Path(home).absolute())]
 
 
 def running_version(home: str | Path, pid: int | None) -> Version | None:
-    """The version of this system process; None when the launcher has not started it."""
+    """The version of the system process `pid`, or None if the launcher did not start it."""
     number = 0 if pid is None else int(processes.environment(pid).get(launcher.VARIABLE.encode(), 0))
-    found = versions_of(home) if number else None
-    return found.get(number) if found is not None else None
+    versions = versions_of(home) if number else None
+    return versions.get(number) if versions is not None else None
 
 
 @contextmanager
 def changed(home: str | Path) -> Iterator[dict[str, Any]]:
-    """Change the record of a home; it is written when the block ends without an error."""
-    folder = str(Path(home) / Layout.PLATFORM_VERSIONS)
-    with launcher.locked(folder):
-        record = launcher.read(folder)
+    """Lock and yield the record, and write it back if the block modifies it and does not raise."""
+    directory = str(Path(home) / Layout.PLATFORM_VERSIONS)
+    with launcher.locked(directory):
+        record = launcher.read(directory)
         before = msgspec.json.encode(record)
         yield record
         if msgspec.json.encode(record) != before:
-            launcher.write(folder, record)
+            launcher.write(directory, record)
 
 
 def create(home: Path, first: Version, units: str) -> None:
-    """Begin the record of a home with the version that runs now."""
-    folder = home / Layout.PLATFORM_VERSIONS
-    with launcher.locked(str(folder)):
+    """Create the record with the running version, unless it exists."""
+    directory = home / Layout.PLATFORM_VERSIONS
+    with launcher.locked(str(directory)):
         if versions_of(home) is None:
             record = msgspec.to_builtins(Versions(first.number, (first,), units))
-            record["versions"][0]["told"] = first.state  # no event is due
-            launcher.write(str(folder), record)
+            record["versions"][0]["told"] = first.state  # suppresses the state change event
+            launcher.write(str(directory), record)
 
 
 def switch(home: Path, version: Version) -> None:
     """Make another version the current one; boot starts it at the next start of the system process."""
-    folder, now = home / Layout.PLATFORM_VERSIONS, time.time()
+    directory, now = home / Layout.PLATFORM_VERSIONS, time.time()
     text = Path(launcher.__file__).read_bytes()
-    if not (folder / "launcher.py").exists() or (folder / "launcher.py").read_bytes() != text:
-        files.replace(folder / "launcher.py", text, durable=True)
+    if not (directory / "launcher.py").exists() or (directory / "launcher.py").read_bytes() != text:
+        files.replace(directory / "launcher.py", text, durable=True)
     with changed(home) as record:
-        known = {one["number"]: one["name"] for one in record["versions"]}
+        known = {entry["number"]: entry["name"] for entry in record["versions"]}
         if launcher.current(record)["state"] == "trial" or known.get(version.number, version.name) != version.name:
             hint = "check `hw versions`, then try again"
             raise Conflict("cannot change the version: another Headworks update started first", hint=hint)
         launcher.current(record)["ended_at"] = now
-        others = [one for one in record["versions"] if one["number"] != version.number]
-        old = [one["number"] for one in others if one["state"] in {"rejected", "removed"}][:-SHOWN_MAX]
-        kept = [one for one in others if one["number"] not in old]
-        record["versions"] = sorted([*kept, msgspec.to_builtins(version)], key=lambda one: one["number"])
+        others = [entry for entry in record["versions"] if entry["number"] != version.number]
+        expired = [entry["number"] for entry in others if entry["state"] in {"rejected", "removed"}][:-SHOWN_MAX]
+        kept = [entry for entry in others if entry["number"] not in expired]
+        record["versions"] = sorted([*kept, msgspec.to_builtins(version)], key=lambda entry: entry["number"])
         record["current"] = version.number
     argv = launcher_argv(home)
     if not argv:
@@ -158,7 +160,7 @@ def switch(home: Path, version: Version) -> None:
 
 
 def prove(home: str | Path, number: int) -> bool:
-    """The version was ready for long enough. Returns whether it was on trial, and is current."""
+    """Mark a version as having passed its trial. Returns False unless it is current and on trial."""
     with changed(home) as record:
         version = launcher.current(record)
         if version["number"] != number or version["state"] != "trial":
@@ -203,49 +205,53 @@ def broken_version(home: str | Path) -> str:
 
 
 def needed(found: Versions, started_at: list[float]) -> set[str]:
-    """The names of versions whose environments must stay. `started_at`: of all runs that live now. Programs import
-    modules from the environment that they were started with.
+    """The names of the versions whose environments must be kept.
+
+    `started_at` holds the start times of all live runs, which import modules from the environment they started with.
     """
-    good = sorted((one for one in found.versions if one.state == "good"), key=lambda one: -one.proved_at)
-    keep = {found.current, *(one.number for one in good[: KEPT + 1])}
-    keep |= {one.number for one in found.versions if one.state == "trial"}
-    for one in found.versions:
-        if any(one.at <= at <= (one.ended_at or time.time()) for at in started_at):
-            keep.add(one.number)
-    return {one.name for one in found.versions if one.number in keep}
+    good = sorted(
+        (version for version in found.versions if version.state == "good"), key=lambda version: -version.proved_at
+    )
+    keep = {found.current, *(version.number for version in good[: KEPT + 1])}
+    keep |= {version.number for version in found.versions if version.state == "trial"}
+    for version in found.versions:
+        if any(version.at <= at <= (version.ended_at or time.time()) for at in started_at):
+            keep.add(version.number)
+    return {version.name for version in found.versions if version.number in keep}
 
 
 def environment(home: str | Path, version: Version) -> Path:
-    """The folder of its virtual environment."""
+    """The directory of a version's virtual environment."""
     python = os.path.join(home, Layout.PLATFORM_VERSIONS, version.python)
     return Path(python).parent.parent
 
 
 def history(found: Versions) -> list[dict[str, Any]]:
     """The versions as releases of the app `headworks`, as `hw history` shows them."""
-    words = {"trial": "upgrading", "good": "released", "rejected": "rolled back", "removed": "released"}
+    labels = {"trial": "upgrading", "good": "released", "rejected": "rolled back", "removed": "released"}
     return [
         {
-            "number": one.number, "name": one.name, "digest": "", "source": one.source, "by": one.by, "at": one.at,
-            "state": "current" if one.number == found.current and one.state == "good" else words[one.state],
-            "reason": one.reason, "ended_at": one.ended_at, "in_use": one.number == found.current,
+            "number": entry.number, "name": entry.name, "digest": "", "source": entry.source, "by": entry.by,
+            "at": entry.at,
+            "state": "current" if entry.number == found.current and entry.state == "good" else labels[entry.state],
+            "reason": entry.reason, "ended_at": entry.ended_at, "in_use": entry.number == found.current,
         }
-        for one in found.versions
+        for entry in found.versions
     ]  # fmt: skip
 
 
 def note(found: Versions | None) -> str:
-    """What is special about the current version; empty when nothing is."""
-    own = found.get(found.current) if found is not None else None
-    if found is None or own is None:
+    """A note on a trial in progress or a rollback, or an empty string."""
+    current = found.get(found.current) if found is not None else None
+    if found is None or current is None:
         return ""
-    if own.state == "trial":
-        return f"Headworks {own.name} is in its trial period and will be rolled back if it fails"
+    if current.state == "trial":
+        return f"Headworks {current.name} is in its trial period and will be rolled back if it fails"
     if (rejected := found.rejected) is not None:
-        return f"Headworks {rejected.name} failed and was rolled back to {own.name}: {last_line(rejected.reason)}"
+        return f"Headworks {rejected.name} failed and was rolled back to {current.name}: {last_line(rejected.reason)}"
     return ""
 
 
 def last_line(reason: str) -> str:
-    """The end of the last words of a version: in a traceback the error itself."""
+    """The last line of a failure reason, which in a traceback is the error itself."""
     return reason.rpartition("\n")[2]

@@ -1,16 +1,15 @@
-"""Port owners: whether this run answered on a port, or another process.
+"""Determines whether a port is served by a given run or by another process.
 
 The kernel lists all sockets with their inodes (`/proc/net/tcp`, `/proc/net/tcp6`), and the open descriptors of each
-process. A process belongs to a run when it descends from the run's main process, or carries the run's mark: its name
-in the environment, or the lock that all processes of a run inherit.
+process. A process belongs to a run if it descends from the run's main process or carries one of its marks: the run's
+name in the environment, or the lock that all its processes inherit.
 
-The listener need not belong to the run: a container engine holds the port of a container, and a reverse proxy may
-answer for a server. So another process counts as unrelated only without such an explanation (`_may_forward`).
+The listener need not belong to the run: a container engine holds a container's port, and a reverse proxy may front a
+server. Another process counts as unrelated only if there is no such explanation (`_may_forward`).
 
-`foreign_listener` asks the opposite question before anything is sent: whether a port is taken, and by which platform.
+`foreign_listener` checks, before any request is sent, whether a port is taken and by which platform.
 
-Who calls this: `probe.py`, `run_connection.py`, `system/runs/port_conflicts.py`. All functions read files: call them in
-a thread.
+Used by `probe.py`, `run_connection.py` and `system/runs/port_conflicts.py`. All functions block: call them in a thread.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ from headworks.host.processes import all_pids, arguments, environment, family, r
 from headworks.procfs import TcpSocket, tcp_sockets
 from hwboot.spawn import LOCK_FD
 
-LISTENING = "0A"  # the state of a socket
+LISTENING = "0A"  # TCP_LISTEN in /proc/net/tcp
 FORWARDERS = (  # programs that hold ports for processes other than their children
     "docker-proxy", "rootlessport", "slirp4netns", "pasta", "passt", "conmon", "containerd-shim", "systemd", "xinetd",
 )  # fmt: skip
@@ -41,7 +40,7 @@ _LOOPBACK = frozenset(  # listening addresses that accept connections to 127.0.0
 
 
 class CheckedRun(NamedTuple):
-    """The run that has to answer."""
+    """The run that is expected to respond."""
 
     run: str
     pid: int
@@ -64,7 +63,7 @@ class ForeignListener(NamedTuple):
     name: str
     home: str = ""  # of the other platform that runs it, if that is known
     is_broker: bool = False
-    is_namesake: bool = False  # it belongs to an instance of that platform that has the name of one of the runs
+    is_namesake: bool = False  # it belongs to that platform's instance of the same name
 
     def __str__(self) -> str:
         return f"port {self.port} is in use by {self.name}" + (f" of the platform in {self.home}" if self.home else "")
@@ -100,7 +99,7 @@ def _inspected(listener: TcpSocket, pid: int, home: str, runs: Sequence[CheckedR
     locks = {Path(run.lock).resolve() for run in runs}
     if lock in locks or any(run.pid and Processes(run).has(listener.inode) for run in runs):
         return None
-    if _word(pid).startswith(FORWARDERS) or pid == running_pid(own_home / Layout.BOOT_PID):
+    if _command_name(pid).startswith(FORWARDERS) or pid == running_pid(own_home / Layout.BOOT_PID):
         return None
     owner = next((directory for directory in lock.parents if os.path.exists(directory / Layout.BOOT_PID)), None)
     if owner == own_home:
@@ -114,7 +113,7 @@ def _uninspectable(listener: TcpSocket, runs: Sequence[CheckedRun]) -> ForeignLi
     if any(Processes(run).listener(listener.port).who != "unrelated" for run in runs):
         return None
     candidates = [pid for pid in all_pids() if _uid(pid) == listener.uid]
-    if any(_word(pid) == "docker-proxy" for pid in candidates):
+    if any(_command_name(pid) == "docker-proxy" for pid in candidates):
         return None
     name = f"a process owned by {_user(listener.uid)}"
     is_broker = listener.uid != os.geteuid() and any(map(_is_broker, candidates))
@@ -153,15 +152,15 @@ def _uid(pid: int) -> int | None:
 
 
 def holders(inodes: set[int], but_for: set[int]) -> set[int]:
-    """The sockets that any process has open, except the processes in `but_for`."""
+    """The socket inodes that are open in any process outside `but_for`."""
     names = {f"socket:[{inode}]": inode for inode in inodes}
-    found = (_open_files(pid) or set() for pid in all_pids() if pid not in but_for) if inodes else ()
-    return {names[name] for one in found for name in one & names.keys()}
+    open_files = (_open_files(pid) or set() for pid in all_pids() if pid not in but_for) if inodes else ()
+    return {names[name] for opened in open_files for name in opened & names.keys()}
 
 
 def holder_of(port: int) -> str:
-    """The process that listens on a port, in words; empty if there is none, or if it is another user's."""
-    names = {f"socket:[{one.inode}]" for one in tcp_sockets() if one.state == LISTENING and one.port == port}
+    """Describe the process that listens on a port. Empty if there is none, or it belongs to another user."""
+    names = {f"socket:[{tcp.inode}]" for tcp in tcp_sockets() if tcp.state == LISTENING and tcp.port == port}
     return next((_named(pid) for pid in all_pids() if _holds(pid, names)), "") if names else ""
 
 
@@ -174,21 +173,21 @@ class Processes:
 
     def listener(self, port: int) -> Listener:
         """The listener on this port of this machine."""
-        found = tcp_sockets()
-        listening = [one for one in found if one.state == LISTENING and one.port == port]
-        mine = [one for one in listening if self.has(one.inode)]
-        if mine or not listening:
-            return Listener("unknown" if not mine else "run" if len(mine) == len(listening) else "both")
-        names = {f"socket:[{one.inode}]" for one in listening}
+        sockets = tcp_sockets()
+        listening = [tcp for tcp in sockets if tcp.state == LISTENING and tcp.port == port]
+        own = [tcp for tcp in listening if self.has(tcp.inode)]
+        if own or not listening:
+            return Listener("unknown" if not own else "run" if len(own) == len(listening) else "both")
+        names = {f"socket:[{tcp.inode}]" for tcp in listening}
         other = next((pid for pid in all_pids() if _holds(pid, names)), 0)
         if other:
             name = _named(other)
-            is_forwarder = _word(other).startswith(FORWARDERS)
+            is_forwarder = _command_name(other).startswith(FORWARDERS)
         else:  # it belongs to another user, whose processes we may not inspect
             uid = listening[0].uid
             name = f"a process owned by {_user(uid)}"
-            is_forwarder = uid in self._uids() or any(_word(pid).startswith(FORWARDERS) for pid in all_pids())
-        if is_forwarder or self._may_forward(found):
+            is_forwarder = uid in self._uids() or any(_command_name(pid).startswith(FORWARDERS) for pid in all_pids())
+        if is_forwarder or self._may_forward(sockets):
             return Listener("unknown", name)
         return Listener("unrelated", name)
 
@@ -217,11 +216,11 @@ class Processes:
             return os.readlink(f"/proc/{pid}/fd/{LOCK_FD}") == self._checked.lock
         return False
 
-    def _may_forward(self, found: Iterable[TcpSocket]) -> bool:
-        """Whether the run listens on another address: then the process that answered may be its proxy."""
+    def _may_forward(self, sockets: Iterable[TcpSocket]) -> bool:
+        """Whether the run listens on another address, in which case the responding process may be its proxy."""
         held = {name for pid in family(self._checked.pid) for name in _open_files(pid) or ()}
-        ports = {one.port for one in found if one.state == LISTENING and f"socket:[{one.inode}]" in held}
-        if any(one.state != LISTENING and one.port in ports for one in found):
+        ports = {tcp.port for tcp in sockets if tcp.state == LISTENING and f"socket:[{tcp.inode}]" in held}
+        if any(tcp.state != LISTENING and tcp.port in ports for tcp in sockets):
             return True
         with suppress(OSError), open("/proc/net/unix") as table:
             listening = (fields for line in table if len(fields := line.split()) == 8 and fields[3] == "00010000")
@@ -234,29 +233,29 @@ class Processes:
 
 def _open_files(pid: int) -> set[str] | None:
     """The open files of a process, as the kernel names them; None without permission."""
-    found = set()
+    targets = set()
     try:
-        for number in os.listdir(f"/proc/{pid}/fd"):
+        for fd in os.listdir(f"/proc/{pid}/fd"):
             with suppress(FileNotFoundError):
-                found.add(os.readlink(f"/proc/{pid}/fd/{number}"))
+                targets.add(os.readlink(f"/proc/{pid}/fd/{fd}"))
     except PermissionError:
         return None
-    except OSError:  # it has ended
+    except OSError:  # the process has exited
         pass
-    return found
+    return targets
 
 
 def _holds(pid: int, names: set[str]) -> bool | None:
     """Whether a process has one of these sockets; None without permission."""
-    found = _open_files(pid)
-    return None if found is None else not found.isdisjoint(names)
+    open_files = _open_files(pid)
+    return None if open_files is None else not open_files.isdisjoint(names)
 
 
 def _named(pid: int) -> str:
-    return f"process {pid} ({_word(pid)})"
+    return f"process {pid} ({_command_name(pid)})"
 
 
-def _word(pid: int) -> str:
+def _command_name(pid: int) -> str:
     with suppress(OSError), open(f"/proc/{pid}/comm", "rb") as file:
         return os.fsdecode(file.read()).strip()
     return ""

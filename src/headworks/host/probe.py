@@ -1,14 +1,14 @@
-"""Probe: one check of a running unit, with its result in words.
+"""Runs a single probe against a unit and describes the result.
 
-http: a successful status line. tcp: an accepted connection. Both count only if the run itself answered
+`http` needs a successful status, and `tcp` an accepted connection. Both count only if the run itself responded
 (`port_owners.py`), not another program on its port or another instance that shares its socket (`run_connection.py`).
 
-sql, jmx: one value of a database or a Java program, which a program of ours asks for (`queries/query.py`).
+`sql` and `jmx` query one value through a helper program (`queries/query.py`).
 
-exec: a program that exits with 0, run with the unit's environment, folder and user; at the timeout its whole process
-group is killed. Its output goes into memory, not into a pipe, so remaining processes cannot block the probe.
+`exec` needs exit status 0. It runs with the unit's environment, directory and user, and its process group is killed on
+timeout. Output goes to a memory file instead of a pipe, so leftover processes cannot block the probe.
 
-Who decides what is asked, and when: `headworks/system/runs/probe_schedule.py`.
+Probes are scheduled by `headworks/system/runs/probe_schedule.py`.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ from headworks.model.proxy import NO_SERVER_ERROR
 from headworks.model.specs import Probe
 from hwboot.linux import memory_file
 
-WORDS_MAX = 300  # of a program's output
+WORDS_MAX = 300  # bytes of output or response body to report
 QUERY_ENVIRONMENT = frozenset({"PATH", "HOME", "LANG", "TZ", "JAVA_HOME"})
 
 
@@ -54,23 +54,23 @@ class ProbeResult(NamedTuple):
 
     ok: bool
     detail: str
-    is_costly: bool = False  # the answer took a search of all processes: probe less often
+    is_costly: bool = False  # required a scan of all processes, so probe less often
 
 
 class ProbeContext(NamedTuple):
-    """The launch of an exec probe, and the run that must answer the other probes; None: any process."""
+    """How to launch exec probes, and which run must respond to the others. Any process may if `checked` is None."""
 
     env: Mapping[str, str]
     directory: str
     user: str | None = None
     checked: CheckedRun | None = None
-    reads_text: bool = False  # the text of a bad http answer belongs to the details
+    reads_text: bool = False  # include the body of a failed HTTP response in the details
     secrets: tuple[str, ...] = ()  # of the run
     exec_prefix: tuple[str, ...] = ()  # runs an `exec` check in the run's container
 
 
 async def run_probe(probe: Probe, around: ProbeContext) -> ProbeResult:
-    """Run the probe once. Never raises, and takes hardly longer than `probe.timeout_s`."""
+    """Run the probe once. Never raises, and takes little longer than `probe.timeout_s`."""
     checked, port = around.checked, local_port(probe)
     try:
         if checked is not None and port and port in checked.shared and probe.kind != "jmx":
@@ -80,61 +80,61 @@ async def run_probe(probe: Probe, around: ProbeContext) -> ProbeResult:
                 assert not isinstance(probe.target, str)
                 return await _exec(probe.target, around)
             if probe.kind in ("sql", "jmx"):
-                answer = await _query(probe, around)
+                result = await _query(probe, around)
             else:
-                answer = await _ask_unless_foreign(probe, around)
-        if checked is None or not port or not answer.ok:
-            return answer
+                result = await _ask_unless_foreign(probe, around)
+        if checked is None or not port or not result.ok:
+            return result
         listener = await asyncio.to_thread(Processes(checked).listener, port)
         if listener.who == "both":
             return await _ask_run(probe, checked, around)
         if listener.who == "unrelated":
             return ProbeResult(False, f"port {port} belongs to {listener.name}, not to this run", is_costly=True)
-        return ProbeResult(True, answer.detail + (f", via {listener.name}" if listener.name else ""))
+        return ProbeResult(True, result.detail + (f", via {listener.name}" if listener.name else ""))
     except TimeoutError:
-        who = f" from `{probe.target[0]}`" if probe.kind == "exec" else ""
-        return ProbeResult(False, f"no response{who} within {probe.timeout_s:g} s")
+        sender = f" from `{probe.target[0]}`" if probe.kind == "exec" else ""
+        return ProbeResult(False, f"no response{sender} within {probe.timeout_s:g} s")
     except (OSError, ValueError, OverflowError, asyncio.LimitOverrunError, asyncio.IncompleteReadError) as error:
-        return ProbeResult(False, _words(error))
+        return ProbeResult(False, _describe_error(error))
 
 
-async def _ask_unless_foreign(probe: Probe, around: ProbeContext) -> ProbeResult:
+async def _ask_unless_foreign(probe: Probe, context: ProbeContext) -> ProbeResult:
     """Send no request to the same unit of another platform, such as the original of a restored copy."""
-    checked, port = around.checked, local_port(probe)
-    link = await connect(addresses_of(probe))
+    checked, port = context.checked, local_port(probe)
+    connection = await connect(addresses_of(probe))
     if checked is not None and port and probe.kind == "http":
         with ExitStack() as unused:
-            unused.enter_context(link)
+            unused.enter_context(connection)
             listener = await asyncio.to_thread(foreign_listener, [port], checked.home, [checked])
             if listener is not None and listener.is_namesake:
                 return ProbeResult(False, str(listener), is_costly=True)
             unused.pop_all()
-    return await _ask(probe, link, around)
+    return await _ask(probe, connection, context)
 
 
-async def _ask_run(probe: Probe, checked: CheckedRun, around: ProbeContext) -> ProbeResult:
-    """Probe an address on which other instances answer, too."""
-    link = await connect_to_run(checked, addresses_of(probe), probe.timeout_s)
+async def _ask_run(probe: Probe, checked: CheckedRun, context: ProbeContext) -> ProbeResult:
+    """Probe an address that other instances also serve."""
+    connection = await connect_to_run(checked, addresses_of(probe), probe.timeout_s)
     async with asyncio.timeout(probe.timeout_s):
-        return await _ask(probe, link, around)
+        return await _ask(probe, connection, context)
 
 
-async def _ask(probe: Probe, link: socket.socket, around: ProbeContext) -> ProbeResult:
+async def _ask(probe: Probe, connection: socket.socket, context: ProbeContext) -> ProbeResult:
     assert isinstance(probe.target, str)
     if probe.kind == "http":
-        return await _http(probe, link, reads_text=around.reads_text)
-    link.close()
+        return await _http(probe, connection, reads_text=context.reads_text)
+    connection.close()
     return ProbeResult(True, "connected")
 
 
-def _words(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     if isinstance(error, ConnectionRefusedError):
         return "connection refused"
     return (getattr(error, "strerror", None) or str(error) or type(error).__name__).lower()
 
 
 def address_of(target: str) -> tuple[str, int]:
-    """`8080`, `host:8080`, `tcp://host:8080` or `[::1]:8080` as host and port."""
+    """Parse `8080`, `host:8080`, `tcp://host:8080` or `[::1]:8080` into host and port."""
     host, _, port = target.rpartition("://")[2].rpartition("@")[2].rpartition(":")
     return host.strip("[]") or "127.0.0.1", int(port)
 
@@ -165,22 +165,23 @@ def local_port(probe: Probe) -> int:
     return port if host == "::1" or host.startswith("127.") else 0
 
 
-async def _http(probe: Probe, link: socket.socket, *, reads_text: bool = False) -> ProbeResult:
-    """A GET of which only the status line is read, and the text of a bad answer if wanted. Certificates are not
-    verified, because a unit's certificate is rarely valid for its loopback address.
+async def _http(probe: Probe, connection: socket.socket, *, reads_text: bool = False) -> ProbeResult:
+    """Send a GET and read the status line, plus the body of a failed response if `reads_text`.
+
+    Certificates are not verified, because a unit's certificate is rarely valid for its loopback address.
     """
     status, parts = probe.status, urlsplit(str(probe.target))
-    secure = None
+    tls = None
     if parts.scheme == "https":
-        secure = ssl.create_default_context()
-        secure.check_hostname, secure.verify_mode = False, ssl.CERT_NONE
+        tls = ssl.create_default_context()
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
     try:
-        name = parts.hostname if secure else None
+        name = parts.hostname if tls else None
         reader, writer = await asyncio.open_connection(
-            sock=link, ssl=secure, server_hostname=name, limit=LINE_BYTES_MAX
+            sock=connection, ssl=tls, server_hostname=name, limit=LINE_BYTES_MAX
         )
     except BaseException:
-        link.close()
+        connection.close()
         raise
     try:
         path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
@@ -208,9 +209,9 @@ def _request_headers(probe: Probe, host: str) -> dict[str, str]:
 
 
 async def _text(reader: asyncio.StreamReader) -> str:
-    """The beginning of an answer without its head, as a part of a sentence."""
+    """The start of the response body, formatted as a suffix for the details."""
     received = b""
-    with suppress(EOFError, ValueError):  # the status counts, also with an incomplete text
+    with suppress(EOFError, ValueError):  # a truncated body does not invalidate the status
         chunks = receive_chunks(reader, WORDS_MAX) if is_chunked(await receive_fields(reader)) else None
         while len(received) < WORDS_MAX and (more := await (anext(chunks, b"") if chunks else reader.read(WORDS_MAX))):
             received += more
@@ -218,52 +219,52 @@ async def _text(reader: asyncio.StreamReader) -> str:
     return f": {text}" if text else ""
 
 
-async def _query(probe: Probe, around: ProbeContext) -> ProbeResult:
-    """Ask for one value. Settings of the unit's own Python or Java would change ours."""
-    env = {name: text for name, text in around.env.items() if name in QUERY_ENVIRONMENT or name.startswith("PG")}
+async def _query(probe: Probe, context: ProbeContext) -> ProbeResult:
+    """Query one value. The environment is filtered, so the unit's Python or Java settings do not affect the helper."""
+    env = {name: text for name, text in context.env.items() if name in QUERY_ENVIRONMENT or name.startswith("PG")}
     try:
-        argv, asked = query.command(probe, around.env, around.user or "")
+        argv, request = query.command(probe, context.env, context.user or "")
     except Error as error:
         return ProbeResult(False, f"{error.message} ({error.hint})")
-    who = None if probe.kind == "sql" else around.user  # that program changes its user itself
-    answer = await _exec(argv, around._replace(env=env, user=who, exec_prefix=()), asked)
-    told = answer.detail.removeprefix(f"`{argv[0]}` ").removeprefix(f"exited with status {0 if answer.ok else 1}")
-    told = told.removeprefix(": ")
-    return ProbeResult(*query.verdict(told, probe.expect)) if answer.ok else ProbeResult(False, told)
+    user = None if probe.kind == "sql" else context.user  # the SQL helper switches user itself
+    result = await _exec(argv, context._replace(env=env, user=user, exec_prefix=()), request)
+    output = result.detail.removeprefix(f"`{argv[0]}` ").removeprefix(f"exited with status {0 if result.ok else 1}")
+    output = output.removeprefix(": ")
+    return ProbeResult(*query.verdict(output, probe.expect)) if result.ok else ProbeResult(False, output)
 
 
-async def _exec(argv: Sequence[str], around: ProbeContext, data: bytes = b"") -> ProbeResult:
+async def _exec(argv: Sequence[str], context: ProbeContext, data: bytes = b"") -> ProbeResult:
     output = memory_file("probe")
-    asked = memory_file("asked")
-    os.pwrite(asked, data, 0)
+    stdin = memory_file("asked")
+    os.pwrite(stdin, data, 0)
     try:
         try:
             process = subprocess.Popen(
-                [*_as_user(around.user), *around.exec_prefix, *argv],
-                env=dict(around.env),
-                cwd=around.directory,
-                stdin=asked,
+                [*_as_user(context.user), *context.exec_prefix, *argv],
+                env=dict(context.env),
+                cwd=context.directory,
+                stdin=stdin,
                 stdout=output,
                 stderr=output,
                 start_new_session=True,
             )
         except OSError as error:
-            return ProbeResult(False, f"cannot run `{argv[0]}`: {_words(error)}")
+            return ProbeResult(False, f"cannot run `{argv[0]}`: {_describe_error(error)}")
         try:
             await wait_for_exit(process.pid)
         finally:
             try:
-                os.killpg(process.pid, signal.SIGKILL)  # also what it left behind
+                os.killpg(process.pid, signal.SIGKILL)  # includes leftover children
             except (ProcessLookupError, PermissionError):
                 pass
             code = process.wait()
         size = os.fstat(output).st_size
-        said = os.pread(output, WORDS_MAX, max(0, size - WORDS_MAX)).decode("utf-8", "replace").strip()
+        tail = os.pread(output, WORDS_MAX, max(0, size - WORDS_MAX)).decode("utf-8", "replace").strip()
     finally:
         os.close(output)
-        os.close(asked)
-    ended = f"exited with status {code}" + (f": {said}" if said else "")
-    return ProbeResult(code == 0, ended if code == 0 else f"`{argv[0]}` {ended}")
+        os.close(stdin)
+    detail = f"exited with status {code}" + (f": {tail}" if tail else "")
+    return ProbeResult(code == 0, detail if code == 0 else f"`{argv[0]}` {detail}")
 
 
 def _as_user(user: str | None) -> list[str]:

@@ -1,7 +1,6 @@
-"""Waits until a process has ended that may not be a child of this one. Needs no thread.
+"""Waits, without a thread, for the exit of a process that need not be a child.
 
-A process descriptor reports the end. Where the kernel has none (Linux before 5.3, some containers), this polls. A
-process that has ended and was not waited for yet counts as ended.
+Uses a pidfd, or polls where that is unavailable (Linux before 5.3, some containers). A zombie counts as exited.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ EVERY_S = 0.05
 
 
 async def wait_for_exit(pid: int, start_ticks: int | None = None) -> None:
-    """Return when the process has ended: the one that was started at this tick, or the one that has the pid now."""
+    """Wait for the process that started at `start_ticks`, by default the one that has the PID now."""
     try:
         descriptor = open_process(pid)
     except ProcessLookupError:
@@ -26,11 +25,11 @@ async def wait_for_exit(pid: int, start_ticks: int | None = None) -> None:
         while is_running(pid, start):
             await asyncio.sleep(EVERY_S)
         return
-    loop, ended = asyncio.get_running_loop(), asyncio.Event()
+    loop, exited = asyncio.get_running_loop(), asyncio.Event()
     try:
         if is_running(pid, start):
-            loop.add_reader(descriptor, ended.set)
-            await ended.wait()
+            loop.add_reader(descriptor, exited.set)
+            await exited.wait()
     finally:
         loop.remove_reader(descriptor)
         os.close(descriptor)

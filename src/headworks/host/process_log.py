@@ -1,4 +1,4 @@
-"""The log of this process: lines on stderr. On a full disk the line is lost, and the process continues."""
+"""Logging to stderr. If the disk is full, the line is dropped and the process continues."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ STDERR = 2
 
 
 def log(text: str) -> None:
-    """Write one line to stderr, with the time."""
+    """Write a timestamped line to stderr."""
     line = f"{time.strftime('%Y-%m-%d %H:%M:%S')} {text}\n".encode("utf-8", "replace")
     try:
         os.write(STDERR, line)

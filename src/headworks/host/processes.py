@@ -1,7 +1,7 @@
-"""Processes as /proc describes them, and pid files.
+"""Process information from /proc, and PID files.
 
-A pid alone may belong to a later process. So a file `pid` also holds the start time and the boot id of the machine.
-Boot has its own functions for this: `hwboot/proc.py`.
+PIDs are reused, so a PID file also holds the process's start time and the kernel boot ID. Boot has its own
+implementation in `hwboot/proc.py`.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ class Stat(NamedTuple):
     state: str = "X"
     parent: int = 0
     session: int = 0
-    cpu_ticks: int = 0  # with those of its children that have ended
+    cpu_ticks: int = 0  # includes reaped children
     start_ticks: int = 0
     rss_pages: int = 0
 
 
 def stat(pid: int) -> Stat:
-    """What the kernel says about this process."""
+    """Read /proc/PID/stat."""
     return _parse_stat(_read(f"/proc/{pid}/stat", STAT_BYTES_MAX))
 
 
@@ -47,34 +47,34 @@ def thread_ticks(pid: int) -> dict[str, int]:
 def _parse_stat(line: bytes) -> Stat:
     if not line:
         return Stat()
-    fields = line.rpartition(b")")[2].split(None, 22)  # the name before it may contain anything
+    fields = line.rpartition(b")")[2].split(None, 22)  # the command name may contain any character
     ticks = int(fields[11]) + int(fields[12]) + int(fields[13]) + int(fields[14])
     return Stat(fields[0].decode(), int(fields[1]), int(fields[3]), ticks, int(fields[19]), int(fields[21]))
 
 
 def is_running(pid: int, start_ticks: int | None = None) -> bool:
-    """Whether the process lives (a zombie does not) and, when given, started at that tick."""
-    found = stat(pid)
-    return found.state not in "ZX" and start_ticks in (None, found.start_ticks)
+    """Whether the process exists, is not a zombie and, if `start_ticks` is given, started at that tick."""
+    process = stat(pid)
+    return process.state not in "ZX" and start_ticks in (None, process.start_ticks)
 
 
 def arguments(pid: int) -> bytes:
-    """The beginning of its command line, each word ended by a zero. Empty when it has ended, or is hidden."""
+    """The start of a process's NUL-terminated arguments. Empty if it has exited or is hidden."""
     return _read(f"/proc/{pid}/cmdline", ARGUMENTS_BYTES_MAX)
 
 
 def environment(pid: int) -> dict[bytes, bytes]:
-    """The variables that it was started with. Empty when it has ended, or is another user's."""
-    found: dict[bytes, bytes] = {}
+    """A process's initial environment. Empty if it has exited or belongs to another user."""
+    variables: dict[bytes, bytes] = {}
     with suppress(OSError), open(f"/proc/{pid}/environ", "rb") as file:
         for entry in filter(None, file.read().split(b"\0")):
             name, _, value = entry.partition(b"=")
-            found.setdefault(name, value)  # the first counts, as for getenv
-    return found
+            variables.setdefault(name, value)  # the first entry wins, as in getenv
+    return variables
 
 
 def _read(path: str, bytes_max: int) -> bytes:
-    """Callers go through all processes of the machine, and `open` makes twice as many system calls."""
+    """Avoids `open`, which makes twice as many system calls, because callers scan all processes."""
     try:
         file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
@@ -86,36 +86,36 @@ def _read(path: str, bytes_max: int) -> bytes:
 
 
 def all_pids() -> list[int]:
-    """Of all processes that this one can see."""
+    """The PIDs of all visible processes."""
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]
 
 
 def family(*pids: int) -> set[int]:
-    """These processes and their descendants, whichever of their threads started them."""
-    found, new = set[int](), list(pids)
-    while new:
-        if (pid := new.pop()) not in found:
-            found.add(pid)
-            new += _children(pid)
-    return found
+    """These processes and their descendants, across all threads."""
+    members, pending = set[int](), list(pids)
+    while pending:
+        if (pid := pending.pop()) not in members:
+            members.add(pid)
+            pending += _children(pid)
+    return members
 
 
 def _children(pid: int) -> list[int]:
-    found: list[int] = []
+    children: list[int] = []
     with suppress(OSError):
         for thread in os.listdir(f"/proc/{pid}/task"):
             with suppress(OSError), open(f"/proc/{pid}/task/{thread}/children", "rb") as file:
-                found += map(int, file.read().split())
-    return found
+                children += map(int, file.read().split())
+    return children
 
 
 def pid_file_content(pid: int) -> bytes:
-    """The content of a file `pid` for this process."""
+    """The content of a PID file for this process."""
     return f"{pid} {stat(pid).start_ticks} {boot_id()}\n".encode()
 
 
 def running_pid(file: Path) -> int | None:
-    """The pid in such a file when exactly that process still runs."""
+    """The PID in a PID file, if that same process is still running."""
     try:
         pid, start, boot = file.read_text().split()
         return int(pid) if boot == boot_id() and is_running(int(pid), int(start)) else None

@@ -1,9 +1,9 @@
 """CPU time and memory of runs, read from /proc in one pass for all of them.
 
-A run's processes are those of its session, and their descendants in sessions of their own. Memory is the sum of their
-resident sets (shared pages count in each), processor time the sum of what they and their reaped children used.
+A run comprises the processes in its session and their descendants in other sessions. Memory is the sum of their RSS,
+which counts shared pages repeatedly. CPU time includes reaped children.
 
-Who calls this: `headworks/system/runs/usage_meter.py`, once a minute and when a client asks.
+Called by `headworks/system/runs/usage_meter.py`, once a minute and on request.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from typing import NamedTuple
 
 from headworks.host.processes import Stat, all_pids, family, stat
 
-FEW_OF = 20  # with so many times as many processes as runs, it is quicker to read only those of the runs
+FEW_OF = 20  # above this many processes per run, it is faster to read only the runs' processes
 _HAS_CHILDREN = os.path.exists("/proc/thread-self/children")  # not in every kernel
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 class Usage(NamedTuple):
-    """What one run uses."""
+    """The resource usage of a run."""
 
     cpu_s: float
     rss_bytes: int
@@ -29,14 +29,14 @@ class Usage(NamedTuple):
 
 
 def sample(pids: Iterable[int]) -> dict[int, Usage]:
-    """The usage of the runs whose main processes these are; one that has ended is left out."""
-    wanted = set(pids)
-    if not wanted:
+    """The usage of runs, by main PID. Runs that have exited are omitted."""
+    leaders = set(pids)
+    if not leaders:
         return {}
     living = all_pids()
-    are_few = len(wanted) * FEW_OF < len(living) and _HAS_CHILDREN
-    processes = {pid: stat(pid) for pid in (_of_sessions(wanted, living) if are_few else living)}
-    totals = {pid: [0, 0, 0] for pid in wanted & processes.keys() if processes[pid].state != "X"}
+    are_few = len(leaders) * FEW_OF < len(living) and _HAS_CHILDREN
+    processes = {pid: stat(pid) for pid in (_of_sessions(leaders, living) if are_few else living)}
+    totals = {pid: [0, 0, 0] for pid in leaders & processes.keys() if processes[pid].state != "X"}
     for pid, process in processes.items():
         owner = _owner(pid, processes, totals)
         if owner:
@@ -55,12 +55,12 @@ def _of_sessions(leaders: set[int], living: list[int]) -> set[int]:
 def _session(pid: int) -> int:
     try:
         return os.getsid(pid)
-    except OSError:  # it has ended
+    except OSError:  # the process has exited
         return 0
 
 
 def _owner(pid: int, processes: dict[int, Stat], totals: dict[int, list[int]]) -> int:
-    """The main process to whose run `pid` belongs; 0 for none."""
+    """The main PID of the run that `pid` belongs to, or 0."""
     seen = 0
     while pid in processes and seen < len(processes):
         if pid in totals:

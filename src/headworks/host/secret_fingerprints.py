@@ -1,9 +1,9 @@
-"""Fingerprints of the private values that each run was given: with them `hw bundle` leaves out output with old secrets.
+"""Fingerprints of the private values passed to each run, which let `hw bundle` omit output that may hold old secrets.
 
-`hw bundle` redacts the secret history and the current value of every variable. Output may contain other values: earlier
-ones of ordinary variables, and secrets that the history no longer has. So the directory of an instance has a file
-`knew` beside its `log`, with a line for each change: `[5,["9f86d081884c7d65"]]` means that run 5 and later ones were
-given this value. The file holds only keyed hashes (HMAC) of the values; the key belongs to this home.
+`hw bundle` redacts the secret history and the current value of every variable. Output may also contain earlier values
+of ordinary variables, and secrets that have left the history. Each instance therefore has a `knew` file next to its
+`log`, with a line per change: `[5,["9f86d081884c7d65"]]` means that run 5 and later runs received this value. The file
+holds only HMACs of the values, under a per-home key.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ Change = tuple[int, list[str]]  # the number of the first run, and its fingerpri
 
 def fingerprints(key: bytes, values: Iterable[str]) -> set[str]:
     """The fingerprints of these values."""
-    whole = {value.strip() for value in values}
+    stripped = {value.strip() for value in values}
     return {
-        hmac.new(key, one.encode(errors="replace"), hashlib.sha256).hexdigest()[:16]
-        for one in whole
-        if len(one) >= CHARS_MIN
+        hmac.new(key, secret.encode(errors="replace"), hashlib.sha256).hexdigest()[:16]
+        for secret in stripped
+        if len(secret) >= CHARS_MIN
     }
 
 
 def record(folder: Path, number: int, given: set[str]) -> None:
-    """Write down the fingerprints for the next run of this instance, if they differ from those of the last run."""
+    """Record the fingerprints for the instance's next run, if they differ from those of the last run."""
     changes = read(folder)
     if sorted(given) != (changes[-1][1] if changes else []):
         changes = [*changes, (number, sorted(given))][-CHANGES_MAX:]
@@ -54,11 +54,13 @@ def read(folder: Path) -> list[Change]:
 
 
 def given_to(changes: list[Change], number: int) -> set[str]:
-    """The fingerprints of what a run was given. Run numbers start again when a store was lost, so several changes may
-    match. If none does, the result has all fingerprints, since the run may have been given any of them.
+    """The fingerprints of the values that a run received.
+
+    Run numbers restart after the loss of a store, so several changes may match. If none does, all fingerprints are
+    returned, because the run may have received any of them.
     """
-    fits = []
+    matches = []
     for (first, given), (after, _) in zip(changes, [*changes[1:], (number + 1, [])], strict=False):
         if first <= number and (after > number or after <= first):
-            fits.append(given)
-    return {mark for given in fits or [given for _, given in changes] for mark in given}
+            matches.append(given)
+    return {fingerprint for given in matches or [given for _, given in changes] for fingerprint in given}

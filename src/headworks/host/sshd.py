@@ -1,9 +1,9 @@
-"""sshd: its local addresses, and its penalties for clients that arrive through nginx.
+"""Finds sshd's local addresses, and manages its penalties for clients that arrive through nginx.
 
-Its files are not read: sshd says itself what they mean. Where systemd listens for it, as on Ubuntu, the socket unit
-counts.
+The effective settings come from sshd itself, not from parsing its files. With socket activation, as on Ubuntu, the
+socket unit takes precedence.
 
-Who calls this: `cli/commands/install_nginx.py`, as root, and `hw doctor`.
+Used by `cli/commands/install_nginx.py`, as root, and by `hw doctor`.
 """
 
 from __future__ import annotations
@@ -32,52 +32,52 @@ EXEMPT_LIST = "PerSourcePenaltyExemptList"
 ANSWER_S = 10.0
 BANNER_BYTES_MAX = 255
 _PLACE = r"\[?([0-9a-f.:]+)\]?:(\d+)"
-_FOR_ALL = {"0.0.0.0": ["127.0.0.1"], "::": ["127.0.0.1", "::1"]}  # a socket for IPv6 may take IPv4, too
+_FOR_ALL = {"0.0.0.0": ["127.0.0.1"], "::": ["127.0.0.1", "::1"]}  # an IPv6 socket may be dual-stack
 
 
 def addresses() -> list[Address]:
-    """Where it should listen, those of the loopback first; none when it is not installed."""
+    """The configured listen addresses, loopback first. Empty if sshd is not installed."""
     program = shutil.which("sshd", path=PROGRAM_PATH)
     if program is None:
         return []
-    found = []
-    for places in (_of_socket_units(), _of_settings(program)):
-        here = [(one, int(port)) for host, port in places for one in _FOR_ALL.get(host, [host])]
-        found += sorted(here, key=lambda one: (not is_loopback(one[0]), ":" in one[0]))
-    return list(dict.fromkeys(found)) or [USUAL]
+    candidates = []
+    for configured in (_of_socket_units(), _of_settings(program)):
+        expanded = [(address, int(port)) for host, port in configured for address in _FOR_ALL.get(host, [host])]
+        candidates += sorted(expanded, key=lambda address: (not is_loopback(address[0]), ":" in address[0]))
+    return list(dict.fromkeys(candidates)) or [USUAL]
 
 
 def _of_socket_units() -> list[tuple[str, str]]:
-    found = []
+    matches = []
     for unit in SOCKET_UNITS:
         with suppress(Error):
             systemctl("is-active", "--quiet", unit)
             listen = systemctl("show", "--property=Listen", unit)
-            found += re.findall(rf"^Listen={_PLACE} \(Stream\)", listen, re.MULTILINE)
-    return found
+            matches += re.findall(rf"^Listen={_PLACE} \(Stream\)", listen, re.MULTILINE)
+    return matches
 
 
 def _of_settings(program: str) -> list[tuple[str, str]]:
-    """Nothing when they have a mistake. It also wants a folder that is there only while its service runs."""
+    """Empty if the configuration is invalid. `sshd -T` needs a directory that exists only while the service runs."""
 
-    def ask() -> subprocess.CompletedProcess[str]:
+    def dump_settings() -> subprocess.CompletedProcess[str]:
         return subprocess.run([program, "-T"], capture_output=True, errors="replace", timeout=ANSWER_S, check=False)
 
     with suppress(OSError, subprocess.TimeoutExpired):
-        done = ask()
-        if missing := re.search(r"Missing privilege separation directory: (/run/\w+)", done.stderr):
+        result = dump_settings()
+        if missing := re.search(r"Missing privilege separation directory: (/run/\w+)", result.stderr):
             os.mkdir(missing[1], 0o755)
-            done = ask()
-        return re.findall(rf"^listenaddress {_PLACE}$", done.stdout.lower(), re.MULTILINE)
+            result = dump_settings()
+        return re.findall(rf"^listenaddress {_PLACE}$", result.stdout.lower(), re.MULTILINE)
     return []
 
 
 def answers(address: Address) -> bool:
-    """Whether an ssh server is there. We speak first: nginx on port 443 waits for that."""
+    """Whether an SSH server responds. Sends its banner first, because nginx on port 443 waits for the client."""
     with suppress(OSError), socket.create_connection(address, ANSWER_S) as connection:
         connection.sendall(b"SSH-2.0-Headworks\r\n")
-        with connection.makefile("rb") as answer:
-            return answer.readline(BANNER_BYTES_MAX).startswith(b"SSH-")
+        with connection.makefile("rb") as response:
+            return response.readline(BANNER_BYTES_MAX).startswith(b"SSH-")
     return False
 
 

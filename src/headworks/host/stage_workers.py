@@ -1,4 +1,4 @@
-"""What stage workers, their placeholders and the system process agree on, and each stage's share of a worker.
+"""Conventions shared by stage workers, their placeholders and the system process, and per-stage resource usage.
 
 Read next: `headworks/stage/worker.py`.
 """
@@ -25,8 +25,8 @@ def inherited_listeners() -> range:
 
 def worker_of(pid: int) -> int | None:
     """The PID of the worker, if this process is a placeholder."""
-    for word in os.fsdecode(arguments(pid)).split("\0"):
-        if word.startswith(WORKER_ARGUMENT) and (number := word.removeprefix(WORKER_ARGUMENT)).isdecimal():
+    for argument in os.fsdecode(arguments(pid)).split("\0"):
+        if argument.startswith(WORKER_ARGUMENT) and (number := argument.removeprefix(WORKER_ARGUMENT)).isdecimal():
             return int(number)
     return None
 

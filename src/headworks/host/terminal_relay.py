@@ -1,13 +1,13 @@
-"""terminal_relay.py PROGRAM [ARGUMENT…]: the first program of a unit with `tty: true`.
+"""terminal_relay.py PROGRAM [ARGUMENT…]: the wrapper for units with `tty: true`.
 
-It opens a pseudo terminal, leaves a relay behind at its master side, and becomes the unit's program. So that program
-keeps the pid of the run: signals, exit codes, sockets and `sd_notify` work as without a terminal.
+It opens a pseudo-terminal, forks a relay for the master side, and execs the unit's program. The program thus keeps the
+run's PID, and signals, exit codes, sockets and `sd_notify` work as they do without a terminal.
 
-The relay copies the terminal to the run's output, and the run's input to the terminal. It is a process of the run, and
-so outlives boot and the collector. It blocks all signals, and ends when the terminal is closed and boot has asked it
-to. So no last line is lost, and it is always one of the processes that boot finds left (`core/fold.py` subtracts it).
+The relay copies the terminal to the run's output, and the run's input to the terminal. It belongs to the run, so it
+outlives boot and the collector. It blocks all signals, and exits once the terminal is closed and boot has signalled it.
+No output is therefore lost, and boot always counts the relay as a leftover process (`core/fold.py` subtracts it).
 
-It uses only the standard library of Python 3.8. Who starts it: `system/runs/spawn_request.py`.
+Uses only the standard library of Python 3.8. Started by `system/runs/spawn_request.py`.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from contextlib import suppress
 SIZE = (24, 80)  # lines, columns
 TERM = b"xterm"
 PART_BYTES = 65_536
-LINE_BYTES_MAX = 4000  # Linux drops what a line has beyond 4095 bytes, unless the program reads single keys
+LINE_BYTES_MAX = 4000  # in canonical mode, Linux truncates lines to 4095 bytes
 LOCK_FD = 63  # as in `hwboot/spawn.py`: each process of a run holds it
-CLOSED_S = 1.0  # how often a closed terminal is tried: a program may open /dev/tty again
+CLOSED_S = 1.0  # polling interval for a closed terminal, since a program may reopen /dev/tty
 CANNOT_START = 127
 
 
 def open_terminal() -> tuple[int, int]:
-    """Master and slave. Input is not echoed, and lines end with a line feed alone, as in the output of other units."""
+    """Return master and slave. Echo and CRLF translation are off, so that output matches that of other units."""
     master, slave = os.openpty()
     settings = termios.tcgetattr(slave)
     settings[1] &= ~termios.ONLCR
@@ -42,27 +42,28 @@ def open_terminal() -> tuple[int, int]:
 
 
 def with_long_lines_whole(master: int, typed: bytes, column: int) -> tuple[bytes, int]:
-    """What to type so that nothing of a long line is dropped, and the length of the line after it. Ctrl-D within a line
-    hands its beginning to the program, and is no end of input. `column`: the length of the line so far.
+    """Split long input lines with Ctrl-D, which in mid-line flushes to the program without signalling EOF.
+
+    `column` is the length of the current line so far. Returns the bytes to write and the new column.
     """
     settings = termios.tcgetattr(master)
     if not settings[3] & termios.ICANON:
         return typed, 0
-    hand_over, made = settings[6][termios.VEOF], bytearray()
+    eof_char, result = settings[6][termios.VEOF], bytearray()
     for line in typed.splitlines(keepends=True):
         rest = line
         while column + len(rest.rstrip(b"\r\n")) > LINE_BYTES_MAX:
-            made += rest[: LINE_BYTES_MAX - column] + hand_over
+            result += rest[: LINE_BYTES_MAX - column] + eof_char
             rest, column = rest[LINE_BYTES_MAX - column :], 0
-        made += rest
-        column = 0 if rest.endswith((b"\n", b"\r", hand_over)) else column + len(rest)
-    return bytes(made), column
+        result += rest
+        column = 0 if rest.endswith((b"\n", b"\r", eof_char)) else column + len(rest)
+    return bytes(result), column
 
 
 def relay(master: int) -> None:
-    """Copy in both directions. Input that the program does not read holds up no output."""
+    """Copy in both directions. Unread input does not block output."""
     os.set_blocking(master, False)
-    os.set_blocking(0, False)  # in an upgrade another run reads the same FIFO, and may be faster
+    os.set_blocking(0, False)  # during a rolling update, another run may read the FIFO first
     typed, column, inputs = b"", 0, [0]
     while True:
         reading, writing = ([master], [master]) if typed else ([master, *inputs], [])
@@ -78,7 +79,7 @@ def relay(master: int) -> None:
             output = os.read(master, PART_BYTES)
         except BlockingIOError:
             continue
-        except OSError:  # all that was written has been read, and no process has the terminal open
+        except OSError:  # the output is drained, and no process has the terminal open
             if signal.sigtimedwait(signal.valid_signals() - {signal.SIGCONT}, CLOSED_S):
                 return
             continue
@@ -87,8 +88,8 @@ def relay(master: int) -> None:
 
 
 def start_relay(master: int, slave: int) -> None:
-    """As a grandchild in a process group of its own: the program neither waits for it nor signals it."""
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+    """Double-fork the relay into its own process group, so that the program neither waits for it nor signals it."""
+    old_mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     if (child := os.fork()) == 0:
         os.setpgid(0, 0)
         if os.fork() == 0:
@@ -98,11 +99,11 @@ def start_relay(master: int, slave: int) -> None:
             relay(3)
         os._exit(0)
     os.waitpid(child, 0)
-    signal.pthread_sigmask(signal.SIG_SETMASK, before)
+    signal.pthread_sigmask(signal.SIG_SETMASK, old_mask)
 
 
 def given_environment() -> dict[bytes, bytes]:
-    """As boot gave it: Python adds variables of its own."""
+    """The environment as boot passed it, without the variables that Python adds."""
     with open("/proc/self/environ", "rb") as file:
         entries = [entry.partition(b"=") for entry in file.read().split(b"\0") if entry]
     return {b"TERM": TERM, **{name: value for name, _, value in entries}}
@@ -110,7 +111,7 @@ def given_environment() -> dict[bytes, bytes]:
 
 def main(argv: list[str]) -> int:
     """Returns only when the program cannot be started."""
-    for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):  # Python has changed them
+    for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):  # Python overrides their handlers
         signal.signal(number, signal.SIG_DFL)
     try:
         master, slave = open_terminal()
