@@ -5,5 +5,5 @@
 
 __version__ = "0.2.0"
 
-# So many new objects, then Python looks for garbage. It does so after 700 by default, and loads modules a tenth slower.
+# The garbage collector's allocation threshold. The default of 700 makes imports about 10% slower.
 GARBAGE_OBJECTS = 10_000

@@ -8,65 +8,62 @@ from headworks.regexes import regex
 
 SGR = regex(r"\x1b\[[0-9;:]*m")
 _CONTROL = regex(
-    r"(\x1b\[[0-9;:]*m)"  # colours: the only thing that stays
-    r"|(?:\x1b\[|\x9b)[0-?]*[ -/]*[@-~]"  # what moves the cursor, clears, asks the terminal
-    r"|(?:\x1b[\]PX^_]|[\x90\x98\x9d-\x9f])[^\x07\x1b\x9c]*(?:\x07|\x1b\\|\x9c)"  # titles, and texts for the terminal
+    r"(\x1b\[[0-9;:]*m)"  # colours (SGR), the only sequences that are kept
+    r"|(?:\x1b\[|\x9b)[0-?]*[ -/]*[@-~]"  # CSI: cursor movement, erasing, terminal queries
+    r"|(?:\x1b[\]PX^_]|[\x90\x98\x9d-\x9f])[^\x07\x1b\x9c]*(?:\x07|\x1b\\|\x9c)"  # titles and other control strings
     r"|\x1b[ -/]*[0-~]?|[\x00-\x08\x0b-\x1f\x7f-\x9f\udc80-\udc9f]"
 )
-_DIRECTION = regex("[\u202a-\u202e\u2066-\u2069]")  # marks that reorder the text around them
+_DIRECTION = regex("[\u202a-\u202e\u2066-\u2069]")  # bidirectional formatting characters
 _BREAKS = regex("[\n\v\f\x1c-\x1e\x85\u2028\u2029]|\r(?!\n?$)")
 _SIGNS = regex(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\udc80-\udcff]")
 _NOT_IN_JSON = regex(r"[\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 
 
 def plain(text: str) -> str:
-    """Without colours."""
+    """Strip colour sequences."""
     return SGR.sub("", text)
 
 
 def without_controls(text: str) -> str:
-    """Output of a user's program for a terminal: colours stay, what would move the cursor or set titles
-    goes. What is left never joins to a new sequence."""
-    return _DIRECTION.sub("", _CONTROL.sub(lambda found: found[1] or "", text))
+    """Remove control sequences other than colours. The remainder can never form a new sequence."""
+    return _DIRECTION.sub("", _CONTROL.sub(lambda match: match[1] or "", text))
 
 
 def last_state(line: str) -> str:
-    """Of a line that a progress bar or spinner has written again and again, the last state that has text."""
+    """The last non-blank state of a line that a progress bar or spinner has redrawn."""
     if "\r" not in line and "\b" not in line:
         return line
-    state = next((one for one in reversed(line.split("\r")) if plain(without_controls(one)).strip()), "")
+    state = next((segment for segment in reversed(line.split("\r")) if plain(without_controls(segment)).strip()), "")
     kept: list[str] = []
-    for sign in state:
-        if sign == "\b":
+    for char in state:
+        if char == "\b":
             del kept[-1:]
         else:
-            kept.append(sign)
+            kept.append(char)
     return "".join(kept)
 
 
 def terminal_line(line: str) -> str:
-    """A line for a terminal. Its colours end with it, so that no program can hide or colour what follows."""
+    """Sanitize a line for a terminal, and reset its colours so that it cannot hide or colour later output."""
     line = without_controls(line)
     return line + "\x1b[0m" if SGR.findall(line)[-1:] not in ([], ["\x1b[0m"]) else line
 
 
 def one_line(text: str) -> str:
-    """The text without line ends, so that output of a program, a file name or a record cannot look like a line of
-    Headworks.
-    """
-    return _BREAKS.sub(lambda found: repr(found[0])[1:-1], text)
+    """Escape line breaks, so that program output, a file name or a record cannot forge a line of Headworks."""
+    return _BREAKS.sub(lambda match: repr(match[0])[1:-1], text)
 
 
 def spelled(text: str) -> str:
-    """Data for a terminal: control characters, and bytes that are no text, stand there as `\\x1b`."""
-    return _SIGNS.sub(lambda found: f"\\x{ord(found[0]) & 0xFF:02x}", text)
+    """Escape control characters and undecodable bytes in the form `\\x1b`."""
+    return _SIGNS.sub(lambda match: f"\\x{ord(match[0]) & 0xFF:02x}", text)
 
 
 def json_text(value: object, indent: int | None = None) -> str:
-    """JSON that people can read, and that does nothing to their terminal."""
+    """Encode as readable JSON that is safe to print to a terminal."""
     return spelled_json(json.dumps(value, ensure_ascii=False, indent=indent))
 
 
 def spelled_json(told: str) -> str:
-    """The same JSON, in which every control character is written as an escape."""
-    return _NOT_IN_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", told)
+    """Escape the control characters that remain in encoded JSON."""
+    return _NOT_IN_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", told)

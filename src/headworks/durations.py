@@ -1,6 +1,4 @@
-"""Durations as text: `1h30m` in configurations and commands, `1 h 30 min` for people. Also the
-exponential back-off between attempts. Pure.
-"""
+"""Parsing and formatting of durations (`1h30m` as input, `1 h 30 min` for display), and exponential backoff. Pure."""
 
 from __future__ import annotations
 
@@ -12,7 +10,7 @@ _SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0, "w": 60
 _IN_WORDS = re.compile(
     r"(?<=\d) ?(?:(s)(?:ec(?:ond)?s?)?|(m)(?:in(?:ute)?s?)?|(h)(?:(?:ou)?rs?)?|(d)(?:ays?)?|(w)(?:eeks?)?)(?![a-z])"
 )
-_GAPS = re.compile(r"(?<![\d. ]) +| +(?![\d. ])")  # not within a number: `1 5m` is no 15 minutes
+_GAPS = re.compile(r"(?<![\d. ]) +| +(?![\d. ])")  # not within a number: `1 5m` is not 15 minutes
 _PART = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h|d|w)", re.ASCII)
 
 
@@ -21,7 +19,7 @@ def duration(text: str) -> float:
     if text == "0":
         return 0.0
     short = text
-    if not _PART.fullmatch(text):  # most are one number with its unit
+    if not _PART.fullmatch(text):  # most durations are a single number and unit
         short = _IN_WORDS.sub(lambda unit: unit[unit.lastindex or 0], text)
         short = _GAPS.sub("", short)
     if _PART.sub("", short) or not short:
@@ -35,7 +33,7 @@ def duration(text: str) -> float:
 
 
 def duration_text(seconds: float) -> str:
-    """300.0 → `5m`: the largest unit without a rest."""
+    """300.0 → `5m`: uses the largest unit that divides the duration evenly."""
     for unit, length in (("d", 86400), ("h", 3600), ("m", 60), ("s", 1)):
         if seconds >= length and seconds % length == 0:
             return f"{int(seconds // length)}{unit}"
@@ -49,13 +47,13 @@ def span(seconds: float | None) -> str:
     if seconds < 1:
         return f"{max(0, round(seconds * 1000))} ms"
     whole = int(seconds)
-    for size, unit, below, small in ((86400, "d", 3600, "h"), (3600, "h", 60, "min"), (60, "min", 1, "s")):
+    for size, unit, minor_size, minor_unit in ((86400, "d", 3600, "h"), (3600, "h", 60, "min"), (60, "min", 1, "s")):
         if whole >= size:
-            rest = whole % size // below
-            return f"{whole // size} {unit}" + (f" {rest} {small}" if rest else "")
+            rest = whole % size // minor_size
+            return f"{whole // size} {unit}" + (f" {rest} {minor_unit}" if rest else "")
     return f"{whole} s"
 
 
 def backoff_s(failures: int, first_s: float, most_s: float) -> float:
-    """The wait after so many failures in a row: `first_s` after the first one, then twice as long each time."""
+    """The delay after consecutive failures: `first_s` after the first, then doubling up to `most_s`."""
     return min(most_s, first_s * 2.0 ** min(max(0, failures - 1), 64))

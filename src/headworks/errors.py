@@ -1,11 +1,10 @@
-"""Errors, sorted by what the caller should do next.
+"""Errors, classified by what the caller should do next.
 
-A driver's own exceptions are translated into these at the edge of the module that knows the driver, never above it.
-An error is raised or logged, never both. A bug of ours is an assertion, not one of these.
+A driver's exceptions are translated into these by the module that wraps the driver. An error is raised or logged, never
+both. Programming errors are assertions instead.
 
-The message is worded "cannot …"; the hint says what to try; the detail carries facts for programs. `to_dict` is the
-shape in which errors travel over the API (`{"code", "message", "hint", "detail"}`); `from_dict` brings the same
-kind back.
+The message has the form "cannot …", the hint suggests a remedy, and the detail holds machine-readable facts. `to_dict`
+serializes an error for the API (`{"code", "message", "hint", "detail"}`), and `from_dict` restores its class.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from typing import Any, ClassVar
 
 
 class Error(Exception):
-    """What every error of Headworks is. `code` is a stable word that programs may compare."""
+    """The base class of all Headworks errors. `code` is a stable identifier that programs may compare."""
 
     code: str = "error"
     exit_code: ClassVar[int] = 1
@@ -33,9 +32,7 @@ class Error(Exception):
         return f"{self.message} ({self.hint})" if self.hint else self.message
 
     def to_dict(self) -> dict[str, Any]:
-        """The shape in which an error travels; `from_dict` is its inverse. Kinds of one module alone travel as what
-        they are a kind of, with their own code.
-        """
+        """Serialize for the API. A subclass from another module is sent as its base class here, with its own code."""
         return {
             "kind": next(kind.__name__ for kind in type(self).__mro__ if kind.__module__ == __name__),
             "code": self.code,
@@ -46,7 +43,7 @@ class Error(Exception):
 
 
 class Refused(Error):
-    """The request is wrong: do not send it again as it is."""
+    """The request is invalid: do not retry it unchanged."""
 
     code = "refused"
     exit_code = 2
@@ -54,7 +51,7 @@ class Refused(Error):
 
 
 class NotFound(Error):
-    """There is no such thing."""
+    """The requested object does not exist."""
 
     code = "not_found"
     exit_code = 4
@@ -62,7 +59,7 @@ class NotFound(Error):
 
 
 class Denied(Error):
-    """The caller may not do this."""
+    """The caller lacks permission."""
 
     code = "denied"
     exit_code = 8
@@ -70,7 +67,7 @@ class Denied(Error):
 
 
 class Conflict(Error):
-    """It changed meanwhile: read again, then decide again."""
+    """A concurrent change intervened: read the state again before retrying."""
 
     code = "conflict"
     exit_code = 7
@@ -78,7 +75,7 @@ class Conflict(Error):
 
 
 class Unavailable(Error):
-    """Try later: after `retry_after_s` seconds."""
+    """A temporary failure: retry after `retry_after_s` seconds."""
 
     code = "unavailable"
     exit_code = 69
@@ -90,12 +87,12 @@ class Unavailable(Error):
 
 
 class Corrupt(Error):
-    """Stored bytes are not what was written: stop and tell a person."""
+    """Stored data is corrupt: stop and alert an operator."""
 
     code = "corrupt"
 
 
-NODE_AWAY = "node_away"  # code of `Unavailable` when another node of the platform gives no answer
+NODE_AWAY = "node_away"  # the code of `Unavailable` when another node does not respond
 
 _KINDS: dict[str, type[Error]] = {
     kind.__name__: kind for kind in (Error, Refused, NotFound, Denied, Conflict, Unavailable, Corrupt)
@@ -103,7 +100,7 @@ _KINDS: dict[str, type[Error]] = {
 
 
 def from_dict(body: Mapping[str, Any]) -> Error:
-    """The error that `to_dict` described; an unknown kind becomes a plain `Error`."""
+    """The inverse of `to_dict`. An unknown kind becomes a plain `Error`."""
     kind = _KINDS.get(str(body.get("kind")), Error)
     error = kind(
         str(body.get("message", "unknown error")), hint=str(body.get("hint", "")), code=str(body.get("code", kind.code))

@@ -1,6 +1,6 @@
-"""Exit codes: what scripts can rely on. docs/reference/exit-codes.md is checked against this table.
+"""The exit codes that scripts can rely on. docs/reference/exit-codes.md is checked against this table.
 
-Errors of the platform bring their code along (`headworks.errors`); the rest is decided by the commands.
+Each class in `headworks.errors` has its own code; commands choose the others.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from enum import IntEnum
 
 
 class Exit(IntEnum):
-    """The meaning is the docstring of the docs: keep both the same."""
+    """An exit code. `meaning` must match the text in the reference."""
 
     meaning: str
 
@@ -36,4 +36,4 @@ class Exit(IntEnum):
 
 
 class OutputClosed(BaseException):
-    """The reader of the output went away: `hw logs | head`. Nothing that fails on the way may hide it."""
+    """The reader closed stdout, as in `hw logs | head`. Errors during unwinding must not mask it."""

@@ -1,9 +1,9 @@
-"""Deadlines for files that may not respond, as on an unreachable network drive.
+"""Timeouts for file operations that may hang, as on an unreachable network drive.
 
-Such a file blocks the thread that reads it in the kernel, and nothing can end this thread. So it is left behind, and
-the caller continues without its result.
+Such an operation blocks its thread in the kernel and cannot be interrupted, so the thread is abandoned and the caller
+continues without the result.
 
-Who calls this: `config/building/host_checks.py`, `cli/checks/`.
+Used by `config/building/host_checks.py` and `cli/checks/`.
 """
 
 from __future__ import annotations
@@ -20,9 +20,7 @@ A = TypeVar("A")
 
 
 def in_time(work: Callable[[], T], timeout_s: float) -> T:
-    """The result of `work`. Raises Unavailable when a file that it reads does not respond, as on an unreachable network
-    drive: the thread keeps hanging, but does not keep this process from exiting.
-    """
+    """Return the result of `work`, or raise Unavailable on timeout. A hung thread does not block process exit."""
     [result] = each_in_time(lambda _: (work(),), [None], timeout_s)  # in a tuple: `work` may return an exception
     if isinstance(result, Error):
         raise result
@@ -30,16 +28,17 @@ def in_time(work: Callable[[], T], timeout_s: float) -> T:
 
 
 def each_in_time(work: Callable[[A], T], items: Sequence[A], timeout_s: float) -> Iterator[T | Error]:
-    """The result of `work` for each item, or its Error: as `in_time`, with one thread for all items. Only an item that
-    does not respond costs a thread of its own; another one continues with the next item.
+    """Yield the result or Error of `work` for each item, with a timeout per item.
+
+    One thread processes all items. If it hangs, a new thread continues with the next item.
     """
-    at = 0
-    while at < len(items):
+    index = 0
+    while index < len(items):
         results: SimpleQueue[T | BaseException] = SimpleQueue()
         abandoned = threading.Event()
-        threading.Thread(target=_do_each, args=(work, items[at:], results, abandoned), daemon=True).start()
-        while at < len(items) and not abandoned.is_set():
-            at += 1
+        threading.Thread(target=_do_each, args=(work, items[index:], results, abandoned), daemon=True).start()
+        while index < len(items) and not abandoned.is_set():
+            index += 1
             try:
                 result = results.get(timeout=timeout_s)
             except Empty:

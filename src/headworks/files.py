@@ -23,23 +23,25 @@ FSYNCS_MAX = 100  # for larger trees, one syncfs is faster
 
 
 def replace(path: Path, data: bytes, *, durable: bool, mode: int = 0o600, shared: bool = False) -> None:
-    """Replace the content of a file, or leave it as it was and raise OSError. The new content outlives this process;
-    it outlives a power cut only if `durable`. `shared`: others may be replacing the file at the same time.
+    """Atomically replace a file's content, or raise OSError.
+
+    The new content survives a power cut only if `durable`. Pass `shared` if others may replace the file concurrently.
     """
     with _writing(path, _fresh(path, shared), mode, durable) as file:
         file.write(data)
 
 
 def replacing(path: Path, *, durable: bool, mode: int = 0o600) -> AbstractContextManager[BinaryIO]:
-    """`replace` for content that is written piece by piece: it counts when the block ends without an error."""
+    """A streaming `replace`, which takes effect when the block exits without an error."""
     return _writing(path, f"{path}.new", mode, durable)
 
 
 def creating(
     path: Path, *, overwrite: bool = False, mode: int = 0o600, new: Path | None = None
 ) -> AbstractContextManager[BinaryIO]:
-    """A durable `replacing` in a folder that others write to. Raises FileExistsError at the end of the block if there
-    is such a file by then, unless `overwrite`. `new`: what it is called until then.
+    """A durable `replacing` for a directory that others write to. `new` is the temporary name.
+
+    Unless `overwrite` is set, raises FileExistsError if the file exists when the block exits.
     """
     new = new or own_name(path)
     remove(new)
@@ -50,7 +52,7 @@ def creating(
 def _writing(
     path: Path, new: str | Path, mode: int, durable: bool, put: Callable[[str | Path, Path], None] | None = None
 ) -> Iterator[BinaryIO]:
-    """`put` gives the file its name in a folder of others: there a file or link that is called `new` is not ours."""
+    """`put` renames the file in a shared directory, where an existing `new` is not ours and must not be opened."""
     flags = os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | (os.O_TRUNC if put is None else os.O_EXCL)
     try:
         with open(os.open(new, flags, mode), "wb", BUFFER_BYTES) as file:
@@ -77,7 +79,7 @@ def _rename_without_replacing(new: str | Path, path: Path) -> None:
 
 
 def link(path: str | Path, target: str, *, shared: bool = False) -> None:
-    """Make this path a symbolic link, also if it is a file or another link now. `shared`: as for `replace`."""
+    """Create a symlink, atomically replacing any existing file or link. `shared` is as for `replace`."""
     try:
         os.symlink(target, path)
     except FileExistsError:
@@ -90,18 +92,18 @@ def link(path: str | Path, target: str, *, shared: bool = False) -> None:
 def _fresh(path: str | Path, shared: bool) -> str | Path:
     if shared:
         return own_name(Path(path))
-    fits = len(os.fsencode(os.path.basename(path))) + len(".new") <= NAME_BYTES_MAX  # not so for the longest topics
+    fits = len(os.fsencode(os.path.basename(path))) + len(".new") <= NAME_BYTES_MAX  # false for the longest topic names
     return f"{path if fits else os.path.splitext(path)[0]}.new"
 
 
 def own_name(path: Path) -> Path:
-    """A name beside this path that no other process or thread uses."""
-    beginning = os.fsencode(path.name)[:200].decode(sys.getfilesystemencoding(), "ignore")
-    return path.with_name(f".{beginning}.{os.getpid()}.{threading.get_ident()}")
+    """A temporary sibling path that is unique to this process and thread."""
+    prefix = os.fsencode(path.name)[:200].decode(sys.getfilesystemencoding(), "ignore")
+    return path.with_name(f".{prefix}.{os.getpid()}.{threading.get_ident()}")
 
 
 def sync(path: Path) -> None:
-    """Have the content of a file, or the names in a folder, survive a power cut."""
+    """Make a file's content or a directory's entries durable (fsync)."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(fd)
@@ -146,14 +148,14 @@ def remove(path: str | Path) -> None:
 
 
 def remove_durably(path: Path) -> None:
-    """Remove a file, if it exists, so that no power cut brings it back. Raises OSError."""
+    """Durably remove a file if it exists. Raises OSError."""
     path.unlink(missing_ok=True)
     with suppress(FileNotFoundError):
         sync(path.parent)
 
 
 def lines_of(path: Path) -> list[str]:
-    """The lines of a small file; none when it cannot be read."""
+    """The lines of a small file, or an empty list if it is unreadable."""
     try:
         return path.read_text(errors="replace").splitlines()
     except OSError:

@@ -1,9 +1,9 @@
-"""Home: the files and folders in the home directory of a platform.
+"""The layout of a platform's home directory.
 
     home / Layout.SYSTEM_LOG    f"{home}/{Layout.SYSTEM_LOG}"
 
 All names are relative to the home. docs/contributors/formats/home.md has the same list. `hwboot` imports nothing of
-this package, so it repeats the few names that it needs. Which home a command means: `client/find_home.py`.
+this package, so it repeats the few names that it needs. `client/find_home.py` selects the home for a command.
 """
 
 from __future__ import annotations
@@ -154,7 +154,7 @@ class Layout:
 
 
 def apps_folder(home: str | os.PathLike[str]) -> str:
-    """The folder of the deployed apps: `modules` in the home, or where this link leads (`apps_directory`)."""
+    """The directory of deployed apps: `modules` in the home, or its target if it is a symlink (`apps_directory`)."""
     modules = f"{os.fspath(home)}/{Layout.APPS}"
     try:
         target = os.readlink(modules)
@@ -164,8 +164,10 @@ def apps_folder(home: str | os.PathLike[str]) -> str:
 
 
 def watched_path(home: str | os.PathLike[str], folder: str) -> str:
-    """Where a folder of a file trigger or of `watch:` is. Those of deployed apps are kept as `modules/APP/…`, so they
-    stay true when the home or the folder of the apps moves.
+    """Resolve the directory of a file trigger or `watch:`.
+
+    Those of deployed apps are stored as `modules/APP/…`, so they remain valid when the home or the apps directory
+    moves.
     """
     inner = folder.removeprefix(f"{Layout.APPS}/")
     return folder if inner == folder else f"{apps_folder(home)}/{inner}"

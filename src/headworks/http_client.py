@@ -1,10 +1,10 @@
-"""A minimal HTTP client on a Unix socket, for the platform's API: used by the command line, units and sessions.
+"""A minimal HTTP client for the platform's API on a Unix socket, used by the CLI, units and sessions.
 
-Why not http.client: importing it takes longer than the whole of `hw ps` may take otherwise. One request a connection,
-so there is no state to get wrong; the answer ends where its length, its last chunk or the connection says so.
+Importing http.client alone would exceed the time budget of `hw ps`. Each request has its own connection, so there is no
+state to manage. A response ends at its Content-Length, its last chunk or EOF.
 
-Each caller has its own rules for a platform that is away: `client/calls.py`, `unit/calls.py`, `session/system_api.py`.
-Clients with connections of their own (other nodes, etcd, probes) write and read heads and chunks with this module, too.
+Callers have their own retry policies: `client/calls.py`, `unit/calls.py`, `session/system_api.py`. Clients that manage
+their own connections (other nodes, etcd, probes) also use this module to encode and parse headers and chunks.
 """
 
 from __future__ import annotations
@@ -26,23 +26,23 @@ if TYPE_CHECKING:
 ANSWER_BYTES_MAX = 1 << 30
 HEAD_BYTES_MAX = LINE_BYTES_MAX = 1 << 16
 PART_BYTES = 1 << 18
-LOOK_S = 0.25  # after this time without data the client checks whether the platform is there; then after twice as long
+LOOK_S = 0.25  # idle time before the client checks on the platform; doubles after each check
 Done = TypeVar("Done")
-Fields = dict[bytes, bytes]  # of a head, by their names in lower case
+Fields = dict[bytes, bytes]  # header fields by lowercase name
 
 
 def with_query(path: str, query: Mapping[str, Any]) -> str:
-    """The path with these parameters; those that are None are left out."""
+    """Append a query string, omitting parameters that are None."""
     from urllib.parse import urlencode  # units that only report never need it, and it is slow to import
 
-    given = {name: value for name, value in query.items() if value is not None}
-    return f"{path}?{urlencode(given, doseq=True, errors='surrogateescape')}" if given else path
+    parameters = {name: value for name, value in query.items() if value is not None}
+    return f"{path}?{urlencode(parameters, doseq=True, errors='surrogateescape')}" if parameters else path
 
 
 def request(method: str, target: str, body: bytes = b"", token: str = "") -> bytes:
-    """A request as it is sent. Units and sessions prove with a token who they are."""
-    login = {"Authorization": f"Bearer {token}"} if token else {}
-    fields = {"Host": "headworks", "Connection": "close", "Content-Length": len(body), **login}
+    """Encode a request. Units and sessions authenticate with `token`."""
+    authorization = {"Authorization": f"Bearer {token}"} if token else {}
+    fields = {"Host": "headworks", "Connection": "close", "Content-Length": len(body), **authorization}
     return request_head(method, target, fields) + body
 
 
@@ -56,7 +56,7 @@ def header_problem(name: str, value: str) -> str:
 
 
 def request_head(method: str, target: str, fields: Mapping[str, object]) -> bytes:
-    """The request line and these header fields, as they are sent."""
+    """Encode the request line and headers."""
     lines = "".join([f"{name}: {value}\r\n" for name, value in fields.items()])
     return f"{method} {target} HTTP/1.1\r\n{lines}\r\n".encode()
 
@@ -64,50 +64,49 @@ def request_head(method: str, target: str, fields: Mapping[str, object]) -> byte
 def exchange(
     connection: socket.socket, message: bytes, timeout_s: float, is_away: Callable[[], bool] = lambda: False
 ) -> tuple[int, bytes]:
-    """Send a request; return the answer's status and body. Raises TimeoutError after `timeout_s` without progress,
-    another OSError when the connection breaks.
+    """Send a request and return the status and body of the response.
 
-    `is_away` is asked now and then until the answer begins. As long as it says yes, the time does not count. It may
-    raise to give up.
+    Raises TimeoutError after `timeout_s` without progress, and another OSError if the connection breaks. `is_away` is
+    polled until the response begins. While it returns True, the timeout is suspended. It may raise to abort.
     """
     received = bytearray()
-    with suppress(ConnectionError):  # the platform may refuse a large body before it has read all of it
-        left = memoryview(message)
-        while left:
-            left = left[_patiently(partial(connection.send, left), connection, timeout_s, is_away) :]
+    with suppress(ConnectionError):  # the platform may reject a large body before reading all of it
+        unsent = memoryview(message)
+        while unsent:
+            unsent = unsent[_patiently(partial(connection.send, unsent), connection, timeout_s, is_away) :]
     try:
         received += _patiently(partial(connection.recv, PART_BYTES), connection, timeout_s, is_away)
         connection.settimeout(timeout_s)
-        while part := connection.recv(PART_BYTES):
-            received += part
+        while chunk := connection.recv(PART_BYTES):
+            received += chunk
             if len(received) > ANSWER_BYTES_MAX:
                 raise Corrupt("cannot read the response: it exceeds 1 GiB")
-    except ConnectionError:  # an early refusal may come with a reset: what was said before it counts
+    except ConnectionError:  # a reset may follow an early rejection, so keep the data received
         if not received:
             raise
     return answer_of(bytes(received))
 
 
 def _patiently(
-    do: Callable[[], Done], connection: socket.socket, timeout_s: float, is_away: Callable[[], bool]
+    operation: Callable[[], Done], connection: socket.socket, timeout_s: float, is_away: Callable[[], bool]
 ) -> Done:
-    """What `do` returns once the other end is ready for it."""
-    look_s, deadline, away = LOOK_S, time.monotonic() + timeout_s, False
+    """Retry a socket operation until the peer is ready or the timeout expires."""
+    interval_s, deadline, away = LOOK_S, time.monotonic() + timeout_s, False
     while True:
-        connection.settimeout(max(0.001, min(look_s, deadline - time.monotonic())))
+        connection.settimeout(max(0.001, min(interval_s, deadline - time.monotonic())))
         try:
-            return do()
+            return operation()
         except TimeoutError:
             was_away, away = away, is_away()
-            if away or was_away:  # it may have come back just now
+            if away or was_away:  # it may have only just recovered
                 deadline = time.monotonic() + timeout_s
             elif time.monotonic() >= deadline:
                 raise
-            look_s *= 2
+            interval_s *= 2
 
 
 def answer_of(received: bytes) -> tuple[int, bytes]:
-    """Status and body of a complete answer."""
+    """Parse a complete response into status and body."""
     file = BytesIO(received)
     status, fields = read_head(file)
     if is_chunked(fields):
@@ -115,23 +114,23 @@ def answer_of(received: bytes) -> tuple[int, bytes]:
     body = file.read()
     length = fields.get(b"content-length", b"%d" % len(body))
     if not length.isdigit() or len(length) > 18 or len(body) < int(length):
-        raise _broken_off()
+        raise _truncated()
     return status, body[: int(length)]
 
 
 def status_of(line: bytes) -> int | None:
-    """The status in the first line of an answer; None when this is not HTTP."""
+    """The code in a status line, or None if the line is not HTTP."""
     words = line.split(None, 2)
     return int(words[1]) if len(words) > 1 and words[0].startswith(b"HTTP/") and words[1].isdigit() else None
 
 
 def is_interim(status: int) -> bool:
-    """Whether the final answer follows this one, as after `103 Early Hints` (RFC 9110, 15.2)."""
+    """Whether a final response follows this one, as after `103 Early Hints` (RFC 9110, 15.2)."""
     return 100 <= status < 200 and status != 101
 
 
 def read_head(file: IOBase) -> tuple[int, Fields]:
-    """The status of the final answer, and its header fields."""
+    """Read the status and headers of the final response."""
     while True:
         status, fields = _next_head(file)
         if not is_interim(status):
@@ -144,7 +143,7 @@ def _next_head(file: IOBase) -> tuple[int, Fields]:
         lines.append(line)
         left_bytes -= len(line)
     if not line or not lines or (status := status_of(lines[0])) is None:
-        raise _broken_off()
+        raise _truncated()
     if len({line.partition(b":")[2].strip() for line in lines if line.lower().startswith(b"content-length:")}) > 1:
         raise Unavailable("cannot read the response: conflicting content lengths", hint="try again")
     return status, _fields_of(lines[1:])
@@ -156,7 +155,7 @@ def _fields_of(lines: list[bytes]) -> Fields:
 
 
 async def receive_head(reader: StreamReader) -> tuple[int, Fields]:
-    """`read_head` for asyncio. Raises EOFError when the connection ends before."""
+    """`read_head` for asyncio. Raises EOFError if the connection closes prematurely."""
     while True:
         status, fields = _next_head(BytesIO(await reader.readuntil(b"\r\n\r\n")))
         if not is_interim(status):
@@ -164,7 +163,7 @@ async def receive_head(reader: StreamReader) -> tuple[int, Fields]:
 
 
 async def receive_fields(reader: StreamReader) -> Fields:
-    """The fields up to the next empty line, or the end of the connection. Raises ValueError when they are too long."""
+    """Read header fields up to an empty line or EOF. Raises ValueError if they are too long."""
     lines, left_bytes = [], HEAD_BYTES_MAX
     while (line := await reader.readline()).strip():
         lines.append(line)
@@ -179,7 +178,7 @@ def is_chunked(fields: Fields) -> bool:
 
 
 def has_two_lengths(fields: Fields) -> bool:
-    """Whether a proxy and a server might disagree where a body ends: then it may hide another request."""
+    """Whether the body's length is ambiguous, which would allow request smuggling."""
     return b"content-length" in fields and b"transfer-encoding" in fields
 
 
@@ -188,17 +187,17 @@ def read_chunks(file: BufferedIOBase, part_bytes_max: int = sys.maxsize) -> Iter
     while True:
         line = file.readline(LINE_BYTES_MAX)
         if not line.endswith(b"\n"):
-            raise _broken_off()
+            raise _truncated()
         try:
             size_bytes = _chunk_size(line)
         except ValueError:
-            raise _broken_off() from None
+            raise _truncated() from None
         if not size_bytes:
             return
         while size_bytes:
             part = file.read(part_bytes := min(size_bytes, part_bytes_max))
             if len(part) < part_bytes:
-                raise _broken_off()
+                raise _truncated()
             size_bytes -= part_bytes
             if not size_bytes:
                 file.readline(LINE_BYTES_MAX)
@@ -206,14 +205,15 @@ def read_chunks(file: BufferedIOBase, part_bytes_max: int = sys.maxsize) -> Iter
 
 
 async def receive_chunks(reader: StreamReader, part_bytes_max: int = ANSWER_BYTES_MAX) -> AsyncIterator[bytes]:
-    """`read_chunks` for asyncio; afterwards the connection is ready for the next request. Raises EOFError or ValueError
-    when it ends before.
+    """`read_chunks` for asyncio. Also consumes the trailer, so the connection can be reused.
+
+    Raises EOFError or ValueError if the body is truncated.
     """
     while size_bytes := _chunk_size(await reader.readline()):
-        for at in range(0, size_bytes, part_bytes_max):
-            yield await reader.readexactly(min(part_bytes_max, size_bytes - at))
+        for offset in range(0, size_bytes, part_bytes_max):
+            yield await reader.readexactly(min(part_bytes_max, size_bytes - offset))
         await reader.readexactly(2)
-    await receive_fields(reader)  # those after the body
+    await receive_fields(reader)  # the trailer
 
 
 def _chunk_size(line: bytes) -> int:
@@ -222,5 +222,5 @@ def _chunk_size(line: bytes) -> int:
     return size_bytes
 
 
-def _broken_off() -> Unavailable:
+def _truncated() -> Unavailable:
     return Unavailable("cannot read the response: the connection closed prematurely", hint="try again")

@@ -1,10 +1,10 @@
-"""Plugins: Python functions of other packages that stages use to change records.
+"""Plugins: functions from third-party packages that stages use to transform records.
 
     [project.entry-points."headworks.transforms"]       in the pyproject.toml of the package
     modbus-frame = "plant_plugins:decode"
 
-Each package is installed with its dependencies in a folder of its own in the home. So it is part of backups, stays when
-Headworks is upgraded, and cannot break `hw`. This module only reads metadata; a plugin is imported by the stage that
+Each package is installed with its dependencies in its own directory in the home, so it is included in backups, survives
+Headworks updates, and cannot break `hw`. This module only reads metadata; a plugin is imported by the stage that
 names it. Nothing imports this module unless plugins are used or listed.
 
 Read next: `stage/plugin.py` calls a plugin, `cli/commands/plugin.py` installs one.
@@ -28,7 +28,7 @@ _OF_INSTALLERS = frozenset({"RECORD", "INSTALLER", "REQUESTED", "direct_url.json
 
 
 class InstalledPlugin(NamedTuple):
-    """An entry point of a package. `function`: `module:name`; `folder` has the package and its dependencies."""
+    """An entry point. `function` is `module:name`, and `folder` holds the package and its dependencies."""
 
     name: str
     package: str
@@ -38,61 +38,64 @@ class InstalledPlugin(NamedTuple):
 
 
 def package_name(name: str) -> str:
-    """The name of a package as indexes compare it."""
+    """Normalize a package name (PEP 503)."""
     return re.sub(r"[-_.]+", "-", name).lower()
 
 
 def plugins_in(folder: Path, package: str = "") -> list[InstalledPlugin]:
-    """The plugins of the packages in a folder, or of one of them. A package with unreadable metadata has none."""
-    found = []
-    for one in metadata.distributions(path=[str(folder)]):
+    """The plugins in a directory, optionally of one package. Packages with unreadable metadata are skipped."""
+    plugins = []
+    for dist in metadata.distributions(path=[str(folder)]):
         try:
-            name, points = package_name(one.metadata["Name"] or ""), one.entry_points.select(group=GROUP)
+            name, points = package_name(dist.metadata["Name"] or ""), dist.entry_points.select(group=GROUP)
         except (OSError, TypeError, ValueError):
             continue
         if package in ("", name):
-            found += [InstalledPlugin(point.name, name, one.version, point.value, folder) for point in points]
-    return found
+            plugins += [InstalledPlugin(point.name, name, dist.version, point.value, folder) for point in points]
+    return plugins
 
 
 def asked_for(folder: Path, requirement: str) -> str:
-    """Which of the packages in a folder was installed for this requirement; the others are its dependencies. The file
-    REQUESTED does not tell: uv writes it for all.
+    """The package in a directory that was installed for this requirement, rather than as a dependency.
+
+    The REQUESTED file is of no use, because uv writes it for all packages.
     """
-    found = {package_name(one.metadata["Name"] or ""): one for one in metadata.distributions(path=[str(folder)])}
-    if not os.path.exists(requirement) and (named := _NAMED.match(requirement)) and package_name(named[1]) in found:
+    packages = {package_name(dist.metadata["Name"] or ""): dist for dist in metadata.distributions(path=[str(folder)])}
+    if not os.path.exists(requirement) and (named := _NAMED.match(requirement)) and package_name(named[1]) in packages:
         return package_name(named[1])
-    needed = {package_name(name[1]) for one in found.values() for name in map(_NAMED.match, one.requires or ()) if name}
-    from_files = sorted(name for name, one in found.items() if one.read_text("direct_url.json"))
+    needed = {
+        package_name(name[1]) for dist in packages.values() for name in map(_NAMED.match, dist.requires or ()) if name
+    }
+    from_files = sorted(name for name, dist in packages.items() if dist.read_text("direct_url.json"))
     return min(from_files, key=lambda name: name in needed, default="")
 
 
 def installed(home: str | os.PathLike[str]) -> list[InstalledPlugin]:
-    """All plugins of a platform, by name."""
-    folders = Path(home, Layout.PLUGINS).glob("[!.]*")
-    return sorted(one for folder in folders for one in plugins_in(folder, folder.name))
+    """All plugins of a platform, sorted by name."""
+    directories = Path(home, Layout.PLUGINS).glob("[!.]*")
+    return sorted(plugin for directory in directories for plugin in plugins_in(directory, directory.name))
 
 
 def find(home: str | os.PathLike[str], name: str) -> InstalledPlugin:
-    """Raises NotFound."""
+    """Look up an installed plugin. Raises NotFound."""
     known = installed(home)
-    if found := next((one for one in known if one.name == name), None):
-        return found
-    others = f"; installed plugins: {', '.join(one.name for one in known)}" if known else ""
+    if match := next((plugin for plugin in known if plugin.name == name), None):
+        return match
+    others = f"; installed plugins: {', '.join(plugin.name for plugin in known)}" if known else ""
     hint = f"install it with `hw plugin add PACKAGE`{others}"
     raise NotFound(f"cannot find the plugin `{name}`: it is not installed", hint=hint, code="no_such_plugin")
 
 
 def digest_of(plugin: InstalledPlugin) -> str:
-    """The SHA-256 of the files of its package as they are now, without what installers and Python add."""
-    found = hashlib.sha256()
+    """The SHA-256 of the package's current files, excluding bytecode, scripts and installer metadata."""
+    hasher = hashlib.sha256()
     for package in metadata.distributions(name=plugin.package, path=[str(plugin.folder)]):
         for file in sorted(package.files or ()):
             if file.name in _OF_INSTALLERS or file.suffix == ".pyc" or file.parts[0] in ("..", "bin"):
                 continue
             try:
                 with (plugin.folder / file).open("rb") as opened:
-                    found.update(f"{file} {hashlib.file_digest(opened, 'sha256').hexdigest()}\0".encode())
+                    hasher.update(f"{file} {hashlib.file_digest(opened, 'sha256').hexdigest()}\0".encode())
             except OSError:
-                found.update(f"{file} missing\0".encode())
-    return found.hexdigest()
+                hasher.update(f"{file} missing\0".encode())
+    return hasher.hexdigest()

@@ -1,4 +1,4 @@
-"""Waits until files can be read or written, however many the process has open.
+"""Waits for files to become readable or writable, with no limit on descriptor numbers.
 
 `select.select` fails for a descriptor above 1023, so the linter forbids it. Standard library only: every program that
 uses `headworks.unit` loads this module.
@@ -10,21 +10,21 @@ import select
 from collections.abc import Sequence
 from typing import Protocol
 
-WAIT_MS_MAX = 2**31 - 1  # poll takes no more: 24 days
+WAIT_MS_MAX = 2**31 - 1  # the maximum for poll, about 24 days
 
 
 class HasFileno(Protocol):
     """A file or a socket."""
 
     def fileno(self) -> int:
-        """Its descriptor."""
+        """The file descriptor."""
 
 
 File = int | HasFileno
 
 
 def ready(read: Sequence[File] = (), write: Sequence[File] = (), *, timeout_s: float | None) -> set[int]:
-    """The descriptors of those that are ready, or whose other end is closed. Without a timeout it waits for one."""
+    """The descriptors that are ready or hung up. A timeout of None waits indefinitely."""
     poll = select.poll()
     for file in read:
         poll.register(file, select.POLLIN)
@@ -34,14 +34,14 @@ def ready(read: Sequence[File] = (), write: Sequence[File] = (), *, timeout_s: f
 
 
 def is_readable(file: File, timeout_s: float | None = 0) -> bool:
-    """Whether a read would return at once, now or within this time."""
+    """Whether the file becomes readable within the timeout."""
     return bool(ready([file], timeout_s=timeout_s))
 
 
 def is_hung_up(file: File, timeout_s: float | None = 0) -> bool:
-    """Whether the other end is closed, now or within this time. Data that waits does not count."""
+    """Whether the peer hangs up within the timeout. Pending data is ignored."""
     poll = select.poll()
-    poll.register(file, 0)  # poll reports that in any case
+    poll.register(file, 0)  # POLLHUP is always reported
     return bool(poll.poll(_milliseconds(timeout_s)))
 
 

@@ -1,5 +1,6 @@
-"""What /proc says of the whole machine: its boot id, its mounted file systems and its TCP sockets. Reading never waits
-for a disk or a server. Processes: `host/processes.py`.
+"""Machine-wide information from /proc: boot ID, mounts and TCP sockets.
+
+These reads never block on a disk or a server. For processes, see `host/processes.py`.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ _SOCKET = re.compile(r"^ *\d+: (\w+):(\w{4}) (\w+):(\w{4}) (\w\w) \S+ \S+ \S+ +(
 
 
 def boot_id() -> str:
-    """Names the time since the machine was started."""
+    """The kernel boot ID, which changes at every reboot."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
@@ -33,20 +34,20 @@ class Mount(NamedTuple):
     kind: str  # `ext4`, `tmpfs`, `nfs4`
     source: str  # its device or server
     device: str  # `253:1`
-    root: str  # the folder of the file system that is mounted
+    root: str  # the directory within the file system that is mounted
     options: frozenset[str]
     super_options: frozenset[str]
     id: str = ""
-    parent: str = ""  # the id of the one that it is mounted on
+    parent: str = ""  # the ID of the parent mount
 
 
 def mounts() -> list[Mount]:
-    """All that this process sees, in the order in which they were mounted."""
+    """The mounts that this process sees, in mount order."""
     return mounts_in(Path("/proc/self/mountinfo").read_bytes())
 
 
 def mounts_in(table: bytes) -> list[Mount]:
-    """Those of a `mountinfo`. Paths are any bytes; the kernel escapes only space, tab, line feed and backslash."""
+    """Parse `mountinfo`. Paths are arbitrary bytes; the kernel escapes only space, tab, newline and backslash."""
     return [_mount(os.fsdecode(line)) for line in table.split(b"\n") if line]
 
 
@@ -68,26 +69,26 @@ def _mount(line: str) -> Mount:
 
 
 def _plain(text: str) -> str:
-    return _ESCAPED.sub(lambda found: chr(int(found[1], 8)), text)
+    return _ESCAPED.sub(lambda match: chr(int(match[1], 8)), text)
 
 
 def mount_of(path: str, known: list[Mount]) -> Mount | None:
-    """The mounted file system that an absolute path is on: of those that no other covers, the last with the longest
-    path.
-    """
-    fitting = [one for one in known if f"{path.rstrip('/')}/".startswith(f"{one.path.rstrip('/')}/")]
+    """The mount that contains an absolute path: the latest of the longest matches that no other mount hides."""
+    matches = [mount for mount in known if f"{path.rstrip('/')}/".startswith(f"{mount.path.rstrip('/')}/")]
     covered: set[str] = set()
-    for one in sorted(fitting, key=lambda one: len(one.path)):
-        beside = (other.path for other in fitting if other.parent == one.parent and other.path != "/")
-        if one.parent and (one.parent in covered or any(len(other) < len(one.path) for other in beside)):
-            covered.add(one.id)
-    fitting = [one for one in fitting if one.id not in covered]
-    return max(enumerate(fitting), key=lambda one: (len(one[1].path), one[0]))[1] if fitting else None
+    for mount in sorted(matches, key=lambda mount: len(mount.path)):
+        siblings = (other.path for other in matches if other.parent == mount.parent and other.path != "/")
+        if mount.parent and (mount.parent in covered or any(len(other) < len(mount.path) for other in siblings)):
+            covered.add(mount.id)
+    matches = [mount for mount in matches if mount.id not in covered]
+    return max(enumerate(matches), key=lambda item: (len(item[1].path), item[0]))[1] if matches else None
 
 
 class TcpSocket(NamedTuple):
-    """A line of the kernel's tables. Hosts are as it writes them: words of four bytes in the machine's order, in
-    hexadecimal. `inode` is 0 when no process has the socket open any more.
+    """A row of /proc/net/tcp or tcp6.
+
+    Hosts are in the kernel's notation: hexadecimal 32-bit words in native byte order. `inode` is 0 if no process has
+    the socket open.
     """
 
     host: str
@@ -100,7 +101,7 @@ class TcpSocket(NamedTuple):
 
 
 def tcp_sockets() -> list[TcpSocket]:
-    """All of this machine, or of this container."""
+    """All TCP sockets in this network namespace."""
     text = ""
     for table in ("tcp", "tcp6"):
         with suppress(OSError):

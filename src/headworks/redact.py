@@ -18,7 +18,7 @@ from urllib.parse import quote, quote_plus
 from headworks.regexes import regex
 
 MARK = "‹redacted›"
-SECRET_CHARS_MIN = 4  # shorter ones would take half the text along
+SECRET_CHARS_MIN = 4  # shorter secrets would match too much ordinary text
 _NAMES = (
     r"[\w.-]*(?:passw(?:or)?d|secret|token|api[_-]?key|access[_-]?key|private[_-]?key|credential|passphrase)[\w.-]*"
 )
@@ -103,7 +103,7 @@ class Redactor:
     def __call__(self, text: str) -> str:
         text = self.known(text)
         for pattern in _PATTERNS:
-            text = pattern.sub(lambda found: found["keep"] + MARK, text)
+            text = pattern.sub(lambda match: match["keep"] + MARK, text)
         return text
 
 
@@ -126,7 +126,7 @@ def _replace(text: AnyStr, forms: list[AnyStr], mark: AnyStr) -> AnyStr:
 
 
 def _forms(secret: str) -> set[str]:
-    """A secret as it may appear: itself, each of its lines, and what encodings make of it."""
+    """The forms in which a secret may appear: whole, line by line, and in common encodings."""
     lines = [line.strip() for line in [secret, *secret.splitlines()]]
     forms: set[str] = set()
     for line in (line for line in lines if len(line) >= SECRET_CHARS_MIN):
@@ -140,7 +140,7 @@ def _forms(secret: str) -> set[str]:
             repr(line)[1:-1],
             data.hex(),
         }
-        # In the middle of a longer text base64 has three forms; the ends depend on the neighbours and are left out.
+        # Base64 has three alignments within a longer text. The ends depend on adjacent bytes and are omitted.
         for shift in range(3):
             encoded = base64.b64encode(b"\0" * shift + data).decode().rstrip("=")
             inner = encoded[(0, 2, 3)[shift] : len(encoded) - (1 if (len(data) + shift) % 3 else 0)]
@@ -149,5 +149,5 @@ def _forms(secret: str) -> set[str]:
 
 
 def digest_of(secret: str) -> str:
-    """What stands for a login link, session or token of the console, in files and requests."""
+    """The digest that represents a console login link, session or token in files and requests."""
     return hashlib.sha256(secret.encode("utf-8", "replace")).hexdigest()

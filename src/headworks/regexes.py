@@ -11,7 +11,7 @@ from typing import Any, cast
 
 
 def regex(source: str, flags: int = 0) -> re.Pattern[str]:
-    """As `re.compile`. Call the methods of the result: the functions of `re` do not take it."""
+    """A lazy `re.compile`. Use the methods of the result; the functions in `re` do not accept it."""
     return cast("re.Pattern[str]", _Uncompiled(source, flags))
 
 
@@ -21,5 +21,5 @@ class _Uncompiled:
 
     def __getattr__(self, name: str) -> Any:
         value = getattr(re.compile(self.pattern, self._flags), name)
-        setattr(self, name, value)  # later calls reach the compiled expression directly
+        setattr(self, name, value)  # cache it, so that later calls bypass `__getattr__`
         return value

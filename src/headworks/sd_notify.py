@@ -1,7 +1,7 @@
-"""The sd_notify protocol: a process of the platform tells boot that it is ready and alive.
+"""The sd_notify protocol, by which a platform process sends readiness and heartbeats to boot.
 
-The event loop sends the watchdog messages, so a loop that hangs sends none. The socket is opened at the start, since a
-process may later run out of file descriptors. `hwboot` has its own, for systemd.
+Heartbeats come from the event loop, so they stop if it hangs. The socket is opened at startup, because the process may
+later run out of file descriptors. `hwboot` has its own implementation for systemd.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
-FIRST_SIGN_S_MAX = 10.0  # the first one that repeats READY
-SIGN_S_MAX = 20.0  # each wakes this process and boot
-EARLY_S = 3.0  # a sign comes so long before the watchdog's time, or after half of a short one
+FIRST_SIGN_S_MAX = 10.0  # the longest delay before READY is first repeated
+SIGN_S_MAX = 20.0  # each heartbeat wakes this process and boot
+EARLY_S = 3.0  # the margin before the watchdog timeout, at most half of that timeout
 
 
 class Notify:
@@ -29,19 +29,20 @@ class Notify:
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
 
     def send(self, text: str) -> None:
-        """Send lines like `READY=1`. Errors are ignored: the receiver may be away or busy."""
+        """Send lines such as `READY=1`. Errors are ignored, because the receiver may be down or busy."""
         if self._address:
             with suppress(OSError):
                 self._socket.sendto(text.encode(), self._address)
 
     def pulse(self, after: Callable[[float, Callable[[], None]], object], wait_s_max: float = FIRST_SIGN_S_MAX) -> None:
-        """Send a watchdog message now and then regularly. `after(seconds, function)` schedules a call on the event
-        loop. Each message repeats READY, since the receiver may have been away the first time.
+        """Send a heartbeat now and periodically. `after(seconds, function)` schedules a call on the event loop.
+
+        Each heartbeat repeats READY, in case the receiver missed it.
         """
         if self._every_s:
             self.send("READY=1\nWATCHDOG=1")
             after(min(wait_s_max, self._every_s), partial(self.pulse, after, SIGN_S_MAX))
 
     def end(self) -> None:
-        """Send no more watchdog messages."""
+        """Stop sending heartbeats."""
         self._every_s = 0.0

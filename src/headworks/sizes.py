@@ -1,4 +1,4 @@
-"""Amounts: bytes and shares for people, and batches of a limited size. Pure."""
+"""Formatting of byte counts and percentages, and batching by size. Pure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ T = TypeVar("T")
 
 
 def size(count: float | None) -> str:
-    """Bytes: `640 B`, `12.3 MB`."""
+    """Format a byte count: `640 B`, `12.3 MB`."""
     if count is None:
         return "-"
     for unit in ("B", "kB", "MB", "GB"):
@@ -20,14 +20,14 @@ def size(count: float | None) -> str:
 
 
 def percent(share: float) -> str:
-    """0.963 → `96 %`. Only what is complete is 100 %, and only nothing is 0 %."""
+    """0.963 → `96 %`. Never rounds up to 100 % or down to 0 %."""
     if 0 < share < 0.01:
         return "less than 1 %"
     return f"{min(99, round(share * 100)) if share < 1 else round(share * 100)} %"
 
 
 def batches(items: Iterable[T], size_of: Callable[[T], int], bytes_max: int, count_max: int = 0) -> Iterator[list[T]]:
-    """The items in batches of at most so many bytes and, unless that is 0, so many items. A larger item is alone."""
+    """Split items into batches limited by `bytes_max` and, unless 0, `count_max`. An oversized item goes alone."""
     batch, batch_bytes = list[T](), 0
     for item in items:
         item_bytes = size_of(item)

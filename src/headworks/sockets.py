@@ -1,6 +1,6 @@
-"""Sockets: connect to a Unix socket, or listen on one, however long its path is.
+"""Unix sockets with paths of any length.
 
-Standard library only, and little of it: every program that uses `headworks.unit` loads this module.
+Imports are minimal, because every program that uses `headworks.unit` loads this module.
 """
 
 from __future__ import annotations
@@ -10,27 +10,25 @@ import socket
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-PATH_BYTES_MAX = 100  # a socket's address holds 107; some are left for names that children add
+PATH_BYTES_MAX = 100  # the limit is 107; leave room for suffixes that children add
 BACKLOG = 1024
 
 
 @contextmanager
 def short_address(path: str) -> Iterator[str]:
-    """`path`, or a short name for it while this is open."""
+    """Yield `path`, or a /proc alias that is valid within the block if the path is too long."""
     if len(os.fsencode(path)) <= PATH_BYTES_MAX:
         yield path
         return
-    folder = os.open(os.path.dirname(path), os.O_PATH)
+    directory_fd = os.open(os.path.dirname(path), os.O_PATH)
     try:
-        yield f"/proc/self/fd/{folder}/{os.path.basename(path)}"
+        yield f"/proc/self/fd/{directory_fd}/{os.path.basename(path)}"
     finally:
-        os.close(folder)
+        os.close(directory_fd)
 
 
 def connect(path: str, timeout_s: float) -> socket.socket:
-    """A stream connection to the socket at `path`. Raises OSError, at once if its backlog is full: so an event loop
-    may call this.
-    """
+    """Connect to a Unix socket. Raises OSError immediately if its backlog is full, so an event loop may call this."""
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     connection.settimeout(timeout_s)
     try:
@@ -43,20 +41,20 @@ def connect(path: str, timeout_s: float) -> socket.socket:
 
 
 def listen(path: str, mode: int = 0o600) -> socket.socket:
-    """A new listening socket at `path`; a file that a dead process left there is replaced.
+    """Listen on `path`, replacing any stale socket file.
 
-    It is bound under another name that is then renamed into place: no client ever finds it with too open rights, or no
-    file at all.
+    The socket is bound under a temporary name and renamed into place, so clients never find it missing or with the
+    wrong permissions.
     """
-    listener, new = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM), f"{path}.{os.getpid()}"
+    listener, temporary = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM), f"{path}.{os.getpid()}"
     try:
         with suppress(FileNotFoundError):
-            os.unlink(new)
-        with short_address(new) as address:
+            os.unlink(temporary)
+        with short_address(temporary) as address:
             listener.bind(address)
-        os.chmod(new, mode)
+        os.chmod(temporary, mode)
         listener.listen(BACKLOG)
-        os.replace(new, path)
+        os.replace(temporary, path)
     except BaseException:
         listener.close()
         raise
@@ -65,7 +63,7 @@ def listen(path: str, mode: int = 0o600) -> socket.socket:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether only programs of this machine reach this host."""
+    """Whether the host is a loopback address or `localhost`."""
     from ipaddress import ip_address  # slow to import
 
     try:

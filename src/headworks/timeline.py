@@ -32,9 +32,9 @@ from headworks.procfs import boot_id
 
 STEP_S_MIN = 2.0  # smaller corrections are ignored until they add up
 JUMP_S_MIN = 60.0  # a larger step unsettles the clock
-SETTLE_S = 300.0  # for this long
+SETTLE_S = 300.0  # how long the clock stays unsettled
 DOWNTIME_SETTLE_S = 3600.0  # an unsynchronised clock must run this long without a step before downtime counts
-AHEAD_S_MAX = 3600.0  # a timestamp that is no further ahead may come from another machine's clock
+AHEAD_S_MAX = 3600.0  # a timestamp up to this far ahead may come from another machine's clock
 RECORD_EVERY_S = 3600.0  # a power cut loses at most this much elapsed time
 PERIODS_MAX = 200
 _TIME_ERROR = 5  # adjtimex(2): the clock is not synchronised
@@ -107,13 +107,13 @@ class Moment(msgspec.Struct, frozen=True):
 
     @property
     def shown_until(self) -> float | None:
-        """Up to where the clock has been here before: the highest reading of the earlier periods that began below the
-        current one. After an excursion into the future, that is where the excursion began.
+        """The end of the readings that the clock is repeating: the highest reading of the earlier periods that began
+        below the current one. After an excursion into the future, that is where the excursion began.
         """
         starts = (self.periods[0].start, *(period.end for period in self.periods))
         earlier = zip(self.periods[:-1], starts, strict=False)
         return max(
-            (one.end + one.offset_s for one, start in earlier if start + one.offset_s <= self.wall), default=None
+            (past.end + past.offset_s for past, start in earlier if start + past.offset_s <= self.wall), default=None
         )
 
     def age_s(self, timestamp: float) -> float:
@@ -196,7 +196,7 @@ def _after_boot(last: Moment, sample: Sample) -> Moment:
     """Until it is confirmed, downtime is treated like a step."""
     elapsed = last.elapsed
     gap_s = sample.wall - elapsed - last.periods[-1].offset_s
-    # The difference between a wrong clock and a correct one is no downtime.
+    # The difference between a wrong clock and a correct one is not downtime.
     was_wrong = last.stale_until is not None or (sample.synchronised and not last.synchronised)
     known = last.wall - (max(0.0, last.jump.by_s) if last.jump and last.settles_in_s else 0.0)
     is_stale = sample.wall < known - JUMP_S_MIN
@@ -261,18 +261,18 @@ class Timeline:
         self._last: Moment | None = None
 
     def now(self) -> Moment:
-        """This instant. It reads a small file, so call it once per sweep rather than once per item."""
+        """The current moment. Reads a small file, so call it once per sweep rather than once per item."""
         with self._lock:
             return self._advance()
 
     def record(self, *, starting: bool = False) -> Moment:
-        """Save this instant. `starting`: no system process has watched the clock since the last record."""
+        """Save the current moment. `starting`: no system process has watched the clock since the last record."""
         with self._lock:
             now = self._advance()
             if starting:
                 now = self._last = replace(now, watched_since=now.elapsed)
             content = msgspec.json.encode(now)
-            with suppress(OSError):  # a full disk: readers notice steps themselves, and the next record catches up
+            with suppress(OSError):  # on a full disk, readers still detect steps and the next record catches up
                 if _history(content) != _history(self._content or b""):  # routine updates are not worth a sync
                     files.replace(self._synced_path, content, durable=True)
                 files.replace(self._path, content, durable=False)
