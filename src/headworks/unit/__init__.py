@@ -65,7 +65,7 @@ class Unit:
         self.place = Endpoint(socket, token, patience_s)
         self.talker = Channel(self.place)
 
-    # --- saying: returns at once, and fails only for an argument that no platform would take
+    # --- reporting: never blocks, and fails only for invalid arguments
 
     def ready(self) -> None:
         """Report that the program is ready."""
@@ -81,27 +81,27 @@ class Unit:
 
     def value(self, name: str, value: Scalar, at: float | None = None, quality: str = "good") -> None:
         """Publish a live value. `at` is in seconds since the epoch; `quality` is good, uncertain or bad."""
-        one = reading(str(name), value, _time(at), _checked(quality))
-        self.talker.put(lambda outbox: outbox.value(one))
+        sample = reading(str(name), value, _time(at), _checked(quality))
+        self.talker.put(lambda outbox: outbox.value(sample))
 
     def values(self, values: Mapping[str, Scalar], at: float | None = None, quality: str = "good") -> None:
         """Publish several values with one timestamp. Valid values are sent even if others are rejected."""
         at, quality = _time(at), _checked(quality)
-        readings, wrong = [], []
+        readings, rejected = [], []
         for name, value in values.items():
             try:
                 readings.append(reading(str(name), value, at, quality))
             except Refused as error:
-                wrong.append(error)
+                rejected.append(error)
 
         def put(outbox: Outbox) -> None:
-            for one in readings:
-                outbox.value(one)
+            for sample in readings:
+                outbox.value(sample)
 
         self.talker.put(put)
-        if wrong:
-            more = f", and {len(wrong) - 1} more of {len(values)} values" if len(wrong) > 1 else ""
-            raise Refused(wrong[0].message + more, hint=wrong[0].hint)
+        if rejected:
+            more = f", and {len(rejected) - 1} more of {len(values)} values" if len(rejected) > 1 else ""
+            raise Refused(rejected[0].message + more, hint=rejected[0].hint)
 
     def report(self, report: bytes | str | Any) -> None:
         """Store a report of up to 1 MiB. Bytes and strings are stored unchanged, other values as JSON."""
@@ -128,7 +128,7 @@ class Unit:
         """
         return self.talker.outbox.lost
 
-    # --- hearing
+    # --- receiving
 
     def next_push(self, timeout_s: float | None = None) -> Push | None:
         """Return the next message from the platform, or None on timeout."""
@@ -140,13 +140,13 @@ class Unit:
             if (push := self.next_push()) is not None:
                 yield push
 
-    # --- asking: waits for the answer
+    # --- requests: block until the platform responds
 
     def read(self, *names: str) -> dict[str, Reading]:
         """Return the latest readings for names or patterns such as `plc.*`, including those just published."""
         self.flush()
-        told = json.loads(call(self.place, "GET", "/v1/self/values", name=names, limit=10_000))
-        return {one["name"]: Reading(one["value"], one["at"], one["quality"], one["by"]) for one in told["values"]}
+        response = json.loads(call(self.place, "GET", "/v1/self/values", name=names, limit=10_000))
+        return {row["name"]: Reading(row["value"], row["at"], row["quality"], row["by"]) for row in response["values"]}
 
     def shared(self, name: str, app: str | None = None) -> Shared:
         """Return a shared table of this app, or a read-only table of another app."""

@@ -28,32 +28,32 @@ __all__ = [
 
 async def pushes(of: Unit | None = None) -> AsyncGenerator[Push, None]:
     """Yield messages from the platform indefinitely."""
-    one = of or unit.this_run
-    loop, told = asyncio.get_running_loop(), asyncio.Event()
+    source = of or unit.this_run
+    loop, arrived = asyncio.get_running_loop(), asyncio.Event()
 
     def listen() -> None:
         try:
-            loop.call_soon_threadsafe(told.set)
+            loop.call_soon_threadsafe(arrived.set)
         except RuntimeError:
-            pass  # the loop is closed: no caller waits any more
+            pass  # the loop is closed, so nobody is waiting
 
-    one.talker.listeners.append(listen)
+    source.talker.listeners.append(listen)
     try:
         while True:
-            told.clear()
-            while (push := one.next_push(0)) is not None:
+            arrived.clear()
+            while (push := source.next_push(0)) is not None:
                 yield push
-            await told.wait()
+            await arrived.wait()
     finally:
-        one.talker.listeners.remove(listen)
+        source.talker.listeners.remove(listen)
 
 
 async def next_push(timeout_s: float | None = None) -> Push | None:
     """Async version of `unit.next_push`."""
     try:
         async with asyncio.timeout(timeout_s):
-            async with aclosing(pushes()) as told:
-                return await anext(told)
+            async with aclosing(pushes()) as stream:
+                return await anext(stream)
     except TimeoutError:
         return None
 

@@ -1,7 +1,7 @@
-"""Calls of the platform that need an answer.
+"""Blocking requests to the platform.
 
-A platform that is away comes back within seconds, so a call tries again for `patience_s`; only then it raises
-`Unavailable`. Whatever it may send twice has an id, by which the platform recognises it.
+An unavailable platform usually recovers within seconds, so a request is retried for `patience_s` before it raises
+`Unavailable`. Requests that are not idempotent carry an ID, by which the platform detects duplicates.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from headworks.sockets import connect
 
 PATIENCE_S = 300.0
 ANSWER_S = 30.0
-AGAIN_S, AGAIN_S_MAX = 0.02, 0.1  # a try at a socket that is not there costs next to nothing
+AGAIN_S, AGAIN_S_MAX = 0.02, 0.1  # connecting to a missing socket is nearly free
 run_variables = ContextVar[Mapping[str, str]]("run_variables")  # set where several runs share a process
 
 
@@ -30,7 +30,7 @@ def variable(name: str) -> str:
 
 
 class Endpoint:
-    """Where the platform is and who we are, from the environment unless it is said; and how long a call may take."""
+    """The platform's socket and this run's token, by default from the environment, and the retry timeout."""
 
     def __init__(self, path: str | None = None, token: str | None = None, patience_s: float = PATIENCE_S) -> None:
         self.patience_s = patience_s
@@ -39,7 +39,7 @@ class Endpoint:
 
 
 def call_once(place: Endpoint, method: str, target: str, body: bytes = b"", timeout_s: float = ANSWER_S) -> bytes:
-    """One try. Raises OSError or Unavailable when there is no answer, and the platform's own errors."""
+    """Make a single attempt. Raises the platform's error, or OSError or Unavailable if there is no response."""
     with connect(place.path, timeout_s) as connection:
         status, data = exchange(connection, request(method, target, body, place.token), timeout_s)
     if status >= 400:
@@ -51,9 +51,7 @@ def call_once(place: Endpoint, method: str, target: str, body: bytes = b"", time
 
 
 def call(place: Endpoint, method: str, target: str, body: bytes = b"", **query: Any) -> bytes:
-    """The answer, also through a restart of the platform's processes. `wait` in the query is how long the platform may
-    take on purpose.
-    """
+    """Return the response body, retrying across platform restarts. A `wait` in the query extends the timeout."""
     if not place.path:
         raise Unavailable("cannot reach a platform: HEADWORKS_SOCKET is not set", hint="run the program as a unit")
     target, timeout_s = with_query(target, query), ANSWER_S + float(query.get("wait") or 0)

@@ -1,9 +1,9 @@
-"""The channel of a unit: a thread that sends what is in the outbox and receives pushes from the platform.
+"""A unit's channel: a thread that sends the outbox to the platform and receives pushes.
 
-It starts with the first call and ends with the process, and it never raises an error into the program. If the platform
-is away, breaks the connection or does not know this run, it tries again: at first at once, after a minute twice a
-second. Meanwhile the program continues, and its messages wait in the outbox. It counts what the platform refuses as
-lost, and logs each reason once. It also logs what the outbox had no room for, and what is left when the process ends.
+The thread starts on first use, runs until the process exits, and never raises into the program. If the platform is
+unavailable, drops the connection or does not recognise the run, it reconnects: rapidly at first, and twice a second
+after a minute. Messages wait in the outbox meanwhile. Rejected messages count as lost, and each reason is logged once.
+Outbox overflows and messages still unsent at exit are logged too.
 
 Protocol: docs/reference/channel.md. Frames: `websocket.py`.
 """
@@ -30,18 +30,18 @@ from headworks.unit.calls import Endpoint, call_once
 from headworks.unit.outbox import Outbox, Report
 from headworks.unit.websocket import CLOSE, PING, PONG, TEXT, UPGRADE, FrameParser, frame
 
-AGAIN_S = (0.02, 0.05, *[0.1] * 600, 0.5)  # one that is away comes back within a minute, and may not live long then
-STRANGER_S = 5.0  # until the next try when the platform says that this run is over
-SEND_S_MAX = 10.0  # a platform that takes nothing for so long is left, and tried again
+AGAIN_S = (0.02, 0.05, *[0.1] * 600, 0.5)  # a restart takes under a minute, and the new process may be short-lived
+STRANGER_S = 5.0  # retry delay after the platform reports that this run has ended
+SEND_S_MAX = 10.0  # reconnect if a send blocks for this long
 PUSHES_MAX = 1000
 COMPLAINTS_MAX = 20
 OVERFLOW_S = 60.0  # between two warnings about a full outbox
-STEADY_S = 1.0  # a connection that lasted so long forgives the failures before it
-LAST_WORDS_S = 1.0  # so long the end of the process waits for the platform to take what was said
+STEADY_S = 1.0  # a connection that lasts this long resets the backoff
+LAST_WORDS_S = 1.0  # how long process exit waits for the outbox to be flushed
 
 
 class Push(NamedTuple):
-    """Something the platform tells this run: `stop`, `reload`, `drain`, `log-level`, or a word of your own."""
+    """A message from the platform: `stop`, `reload`, `drain`, `log-level`, or a custom kind."""
 
     kind: str
     data: dict[str, Any]
@@ -50,7 +50,7 @@ class Push(NamedTuple):
 
 
 class ConnectionClosed(Exception):
-    """The connection is over."""
+    """The platform closed the connection, or it was lost."""
 
 
 class Channel:
@@ -58,32 +58,30 @@ class Channel:
 
     def __init__(self, place: Endpoint) -> None:
         self.place = place
-        self.trouble = ""  # why the platform does not listen, or what was not understood
-        self.listeners: list[Callable[[], None]] = []  # called in the thread of the channel for each push
+        self.trouble = ""  # the latest connection error or rejection
+        self.listeners: list[Callable[[], None]] = []  # called on the channel's thread for each push
         self._begin()
         renew = weakref.WeakMethod(self._begin)
-        os.register_at_fork(after_in_child=lambda: (again := renew()) and again())
+        os.register_at_fork(after_in_child=lambda: (method := renew()) and method())
 
     def _begin(self) -> None:
-        """Nothing is said yet. A forked child starts again too: threads do not follow it, and what its parent had to
-        say is its parent's affair.
-        """
+        """Reset the state. Also runs in a forked child, which has no thread and must not resend the parent's data."""
         self.outbox = Outbox()
         self._changed = threading.Condition()
         self._pushes: deque[Push] = deque(maxlen=PUSHES_MAX)
         self._after = 0
         self._thread: threading.Thread | None = None
         self._wake_fd = -1
-        self._called = False  # the thread knows that there is something to do, or will see it when it wakes
-        self._asked = self._answered = 0  # by `flush`
+        self._called = False  # a wakeup of the thread is pending
+        self._asked = self._answered = 0  # flush requests, and how many are acknowledged
         self._over = threading.Event()
-        self._complaints: set[str] = set()  # reasons of refusals that were logged
-        self._warned, self._warned_at = 0, -OVERFLOW_S  # of how much overflow, and when
+        self._complaints: set[str] = set()  # rejection reasons that have been logged
+        self._warned, self._warned_at = 0, -OVERFLOW_S  # the overflow count and time of the last warning
 
     # --- for the unit's threads
 
     def put(self, put: Callable[[Outbox], None]) -> None:
-        """Put something into the outbox. Never waits for the platform."""
+        """Apply `put` to the outbox and wake the thread. Never waits for the platform."""
         if self.place.path:
             with self._changed:
                 put(self.outbox)
@@ -101,7 +99,7 @@ class Channel:
             os.eventfd_write(self._wake_fd, 1)
 
     def next_push(self, timeout_s: float | None) -> Push | None:
-        """The next push; None when none comes in time."""
+        """The next push, or None on timeout."""
         with self._changed:
             if self.place.path:
                 self._call()
@@ -109,17 +107,17 @@ class Channel:
             return self._pushes.popleft() if self._pushes else None
 
     def flush(self, timeout_s: float) -> bool:
-        """Wait until the platform has taken what was said before; False when it does not in time."""
-        if not self.place.path or self._thread is None:  # nothing was said yet
+        """Wait until the platform has acknowledged all earlier messages. Returns False on timeout."""
+        if not self.place.path or self._thread is None:  # nothing has been queued
             return True
         with self._changed:
             self._asked += 1
-            mine = self._asked
+            ticket = self._asked
             self._call()
-            return self._changed.wait_for(lambda: self._answered >= mine, timeout_s)
+            return self._changed.wait_for(lambda: self._answered >= ticket, timeout_s)
 
     def close(self) -> None:
-        """Say and hear no more."""
+        """Stop the thread and disconnect."""
         self._over.set()
         with self._changed:
             thread = self._thread
@@ -134,10 +132,10 @@ class Channel:
             is_sent = self.flush(LAST_WORDS_S)
             self._warn_of_overflow(0.0)
             with self._changed:
-                left = self.outbox.waiting
-            if left and not is_sent:
+                unsent = self.outbox.waiting
+            if unsent and not is_sent:
                 _warn(
-                    f"dropped {left:,} readings and reports: the program exited before the platform acknowledged them"
+                    f"dropped {unsent:,} readings and reports: the program exited before the platform acknowledged them"
                 )
 
     def _warn_of_overflow(self, pause_s: float = OVERFLOW_S) -> None:
@@ -154,10 +152,10 @@ class Channel:
     def _run(self) -> None:
         tries = 0
         while not self._over.is_set():
-            began_at, wait_s = time.monotonic(), AGAIN_S[min(tries, len(AGAIN_S) - 1)]
+            started_at, wait_s = time.monotonic(), AGAIN_S[min(tries, len(AGAIN_S) - 1)]
             try:
-                with self._open() as line:
-                    self._talk(line)
+                with self._open() as connection:
+                    self._talk(connection)
             except Denied as error:
                 self.trouble, wait_s = error.message, STRANGER_S
             except (OSError, ConnectionClosed, Error, ValueError) as error:
@@ -165,33 +163,33 @@ class Channel:
             with self._changed:
                 self.outbox.end()
             self._warn_of_overflow()
-            tries = 0 if time.monotonic() - began_at > STEADY_S else tries + 1
+            tries = 0 if time.monotonic() - started_at > STEADY_S else tries + 1
             self._over.wait(wait_s)
 
     def _open(self) -> socket.socket:
-        line = connect(self.place.path, SEND_S_MAX)
+        connection = connect(self.place.path, SEND_S_MAX)
         try:
             fields = {**UPGRADE, "Authorization": f"Bearer {self.place.token}"}
-            line.sendall(request_head("GET", "/v1/self/channel", fields))
-            with line.makefile("rb", buffering=0) as file:  # without a buffer: what follows belongs to the frames
+            connection.sendall(request_head("GET", "/v1/self/channel", fields))
+            with connection.makefile("rb", buffering=0) as file:  # unbuffered, because frames follow
                 status, _ = read_head(file)
             if status == 403:
                 raise Denied("the platform does not recognise this run")
             if status != 101:
                 raise Unavailable(f"the platform responded with status {status}")
         except BaseException:
-            line.close()
+            connection.close()
             raise
-        return line
+        return connection
 
-    def _talk(self, line: socket.socket) -> None:
-        """Say and hear until one of both ends fails."""
+    def _talk(self, connection: socket.socket) -> None:
+        """Send and receive until the connection fails or the channel is closed."""
         frames = FrameParser()
         with self._changed:
             self.outbox.begin()
-            asked = self._answered  # up to which `flush` the platform was asked
-        greetings = deque([asked])  # what each answer to a greeting confirms
-        self._greet(line)
+            flush_sent = self._answered  # the latest flush request sent to the platform
+        pending_flushes = deque([flush_sent])  # the flush that each `hello` reply acknowledges
+        self._greet(connection)
         while not self._over.is_set():
             with self._changed:
                 if self._called:
@@ -199,30 +197,30 @@ class Channel:
                     os.eventfd_read(self._wake_fd)
                 messages, reports = self.outbox.take(), list(self.outbox.reports)[:1]
                 is_last = self.outbox.is_empty and len(self.outbox.reports) == len(reports)
-                wanted = self._asked if is_last else asked
+                flush_due = self._asked if is_last else flush_sent
             self._warn_of_overflow()
             if messages:
-                line.sendall(b"".join(frame(TEXT, message) for message in messages))
+                connection.sendall(b"".join(frame(TEXT, message) for message in messages))
             for report in reports:
                 self._report(report)
-            if wanted > asked:
-                asked = wanted
-                greetings.append(asked)
-                self._greet(line)
-            for kind, data in self._receive(line, frames, None if is_last else 0):
+            if flush_due > flush_sent:
+                flush_sent = flush_due
+                pending_flushes.append(flush_sent)
+                self._greet(connection)
+            for kind, data in self._receive(connection, frames, None if is_last else 0):
                 if kind == CLOSE:
                     raise ConnectionClosed("the platform closed the channel")
                 if kind == PING:
-                    line.sendall(frame(PONG, data))
+                    connection.sendall(frame(PONG, data))
                 elif kind == TEXT:
-                    self._handle(json.loads(data), greetings)
+                    self._handle(json.loads(data), pending_flushes)
 
-    def _greet(self, line: socket.socket) -> None:
-        """The platform answers when it has dealt with everything that came before."""
-        line.sendall(frame(TEXT, json.dumps({"type": "hello", "after": self._after}).encode()))
+    def _greet(self, connection: socket.socket) -> None:
+        """Send `hello`, to which the platform replies once it has processed all earlier messages."""
+        connection.sendall(frame(TEXT, json.dumps({"type": "hello", "after": self._after}).encode()))
 
     def _report(self, report: Report) -> None:
-        """Reports may be large and must not get lost, so each goes as a call of its own."""
+        """Reports may be large and must not be lost, so each is sent as a separate request."""
         try:
             call_once(self.place, "POST", f"/v1/self/reports?id={report.id}", report.data)
         except Refused as error:
@@ -233,25 +231,25 @@ class Channel:
             with self._changed:
                 self.outbox.confirmed(report.id)
 
-    def _receive(self, line: socket.socket, frames: FrameParser, wait_s: float | None) -> list[tuple[int, bytes]]:
-        """What has come; waits until there is something to hear or to say."""
-        if line.fileno() not in polling.ready([self._wake_fd, line], timeout_s=wait_s):
+    def _receive(self, connection: socket.socket, frames: FrameParser, wait_s: float | None) -> list[tuple[int, bytes]]:
+        """Wait for incoming data or a wakeup, and return the complete messages."""
+        if connection.fileno() not in polling.ready([self._wake_fd, connection], timeout_s=wait_s):
             return []
-        data = line.recv(1 << 16)
+        data = connection.recv(1 << 16)
         if not data:
             raise ConnectionClosed("the connection to the platform was lost")
         return frames.feed(data)
 
-    def _handle(self, message: dict[str, Any], greetings: deque[int]) -> None:
+    def _handle(self, message: dict[str, Any], pending_flushes: deque[int]) -> None:
         kind = message.get("type")
-        if kind == "hello" and greetings:
+        if kind == "hello" and pending_flushes:
             self.trouble = ""
             with self._changed:
-                self._answered = max(self._answered, greetings.popleft())
+                self._answered = max(self._answered, pending_flushes.popleft())
                 self._changed.notify_all()
         elif kind == "push":
-            told = message["push"]
-            push = Push(str(told["kind"]), dict(told["data"]), float(told["at"]), int(told["seq"]))
+            fields = message["push"]
+            push = Push(str(fields["kind"]), dict(fields["data"]), float(fields["at"]), int(fields["seq"]))
             with self._changed:
                 if push.seq > self._after:
                     self._after = push.seq
@@ -268,7 +266,7 @@ class Channel:
                 self._complain(error.message, str(error.detail.get("why", error.message)))
 
     def _complain(self, text: str, reason: str) -> None:
-        """Log what the platform refused, once for each reason."""
+        """Log a rejection, once per reason."""
         self.trouble = text
         if reason in self._complaints or len(self._complaints) >= COMPLAINTS_MAX:
             return
@@ -277,8 +275,8 @@ class Channel:
 
 
 def _warn(text: str) -> None:
-    """Whatever the program's logging does stays here."""
+    """Log a warning, suppressing errors from the program's logging handlers."""
     with suppress(Exception):
-        import logging  # rarely needed, and programs are to start quickly
+        import logging  # rarely needed, and slow to import
 
         logging.getLogger("headworks").warning("%s", text)

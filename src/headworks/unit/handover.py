@@ -1,12 +1,13 @@
-"""Handover: while two releases of an app read as one group, each record goes to a release that accepts its version.
+"""Routes each record to a release that accepts its version, while two releases of an app share a consumer group.
 
-Partitions are dealt to members without regard to their releases. A member that meets a record for the other release
-stops in this partition, handles what it has got of the others, commits, and leaves the group for some seconds. The
-others get its partitions and continue at that record. So no record is passed over, and those of a key stay in order.
+Partitions are assigned to members regardless of release. A member that encounters a record for the other release stops
+reading that partition, processes what it has fetched from the others, commits, and leaves the group for a few seconds.
+The remaining members take over its partitions and resume at that record. No record is skipped, and per-key order is
+preserved.
 
-Each handover costs a rebalance. That happens only during an upgrade, and only if the releases differ in `accepts:`.
+Each handover costs a rebalance. It happens only during a rolling update, and only if the releases differ in `accepts:`.
 
-Who calls this: `topics.py`.
+Used by `topics.py`.
 """
 
 from __future__ import annotations
@@ -19,12 +20,12 @@ from typing import Self
 
 from headworks.streams.client.interface import ConsumerRecord, GroupReader, TopicPartition, Transactions
 
-AWAY_S = (4.0, 7.0)  # longer than the others need to notice; by chance, so that two members do not keep in step
+AWAY_S = (4.0, 7.0)  # long enough for a rebalance; randomized so that members do not stay in lockstep
 log = logging.getLogger("headworks")
 
 
 class HandoverReader:
-    """A `GroupReader`. `join` makes a member of the group; `is_for_other`: whether it must not read past a record."""
+    """A `GroupReader` that stops at records for which `is_for_other` is true. `join` joins the group."""
 
     def __init__(
         self, group: str, join: Callable[[], GroupReader], is_for_other: Callable[[ConsumerRecord], bool]
@@ -43,12 +44,14 @@ class HandoverReader:
         self.close()
 
     def read(self, wait_ms: int = 1000, *, commit: bool = False) -> Iterator[ConsumerRecord]:
-        """See `GroupReader`. Before a handover it commits what was read."""
+        """Yield records. If a handover is pending, first commit and leave the group."""
         if self._held and self._member is not None:
             if self._owes_commit:  # not after `commit_with`: its transaction may have been aborted
                 self.commit()
-            topic, partition = place = min(self._held)
-            log.warning("handing record %s of %s-%s over to the other release", self._held[place], topic, partition)
+            topic, partition = held_partition = min(self._held)
+            log.warning(
+                "handing record %s of %s-%s over to the other release", self._held[held_partition], topic, partition
+            )
             self._returns_at = time.monotonic() + self.kept_s + random.uniform(*AWAY_S)
             self.close()
         if self._member is None:
@@ -57,32 +60,34 @@ class HandoverReader:
                 return
             self._member = self._join()
         self._owes_commit = True
-        for one in self._member.read(wait_ms, commit=commit):
-            if self._held and (one.topic, one.partition) in self._held:
+        for consumed in self._member.read(wait_ms, commit=commit):
+            if self._held and (consumed.topic, consumed.partition) in self._held:
                 continue
-            if self._is_for_other(one):
-                self._held[one.topic, one.partition] = one.record.offset
+            if self._is_for_other(consumed):
+                self._held[consumed.topic, consumed.partition] = consumed.record.offset
             else:
-                yield one
+                yield consumed
 
     def _before_held(self, member: GroupReader) -> GroupReader:
-        member.places.update({place: offset for place, offset in self._held.items() if place in member.places})
+        member.places.update(
+            {partition: offset for partition, offset in self._held.items() if partition in member.places}
+        )
         self.places, self._owes_commit = member.places, False
         return member
 
     def commit(self) -> bool:
-        """See `GroupReader`."""
+        """Commit the offsets, stopping short of records left for the other release."""
         return self._member is None or self._before_held(self._member).commit()
 
     def commit_with(self, writer: Transactions) -> bool:
-        """See `GroupReader`. Outside of the group, what was written counts alone."""
+        """Commit the offsets in the writer's transaction. While out of the group, commit only its writes."""
         if self._member is None:
             writer.commit(self._group, {})
             return True
         return self._before_held(self._member).commit_with(writer)
 
     def close(self) -> None:
-        """See `GroupReader`."""
+        """Leave the group."""
         member, self._member, self._held = self._member, None, {}
         if member is not None:
             member.close()

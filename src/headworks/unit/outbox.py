@@ -1,12 +1,14 @@
-"""The outbox: messages of a unit that are not sent yet. Pure, and never larger than its limits.
+"""The outbox: a bounded buffer of a unit's unsent messages. Pure.
 
-*States* (ready, status, health) are not queued: the newest one counts, and each new connection hears it again.
-*Values* are queued in order; when there is no room the oldest go, and how many is said as well. A connected platform
-that is busy for a few seconds loses none: the oldest wait as finished messages, which are smaller. A platform that has
-just come back hears the newest reading of each name, also one that it may have forgotten, and none that is out of date.
-*Reports* wait until the platform has confirmed them.
+*States* (ready, status, health) are not queued: the latest one wins, and is resent on each new connection.
 
-Who sends it: `channel.py`. What may be said at all: `model/report_limits.py`; `reading` sees to it.
+*Values* are queued in order. On overflow the oldest are dropped, and their count is reported. While connected, the
+oldest are first kept as encoded messages, which are smaller, so a platform that is briefly busy loses none. After a
+reconnect, only the latest reading of each name is sent, even if it was sent before.
+
+*Reports* are kept until the platform acknowledges them.
+
+`channel.py` sends the messages. `reading` enforces the limits in `model/report_limits.py`.
 """
 
 from __future__ import annotations
@@ -22,13 +24,13 @@ from headworks.errors import Refused
 from headworks.model.report_limits import KINDS, value_fault
 
 VALUES_MAX = 100_000
-BACKLOG_BYTES_MAX = 32 << 20  # besides, for a platform that is connected and slow: about 700,000 readings
-NAMES_MAX = 10_000  # whose newest reading is kept
+BACKLOG_BYTES_MAX = 32 << 20  # additional buffer for a slow but connected platform: about 700,000 readings
+NAMES_MAX = 10_000  # names whose latest reading is kept
 REPORTS_MAX = 1000
 REPORTS_BYTES_MAX = 16 << 20
 MESSAGE_BYTES_MAX = 60_000
 AT_ONCE = 500  # readings in one message
-SHOWN_MAX = 60  # of a name, in an error
+SHOWN_MAX = 60  # characters of a name in an error message
 
 _PLAIN = frozenset({float, int, bool, str, type(None)})
 Scalar = float | int | bool | str | None
@@ -36,18 +38,18 @@ Reading = tuple[str, Scalar, float, str]  # name, value, time, quality
 
 
 class Report(NamedTuple):
-    """Waits to be confirmed."""
+    """A report that awaits acknowledgement."""
 
     id: str
     data: bytes
 
 
 class Outbox:
-    """Not thread-safe: its owner has a lock."""
+    """Not thread-safe; the channel holds a lock."""
 
     def __init__(self) -> None:
         self._states: dict[str, dict[str, Any]] = {}
-        self._unsaid: dict[str, None] = {}  # states, in the order in which they came about
+        self._unsaid: dict[str, None] = {}  # unsent states, in order of their last change
         self._values: deque[Reading] = deque()
         self._newest: dict[str, Reading] = {}
         self.reports: deque[Report] = deque()
@@ -56,17 +58,17 @@ class Outbox:
         self._was_heard = self._is_heard = False
         self._backlog: deque[tuple[list[bytes], int]] = deque()  # older than `_values`: see `_oldest`
         self._backlog_bytes = 0
-        self.overflowed = 0  # the part of `lost` that there was no room for
-        self.lost = 0  # readings and reports that there was no room for, or that were refused, since the beginning
+        self.overflowed = 0  # the part of `lost` that is due to overflow
+        self.lost = 0  # total readings and reports dropped or rejected
 
-    def state(self, kind: str, **said: Any) -> None:
-        """A state is this from now on."""
-        self._states[kind] = {"type": kind, **said}
+    def state(self, kind: str, **fields: Any) -> None:
+        """Set a state, replacing any earlier one of its kind."""
+        self._states[kind] = {"type": kind, **fields}
         self._unsaid.pop(kind, None)
         self._unsaid[kind] = None
 
     def value(self, reading: Reading) -> None:
-        """A reading, as `reading` makes it."""
+        """Queue a reading that the function `reading` has validated."""
         name = reading[0]
         if name in self._newest or len(self._newest) < NAMES_MAX:
             self._newest[name] = reading
@@ -85,12 +87,12 @@ class Outbox:
             self._drop_oldest_messages()
 
     def _drop_oldest_messages(self) -> None:
-        some, count = self._backlog.popleft()
-        self._backlog_bytes -= sum(map(len, some))
+        messages, count = self._backlog.popleft()
+        self._backlog_bytes -= sum(map(len, messages))
         self._lose(count)
 
     def report(self, report: Report) -> None:
-        """A report."""
+        """Queue a report, dropping the oldest ones on overflow."""
         self.reports.append(report)
         self._report_bytes += len(report.data)
         while len(self.reports) > REPORTS_MAX or (len(self.reports) > 1 and self._report_bytes > REPORTS_BYTES_MAX):
@@ -98,12 +100,12 @@ class Outbox:
             self._lose()
 
     def refused(self, id: str) -> None:
-        """The platform will never take this report."""
+        """Drop a report that the platform has rejected."""
         self.confirmed(id)
         self.lost += 1
 
     def confirmed(self, id: str) -> None:
-        """This report is on record; it may have made room already."""
+        """Remove an acknowledged report, unless an overflow has already dropped it."""
         if self.reports and self.reports[0].id == id:
             self._report_bytes -= len(self.reports.popleft().data)
 
@@ -113,8 +115,9 @@ class Outbox:
         self._untold += count
 
     def begin(self) -> None:
-        """A new listener may know nothing: say the states and the newest readings again. What was measured without
-        a listener is out of date, and would only keep the newest ones waiting; the listener is told how many.
+        """Prepare for a new connection by resending the states and the latest readings.
+
+        On a reconnect, older readings are stale and would delay the latest ones, so only their count is sent.
         """
         self._unsaid = dict.fromkeys(self._states)
         if self._was_heard:
@@ -124,7 +127,7 @@ class Outbox:
         self._was_heard = self._is_heard = True
 
     def end(self) -> None:
-        """The listener has gone."""
+        """Drop the backlog after a disconnect."""
         self._is_heard = False
         while self._backlog:
             self._drop_oldest_messages()
@@ -136,48 +139,48 @@ class Outbox:
 
     @property
     def is_empty(self) -> bool:
-        """Whether there is nothing to say; reports have a way of their own."""
+        """Whether there are no messages to send. Reports are sent separately."""
         return not (self._unsaid or self._values or self._backlog or self._untold)
 
     def take(self) -> list[bytes]:
-        """The next messages, none of them too long; they count as said."""
+        """Remove and return the next messages, each within the size limit."""
         messages = [_json(self._states[kind]) for kind in self._unsaid]
         self._unsaid = {}
         if self._untold:
             messages.append(_json({"type": "dropped", "count": self._untold}))
             self._untold = 0
         if self._backlog:
-            some, _ = self._backlog.popleft()
-            self._backlog_bytes -= sum(map(len, some))
-            messages += some
+            encoded, _ = self._backlog.popleft()
+            self._backlog_bytes -= sum(map(len, encoded))
+            messages += encoded
         elif self._values:
             messages += self._oldest()[0]
         return messages
 
     def _oldest(self) -> tuple[list[bytes], int]:
-        """Take the oldest readings out of the queue: their messages, and how many they are."""
+        """Dequeue the oldest readings, and return their messages and their count."""
         count = min(AT_ONCE, len(self._values))
         return _messages([self._values.popleft() for _ in range(count)]), count
 
 
 def reading(name: str, value: Any, at: float, quality: str) -> Reading:
-    """What the platform will take. Raises Refused for a name or a value that it never would."""
+    """Validate and normalize a reading. Raises Refused for a name or value that the platform would reject."""
     if type(value) not in _PLAIN:
         value = _plain(name, value)
     if isinstance(value, float) and not isfinite(value):
-        value, quality = None, "bad"  # JSON has no such numbers
-    if why := value_fault(name, value):
-        raise Refused(f"cannot set `{name[:SHOWN_MAX]}`", hint=why)
+        value, quality = None, "bad"  # JSON has no NaN or infinity
+    if fault := value_fault(name, value):
+        raise Refused(f"cannot set `{name[:SHOWN_MAX]}`", hint=fault)
     return name, value, at, quality
 
 
 def _plain(name: str, value: Any) -> Scalar:
-    """Kinds of a number or a text (an enum's member, numpy, decimal) as what they are."""
+    """Convert a number-like or string-like value (enum member, numpy, Decimal) to a built-in type."""
     if isinstance(value, str):
         return str.__str__(value)
     with suppress(TypeError):
         return index(value)
-    if not isinstance(value, bytes | bytearray):  # float() would read the digits in them
+    if not isinstance(value, bytes | bytearray):  # float() would parse them
         with suppress(TypeError, ValueError, OverflowError):
             return float(value)
     hint = f"{KINDS}; set each field as a separate value, or send json.dumps(…)"

@@ -70,19 +70,19 @@ class Shared:
         If the table has never been written, returns `default`, or raises `NotFound` if no default is given.
         """
         try:
-            told = self._read(after, limit, wait_s)
+            page = self._read(after, limit, wait_s)
         except NotFound as error:
             if default is RAISE or error.code != "no_such_table":
                 raise
             return default
-        records = found = [_record(one) for one in told["records"]]
-        while found and len(records) < limit and found[-1].id < told["last_id"]:  # one answer has at most 8 MiB
-            told = self._read(found[-1].id, limit - len(records))
-            found = [_record(one) for one in told["records"]]
-            records += found
+        records = fetched = [_record(row) for row in page["records"]]
+        while fetched and len(records) < limit and fetched[-1].id < page["last_id"]:  # a response holds at most 8 MiB
+            page = self._read(fetched[-1].id, limit - len(records))
+            fetched = [_record(row) for row in page["records"]]
+            records += fetched
         return Table(
-            tuple(told["headers"]), told["headers_version"], told["max_records"], told["last_update"],
-            told["last_update_by"], records,
+            tuple(page["headers"]), page["headers_version"], page["max_records"], page["last_update"],
+            page["last_update_by"], records,
         )  # fmt: skip
 
     def _read(self, after: int, limit: int, wait_s: float | None = None) -> Any:
@@ -96,8 +96,8 @@ class Shared:
         self, headers: Sequence[str] | None = None, *, max_records: int | None = None, expect: int | None = None
     ) -> None:
         """Change the table's headers, its capacity, or both. `expect` requires this header version."""
-        said = {"headers": headers, "max_records": max_records, "expect": expect}
-        call(self._place, "PUT", self._target, json.dumps(said).encode())
+        definition = {"headers": headers, "max_records": max_records, "expect": expect}
+        call(self._place, "PUT", self._target, json.dumps(definition).encode())
 
     def lock(self, record: int, for_s: float = 10.0) -> None:
         """Temporarily prevent other runs from replacing a record. The lock never outlives this run."""
@@ -107,10 +107,10 @@ class Shared:
         """Release the lock on a record."""
         call(self._place, "DELETE", f"{self._target}/{record}/lock")
 
-    def _id(self, answer: bytes) -> int:
-        return int(json.loads(answer)["id"])
+    def _id(self, response: bytes) -> int:
+        return int(json.loads(response)["id"])
 
 
-def _record(told: dict[str, Any]) -> Record:
-    data = base64.b64decode(told["data"]) if told.get("base64") else told["data"].encode()
-    return Record(told["id"], told["sent_time"], told["sent_by"], data)
+def _record(row: dict[str, Any]) -> Record:
+    data = base64.b64decode(row["data"]) if row.get("base64") else row["data"].encode()
+    return Record(row["id"], row["sent_time"], row["sent_by"], data)

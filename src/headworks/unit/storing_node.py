@@ -1,7 +1,7 @@
-"""Names the node that stores the topics in errors of a unit's client.
+"""Rewrites the errors of a unit's topic client to name the node that stores the topics.
 
-The client only knows the topic link, on the loopback of its own machine, and that address helps no reader. The platform
-is asked each time, since another node may take over while a unit runs. Who answers: `system/api/topics.py`.
+The client knows only the loopback address of the topic link, which is of no help to the user. The platform is queried
+each time (`system/api/topics.py`), because another node may take over while a unit runs.
 """
 
 from __future__ import annotations
@@ -16,18 +16,18 @@ ANSWER_S = 2.0
 
 
 class StoringNode:
-    """While the platform does not answer, what it said last holds."""
+    """Maps link addresses to nodes. Uses the last known mapping while the platform is unavailable."""
 
     def __init__(self) -> None:
         self._links: dict[str, str] = {}
 
     def named_in(self, error: Error) -> Error:
-        """The same error, unless it is about a link to another node."""
-        place = Endpoint()
-        if error.code != "broker_away" or not (place.path and place.token):
+        """Replace an error about a link with one that names its node. Other errors are returned unchanged."""
+        endpoint = Endpoint()
+        if error.code != "broker_away" or not (endpoint.path and endpoint.token):
             return error
         with suppress(OSError, Error):
-            self._links = json.loads(call_once(place, "GET", "/v1/self/topics", timeout_s=ANSWER_S)).get("links", {})
+            self._links = json.loads(call_once(endpoint, "GET", "/v1/self/topics", timeout_s=ANSWER_S)).get("links", {})
         for address, node in self._links.items():
             if f" at {address}:" in error.message:
                 hint = f"check that {node} is up and reachable with `hw node ls`"

@@ -72,15 +72,15 @@ from headworks.unit.storing_node import StoringNode
 
 PATIENCE_S = 300.0
 COMMIT_S = 1.0
-OWED_MS = 50  # between commits of a busy reader: each waits for the disk, and so do the next records
+OWED_MS = 50  # between commits of a busy consumer: each waits for the disk and delays the next records
 BACKOFF_S_MAX = 300.0
-LOOK_S = 30.0  # a reader asks so often what is declared now; and before it puts a record aside
-AWAY_S = 30.0  # so long it waits for that answer before it puts a record aside
-WAITING_BYTES_MAX = 16 * 1024 * 1024  # of a transaction; what is more is written before its end
+LOOK_S = 30.0  # how often a consumer refreshes the declarations; it also does so before dead-lettering
+AWAY_S = 30.0  # how long to wait for that refresh before dead-lettering
+WAITING_BYTES_MAX = 16 * 1024 * 1024  # buffered per transaction; more is sent before the commit
 RENEW_S = 24 * 3600.0  # brokers forget a transactional id that was not used for a week
 REGISTER_S = 5.0  # a reader starts without the system process after this time
 DECLARED = "/v1/self/topics"
-log = logging.getLogger("headworks")  # without any settings of the program it writes to stderr
+log = logging.getLogger("headworks")  # writes to stderr unless the program configures logging
 Value = bytes | str | int | float | bool | None | Mapping[str, Any] | list[Any]
 Method = TypeVar("Method", bound=Callable[..., Any])
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
@@ -184,16 +184,16 @@ class Topics:
         app, unit = variable("HEADWORKS_APP"), variable("HEADWORKS_UNIT")
         self.name = name or (f"{app}/{unit}" if unit else "somebody")
         self._patience_s = patience_s
-        self._there: set[str] = set()  # topics that were seen
-        self._newest: dict[str, TopicSpec] | None = None  # for readers: as they are declared now
-        self._other: dict[str, TopicSpec] = {}  # as the other release declares them while the app is upgraded
+        self._there: set[str] = set()  # topics known to exist
+        self._newest: dict[str, TopicSpec] | None = None  # the current declarations, for consumers
+        self._other: dict[str, TopicSpec] = {}  # the other release's declarations during a rolling update
         self._looked_at, self._is_away = -LOOK_S, False
         self._records = ReadRecords()
         renew = weakref.WeakMethod(self._connect_again)
-        os.register_at_fork(after_in_child=lambda: (again := renew()) and again())
+        os.register_at_fork(after_in_child=lambda: (method := renew()) and method())
 
     def _connect_again(self) -> None:
-        """In a forked process, which must not share the connections and the sequence numbers of its parent."""
+        """Reset after a fork: the child must not share its parent's connections and sequence numbers."""
         for name in ("_cluster", "_writer", "_dead"):
             self.__dict__.pop(name, None)
         self._records = ReadRecords()
@@ -209,10 +209,10 @@ class Topics:
                 raise
             return self._connected(f"{SCHEME}{self._place}")
 
-    def _connected(self, place: ClusterAddress) -> KafkaClient:
-        cluster, node = connect(place, self._patience_s), StoringNode()
+    def _connected(self, address: ClusterAddress) -> KafkaClient:
+        cluster, node = connect(address, self._patience_s), StoringNode()
         cluster.on_wait = lambda error: log.warning("%s; retrying", node.named_in(error).message)
-        if self._is_foreign:  # the address of who knows what
+        if self._is_foreign:  # verify that the user-supplied address is a broker
             cluster.persist(lambda: cluster.topics([]))
         return cluster
 
@@ -227,19 +227,20 @@ class Topics:
     @cached_property
     def specs(self) -> dict[str, TopicSpec]:
         """The topic declarations at the time of first access; empty without a platform."""
-        place = Endpoint()
-        return _declared(call(place, "GET", DECLARED)) if place.path and place.token else {}
+        endpoint = Endpoint()
+        return _declared(call(endpoint, "GET", DECLARED)) if endpoint.path and endpoint.token else {}
 
     def _spec(self, topic: str, age_s: float) -> TopicSpec | None:
-        """How a topic is declared now, or was so long ago. While the platform is away, what it said last holds; but
-        who must know it as it is now (`age_s` 0) waits for the answer once.
+        """A topic's declaration, at most `age_s` old, or the last known one while the platform is unavailable.
+
+        With an `age_s` of 0, waits for the platform once per outage.
         """
         if time.monotonic() - self._looked_at >= age_s:
-            place = Endpoint(patience_s=0.0 if age_s or self._is_away else AWAY_S)
-            if place.path and place.token:
+            endpoint = Endpoint(patience_s=0.0 if age_s or self._is_away else AWAY_S)
+            if endpoint.path and endpoint.token:
                 try:
-                    answer = call(place, "GET", DECLARED)
-                    self._newest, self._other, self._is_away = _declared(answer), _declared(answer, "other"), False
+                    response = call(endpoint, "GET", DECLARED)
+                    self._newest, self._other, self._is_away = _declared(response), _declared(response, "other"), False
                 except Error:
                     self._is_away = self._is_away or not age_s
             self._looked_at = time.monotonic()
@@ -296,8 +297,8 @@ class Topics:
         with self._join(group, topics, END if new_only else START) as member:
             commit_at = 0.0
             while True:
-                found = list(member.read())
-                yield [message for one in found if (message := self._usable(one, group))]
+                fetched = list(member.read())
+                yield [message for consumed in fetched if (message := self._usable(consumed, group))]
                 if time.monotonic() >= commit_at:
                     member.commit()
                     commit_at = time.monotonic() + commit_every_s
@@ -311,14 +312,14 @@ class Topics:
         self._wait_for(topics)
         instance = instance_of_run(group)
         id = f"{group}.{instance or uuid.uuid4().hex}"
-        writer, made_at = self._cluster.transactions(id), time.monotonic()  # ends what a killed run has left open
+        writer, created_at = self._cluster.transactions(id), time.monotonic()  # aborts a killed run's open transaction
         with self._join(group, topics, END if new_only else START, instance) as member:
             while True:
-                found = list(member.read())
-                if time.monotonic() - made_at > RENEW_S:
-                    writer, made_at = self._cluster.transactions(id), time.monotonic()
+                fetched = list(member.read())
+                if time.monotonic() - created_at > RENEW_S:
+                    writer, created_at = self._cluster.transactions(id), time.monotonic()
                 batch = Transaction(self, writer, self._dead)
-                batch += [message for one in found if (message := self._usable(one, group, batch.bury))]
+                batch += [message for consumed in fetched if (message := self._usable(consumed, group, batch.bury))]
                 yield batch
                 batch.end(member)
 
@@ -334,7 +335,7 @@ class Topics:
                 try:
                     handle(message)
                     break
-                except Exception as error:  # whatever it is: the record is tried again, and then told to be dead
+                except Exception as error:  # any failure is retried, then dead-lettered
                     reason = f"{type(error).__name__}: {error}"
                     tried = f"attempt {attempt} of {spec.attempts}"
                     log.exception("cannot process record %s of %s (%s)", message.offset, topic, tried)
@@ -344,7 +345,7 @@ class Topics:
                 self._dead_letter(message, record, group, attempts=spec.attempts, reason=reason)
 
     def _wait_for(self, topics: Iterable[str]) -> None:
-        """Until these topics are there: the platform may still be about to make them."""
+        """Wait until these topics exist, since the platform may not have created them yet."""
         missing = [topic for topic in topics if topic not in self._there]
         if missing:
             self._cluster.persist(lambda: look_for(self._cluster, missing))
@@ -359,9 +360,9 @@ class Topics:
                     is_owed = time.monotonic() - committed_at < OWED_MS / 1000
                     if not is_owed:
                         committed_at = time.monotonic()
-                    for one in member.read(OWED_MS) if is_owed else member.read(commit=True):
-                        if message := self._usable(one, group):
-                            yield message, one.record
+                    for consumed in member.read(OWED_MS) if is_owed else member.read(commit=True):
+                        if message := self._usable(consumed, group):
+                            yield message, consumed.record
                         if time.monotonic() - committed_at > COMMIT_S:
                             member.commit()
                             committed_at = time.monotonic()
@@ -386,14 +387,14 @@ class Topics:
             except Error as error:
                 log.warning("cannot declare the consumer group %s as a reader: %s", group, error.message)
 
-    def _is_for_other(self, one: ConsumerRecord) -> bool:
-        """Whether this release does not accept a record, and the other one of an upgrade does."""
+    def _is_for_other(self, consumed: ConsumerRecord) -> bool:
+        """Whether only the other release of a rolling update accepts this record."""
         for age_s in (LOOK_S, 0.0):
-            spec = self._spec(one.topic, age_s)
-            if spec is None or dead_letters.is_accepted(one.record, spec):
+            spec = self._spec(consumed.topic, age_s)
+            if spec is None or dead_letters.is_accepted(consumed.record, spec):
                 return False
-        other = self._other.get(one.topic)
-        return other is not None and dead_letters.is_accepted(one.record, other)
+        other = self._other.get(consumed.topic)
+        return other is not None and dead_letters.is_accepted(consumed.record, other)
 
     def declaration(self, topic: str) -> TopicSpec | None:
         """The current declaration of a topic, which may have changed since this process started."""
@@ -403,22 +404,23 @@ class Topics:
         """Convert a record to the topic's current schema version. Raises Refused if that is impossible."""
         try:
             return self._records.converted(record, self._spec(topic, LOOK_S))
-        except Refused:  # the declaration may have been changed for this very record
+        except Refused:  # the cached declaration may be older than this record
             return self._records.converted(record, self._spec(topic, 0.0))
 
-    def _usable(self, one: ConsumerRecord, group: str, write: DeadLetterWriter | None = None) -> Message | None:
-        """What the reader gets of a record. None when it is a dead letter now, as it was written; `write` may put that
-        into a transaction. Also None when it was sent back for another group.
+    def _usable(self, consumed: ConsumerRecord, group: str, write: DeadLetterWriter | None = None) -> Message | None:
+        """Convert a record for the consumer, or dead-letter the original and return None.
+
+        `write` can put the dead letter into a transaction. Also returns None for a record redriven for another group.
         """
-        if (record := dead_letters.for_group(one.record, one.topic, group)) is None:
+        if (record := dead_letters.for_group(consumed.record, consumed.topic, group)) is None:
             return None
-        made, reason = self._records.usable(record, self._spec(one.topic, LOOK_S))
-        if reason:  # as above
-            made, reason = self._records.usable(record, self._spec(one.topic, 0.0))
-        message = message_of(one.topic, one.partition, made)
+        converted, reason = self._records.usable(record, self._spec(consumed.topic, LOOK_S))
+        if reason:  # the cached declaration may be stale
+            converted, reason = self._records.usable(record, self._spec(consumed.topic, 0.0))
+        message = message_of(consumed.topic, consumed.partition, converted)
         if not reason:
             return message
-        self._dead_letter(message, one.record, group, attempts=0, reason=reason, write=write)
+        self._dead_letter(message, consumed.record, group, attempts=0, reason=reason, write=write)
         return None
 
     def _dead_letter(
@@ -433,9 +435,9 @@ class Topics:
     ) -> None:
         letter = dead_letters.dead(record, (message.topic, message.partition), group, attempts, reason)
         (write or self._dead.write)(dead_letters.topic_for(message.topic), letter)
-        told = f"record {message.offset} of {message.topic} was dead-lettered: {reason}"
-        log.error("%s; retry it with `hw topic redrive %s`", told, message.topic)
-        this_run.status(told)  # for `hw why` and `hw status`
+        summary = f"record {message.offset} of {message.topic} was dead-lettered: {reason}"
+        log.error("%s; retry it with `hw topic redrive %s`", summary, message.topic)
+        this_run.status(summary)  # for `hw why` and `hw status`
 
 
 def make_dead(cluster: KafkaClient, topic: str) -> None:
@@ -443,8 +445,8 @@ def make_dead(cluster: KafkaClient, topic: str) -> None:
     create_dead_letter_topic(cluster, topic)
 
 
-def _declared(answer: bytes, key: str = "topics") -> dict[str, TopicSpec]:
-    return msgspec.convert(json.loads(answer).get(key, {}), dict[str, TopicSpec])
+def _declared(response: bytes, key: str = "topics") -> dict[str, TopicSpec]:
+    return msgspec.convert(json.loads(response).get(key, {}), dict[str, TopicSpec])
 
 
 def message_of(topic: str, partition: int, record: Record) -> Message:
@@ -461,7 +463,7 @@ def _bytes(value: Value) -> bytes | None:
 
 
 class _SharedProducer(Topics):
-    """Threads take turns, because a producer per thread would open a connection for each request of a web server."""
+    """Shared under a lock, because a producer per thread would open a connection per web request."""
 
     def __init__(self) -> None:
         super().__init__()

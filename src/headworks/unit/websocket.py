@@ -1,7 +1,7 @@
-"""Frames of a WebSocket, as far as a client of one known server needs them (RFC 6455). Pure: bytes in, messages out.
+"""Minimal client-side WebSocket framing (RFC 6455). Pure.
 
-Clients must mask what they send, against proxies that could mistake it for something else. There are none on a Unix
-socket, so the mask is zero, which leaves the bytes as they are.
+Clients must mask their frames to protect intermediate proxies. A Unix socket has none, so the mask is zero, which
+leaves the payload unchanged.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ TEXT, CLOSE, PING, PONG = 1, 8, 9, 10
 _CONTINUED = 0
 _FIN = _MASKED = 0x80
 
-UPGRADE = {  # header fields of the request that opens one
+UPGRADE = {  # the headers of the opening handshake
     "Host": "headworks",
     "Upgrade": "websocket",
     "Connection": "Upgrade",
@@ -22,7 +22,7 @@ UPGRADE = {  # header fields of the request that opens one
 
 
 def frame(kind: int, data: bytes) -> bytes:
-    """One whole message as a client sends it."""
+    """Encode a message as a single client frame."""
     size = len(data)
     if size < 126:
         head = bytes((_FIN | kind, _MASKED | size))
@@ -34,29 +34,29 @@ def frame(kind: int, data: bytes) -> bytes:
 
 
 class FrameParser:
-    """Cuts what comes from the server into messages."""
+    """Parses the server's byte stream into messages."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
         self._kind = TEXT
-        self._parts = bytearray()  # of a message in several frames
+        self._parts = bytearray()  # fragments of the current message
 
     def feed(self, data: bytes) -> list[tuple[int, bytes]]:
-        """All messages that are complete now: (kind, data)."""
+        """Consume bytes, and return the completed messages as (opcode, payload)."""
         self._buffer += data
-        found = []
-        while (one := self._frame()) is not None:
-            fin, kind, payload = one
+        messages = []
+        while (parsed := self._frame()) is not None:
+            fin, kind, payload = parsed
             if kind >= CLOSE:
-                found.append((kind, payload))
+                messages.append((kind, payload))
                 continue
             if kind != _CONTINUED:
                 self._kind, self._parts = kind, bytearray()
             self._parts += payload
             if fin:
-                found.append((self._kind, bytes(self._parts)))
+                messages.append((self._kind, bytes(self._parts)))
                 self._parts = bytearray()
-        return found
+        return messages
 
     def _frame(self) -> tuple[bool, int, bytes] | None:
         buffer = self._buffer
