@@ -4,11 +4,11 @@ The last record of every batch holds the read position of each raw file. So the 
 continue, and a kill of this process at any point neither loses nor duplicates output. Bytes that were read are punched
 out of the raw file from time to time; the file is removed when its run has ended and a newer run has begun.
 
-When more than `backlog_bytes` are unread, the oldest bytes are dropped: a marker with their number replaces them, then
+When more than `backlog_bytes` are unread, the oldest bytes are dropped: a marker with their count replaces them, then
 they are punched out. While no system process runs, boot does the same; this module then finds a hole at its read
 position.
 
-Caller: `output.py`. The records: `lines.py`.
+Caller: `output.py`. Record format: `lines.py`.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ from headworks.streams.log.record_batch import unpack
 PUNCH_BYTES = 8 * 1024 * 1024  # read bytes are punched out in pieces of this size
 RETAIN_EVERY_S = 3600.0
 UNFINISHED_S = 1.0  # an incomplete line is stored after this time without a new byte
-MOVE_S_MAX = 1.0  # bytes that do not come so long after their order was recorded are lost, as on a full disk
-LITTLE_SHARE = 32  # a step moves little when the backlog can hold so many times as much
+MOVE_S_MAX = 1.0  # bytes still missing this long after their order was recorded are lost, as on a full disk
+LITTLE_SHARE = 32  # a step is small if it moves at most this fraction of the backlog limit
 SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX = 1024 * 1024, 16 * 1024 * 1024
 
 
@@ -56,10 +56,10 @@ class Raw(NamedTuple):
 
 
 class Step(NamedTuple):
-    """What one step did."""
+    """The result of one step."""
 
     lines: list[Line]  # filled only when wanted
-    more: bool  # there is more to read at once
+    more: bool  # more output is available immediately
     wait_s: float | None  # a line is incomplete: call again after this time, even without new output
 
 
@@ -68,24 +68,24 @@ class Drain:
 
     def __init__(self, folder: Path, instance: str, logs: Logs) -> None:
         self.folder, self.instance, self.logs = folder, instance, logs
-        self.ended: set[int] = set()  # numbers of runs that write no more, while their files are there
-        self.bytes_max = self.unread_max = math.inf  # less than `logs` allows, for the disk limit of the platform
+        self.ended: set[int] = set()  # ended runs whose raw files still exist
+        self.bytes_max = self.unread_max = math.inf  # tighter limits than `logs`, imposed by the disk limit
         self.lines = self.bytes = self.dropped_bytes = self.backlog_bytes = 0
-        self.writes_little = True  # at the last step: a later next step would cost no output
+        self.writes_little = True  # the last step was small, so delaying the next one loses no output
         self._journal: Journal | None = None
-        self._next_offset = 0  # of the journal, when it was closed or looked at last
+        self._next_offset = 0  # of the journal, as last seen
         self._read: dict[str, int] | None = None  # by name of the raw file
         self._given_back: dict[str, int] = {}
         self._retained = (-math.inf, 0, logs, math.inf)  # the last `retain`: its time, the next `bytes`, the limits
-        self._unfinished: dict[str, tuple[int, float]] = {}  # size of a file that ends in half a line, and since when
-        self._orders: dict[str, Order] = {}  # by name of the file of stdout
-        self._files: tuple[int, list[RawFile]] = (0, [])  # and when their folder had changed last
+        self._unfinished: dict[str, tuple[int, float]] = {}  # size of a file that ends mid-line, and since when
+        self._orders: dict[str, Order] = {}  # by name of the stdout file
+        self._files: tuple[int, list[RawFile]] = (0, [])  # directory mtime and cached listing
 
     def step(self, now: float, wanted: bool = False) -> Step:
-        """Move a piece of each raw file. `Unavailable` when the journal takes nothing: then nothing was moved."""
+        """Move a chunk of each raw file. Raises `Unavailable`, with nothing moved, if the journal rejects the write."""
         if self._is_untouched():
             return Step([], False, None)
-        if self._journal is not None and self._journal.is_removed():  # continue from what is left, as a new process
+        if self._journal is not None and self._journal.is_removed():  # resume from what is left, like a new process
             self.close()
             self._read = None
         files = self._listed()
@@ -96,19 +96,19 @@ class Drain:
         for _, group in groupby(files, attrgetter("number")):
             run = [Raw(file, os.open(file.path, os.O_RDWR | os.O_CLOEXEC)) for file in group]
             try:
-                states = [os.fstat(raw.fd) for raw in run]
-                lines += self._move_run(run, states, now, wanted)
+                statuses = [os.fstat(raw.fd) for raw in run]
+                lines += self._move_run(run, statuses, now, wanted)
                 for file, fd in run:
                     self._give_back(fd, file.name)
             finally:
                 for raw in run:
                     os.close(raw.fd)
-            for (file, _), state in zip(run, states, strict=True):
-                left = state.st_size - read.get(file.name, 0)
-                backlog += left
+            for (file, _), status in zip(run, statuses, strict=True):
+                unread = status.st_size - read.get(file.name, 0)
+                backlog += unread
                 if file.name in self._unfinished:
                     waits.append(UNFINISHED_S)
-                elif left:
+                elif unread:
                     more = True
                 elif file.number in self.ended and file.number < newest:
                     self._remove(file)
@@ -117,23 +117,23 @@ class Drain:
         return Step(lines, more, min(waits, default=None))
 
     def _is_untouched(self) -> bool:
-        """Whether no run of this instance has written or ended yet: most of a thousand that start together."""
+        """Whether no run has written or ended yet, which is the common case during a mass start."""
         is_new = self._read is None and not self.ended and not has_raw_bytes(self.folder)
         return is_new and not os.path.exists(f"{self.folder}/log")
 
-    def _move_run(self, run: list[Raw], states: list[os.stat_result], now: float, wanted: bool) -> list[Line]:
-        """Move a piece of what one run wrote: of both streams together when both have something new."""
+    def _move_run(self, run: list[Raw], statuses: list[os.stat_result], now: float, wanted: bool) -> list[Line]:
+        """Move a chunk of one run's output, interleaving the streams if both have new data."""
         read = self._read or {}
         fresh = []
-        for raw, state in zip(run, states, strict=True):
-            if state.st_size < read.get(raw.file.name, 0):  # a program opened /dev/stdout again and so emptied it
+        for raw, status in zip(run, statuses, strict=True):
+            if status.st_size < read.get(raw.file.name, 0):  # the program truncated it by reopening /dev/stdout
                 read[raw.file.name] = 0
-            if state.st_size > read.get(raw.file.name, 0):
+            if status.st_size > read.get(raw.file.name, 0):
                 fresh.append(raw)
         if len(fresh) == 1:
-            place = run.index(fresh[0])
-            if len(run) == 1 or not self._has_earlier_bytes(run, run[1 - place], now):
-                return self._move(fresh[0], states[place], now, wanted)
+            index = run.index(fresh[0])
+            if len(run) == 1 or not self._has_earlier_bytes(run, run[1 - index], now):
+                return self._move(fresh[0], statuses[index], now, wanted)
             fresh = list(run)
         lines: list[Line] = []
         if len(fresh) > 1:
@@ -144,8 +144,8 @@ class Drain:
         return lines
 
     def _has_earlier_bytes(self, run: list[Raw], quiet: Raw, now: float) -> bool:
-        """Whether the stream that showed nothing new has bytes among those of the other one: they came since its
-        state was taken, or the collector is about to move them.
+        """Whether the seemingly quiet stream has bytes to interleave, written since its stat or pending in the
+        collector.
         """
         last = last_change(next(raw.file.path for raw in run if raw.file.stream == STDOUT))
         position = (self._read or {}).get(quiet.file.name, 0)
@@ -154,12 +154,12 @@ class Drain:
         return abs(now - last.at) < MOVE_S_MAX or os.fstat(quiet.fd).st_size > position
 
     def new_run(self, number: int) -> None:
-        """A new run writes output from now on."""
+        """Register a run that is about to write output."""
         self.ended.discard(number)
-        self._files = (0, [])  # two changes of a folder may have the same time
+        self._files = (0, [])  # two changes of a directory may have the same mtime
 
     def _listed(self) -> list[RawFile]:
-        """The raw files; their folder is read only when something was made or removed in it."""
+        """The raw files, cached until the directory's mtime changes."""
         try:
             changed_at = os.stat(f"{self.folder}/stdio").st_mtime_ns
         except FileNotFoundError:
@@ -170,7 +170,7 @@ class Drain:
         return self._files[1]
 
     def drained(self, number: int) -> bool:
-        """Whether every line of this run, which has ended, is in the journal."""
+        """Whether all output of this ended run is in the journal."""
         read = self._read or {}
         return all(
             file.path.stat().st_size <= read.get(file.name, 0)
@@ -180,22 +180,22 @@ class Drain:
 
     # --- one file --------------------------------------------------------------------------------------------------
 
-    def _move(self, raw: Raw, state: os.stat_result, now: float, wanted: bool) -> list[Line]:
-        """Take what can be taken of what one file held in this state; lines only when wanted."""
+    def _move(self, raw: Raw, status: os.stat_result, now: float, wanted: bool) -> list[Line]:
+        """Move a chunk of one file, up to the size in `status`. Returns the lines only if `wanted`."""
         assert self._read is not None
         file, fd = raw
         position = self._read.get(file.name, 0)
-        line = Line(f"{self.instance}#{file.number}", file.stream, min(now, state.st_mtime), b"")
-        if state.st_size - position > self._unread_max:
-            return self._drop(fd, file, line, state.st_size - self._unread_max * 3 // 4)[: int(wanted)]
-        data = read_to_hole(fd, position, max(0, min(PART_BYTES_MAX, state.st_size - position)))
-        if not data:  # the file was emptied just now
+        line = Line(f"{self.instance}#{file.number}", file.stream, min(now, status.st_mtime), b"")
+        if status.st_size - position > self._unread_max:
+            return self._drop(fd, file, line, status.st_size - self._unread_max * 3 // 4)[: int(wanted)]
+        data = read_to_hole(fd, position, max(0, min(PART_BYTES_MAX, status.st_size - position)))
+        if not data:  # the file was just truncated
             return []
         if data[:1] == b"\0" and (begin := end_of_gap(fd, position, data)) > position:
             return self._drop(fd, file, line, begin)[: int(wanted)]
         piece = cut(data)
         if not piece.values:
-            piece = self._half_line(file, data, state.st_size, now)
+            piece = self._half_line(file, data, status.st_size, now)
             if not piece.values:
                 return []
         self._unfinished.pop(file.name, None)
@@ -204,60 +204,58 @@ class Drain:
         self.bytes += piece.size
         if not wanted:
             return []
-        out = [line._replace(data=value, offset=offset + n) for n, value in enumerate(piece.values)]
-        out[-1] = out[-1]._replace(continued=piece.continued)
-        return out
+        lines = [line._replace(data=value, offset=offset + n) for n, value in enumerate(piece.values)]
+        lines[-1] = lines[-1]._replace(continued=piece.continued)
+        return lines
 
     def _move_both(self, run: list[Raw], now: float, wanted: bool) -> tuple[list[Raw], list[Line]]:
-        """Take whole lines of stdout and stderr in the order in which they were written.
+        """Move complete lines of stdout and stderr in the order in which they were written.
 
-        Returned are also the files in which a line without its end is next, or whose order is unknown.
+        Also returns the files that continue with an incomplete line, or whose order is unknown.
         """
         assert self._read is not None
-        states = [os.fstat(raw.fd) for raw in run]
+        statuses = [os.fstat(raw.fd) for raw in run]
         windows = []
-        for raw, state in zip(run, states, strict=True):
+        for raw, status in zip(run, statuses, strict=True):
             start = self._read.get(raw.file.name, 0)
-            data = read_to_hole(raw.fd, start, min(PART_BYTES_MAX, state.st_size - start))
-            windows.append(Window(start, data, state.st_size > start + len(data)))
+            data = read_to_hole(raw.fd, start, min(PART_BYTES_MAX, status.st_size - start))
+            windows.append(Window(start, data, status.st_size > start + len(data)))
         order = self._orders.setdefault(run[0].file.name, Order(run[0].file.path))
-        changes = order.changes(*[window.start for window in windows])  # read last: so all that concern these bytes
-        too_much = any(s.st_size - w.start > self._unread_max for s, w in zip(states, windows, strict=True))
+        changes = order.changes(*[window.start for window in windows])  # read last, to cover all these bytes
+        too_much = any(s.st_size - w.start > self._unread_max for s, w in zip(statuses, windows, strict=True))
         if changes == [END] or too_much or any(window.data[:1] == b"\0" for window in windows):  # perhaps a hole
             return sorted(run, key=lambda raw: os.fstat(raw.fd).st_mtime_ns), []
-        found = arrange((windows[0], windows[1]), changes, LINES_MAX)
-        lines = self._timed(run, found.lines, min(now, max(state.st_mtime for state in states)))
+        arranged = arrange((windows[0], windows[1]), changes, LINES_MAX)
+        lines = self._timed(run, arranged.lines, min(now, max(status.st_mtime for status in statuses)))
         if lines:
             names = [raw.file.name for raw in run]
-            ends = [window.start + size for window, size in zip(windows, found.sizes, strict=True)]
+            ends = [window.start + size for window, size in zip(windows, arranged.sizes, strict=True)]
             read = {**self._read, **dict(zip(names, ends, strict=True))}
             offset = self._open().append_packed(pack_mixed(lines, read), durable=False)
             self._read.update(read)
             self.lines += len(lines)
-            self.bytes += sum(found.sizes)
+            self.bytes += sum(arranged.sizes)
             lines = [line._replace(offset=offset + n) for n, line in enumerate(lines)] if wanted else []
-        halves = []
-        for raw, state, window, size in zip(run, states, windows, found.sizes, strict=True):
+        incomplete = []
+        for raw, status, window, size in zip(run, statuses, windows, arranged.sizes, strict=True):
             if size == len(window.data) or b"\n" in window.data[size:] or (size and window.more):
                 self._unfinished.pop(raw.file.name, None)
             elif (
-                os.fstat(raw.fd).st_size == state.st_size
-            ):  # else its end may have come, and has its place among others
-                halves.append(raw)
-        return halves, lines
+                os.fstat(raw.fd).st_size == status.st_size
+            ):  # otherwise the line may be complete by now, and must be interleaved
+                incomplete.append(raw)
+        return incomplete, lines
 
-    def _timed(self, run: list[Raw], found: list[tuple[int, bytes, float]], last_at: float) -> list[Line]:
-        """Lines with their times, which never go back."""
+    def _timed(self, run: list[Raw], arranged: list[tuple[int, bytes, float]], last_at: float) -> list[Line]:
+        """Build lines with non-decreasing timestamps."""
         lines, latest = [], 0.0
-        for stream, data, at in found:
+        for stream, data, at in arranged:
             latest = max(latest, min(at or last_at, last_at))
             lines.append(Line(f"{self.instance}#{run[0].file.number}", run[stream].file.stream, latest, data))
         return lines
 
     def _half_line(self, file: RawFile, data: bytes, size: int, now: float) -> Piece:
-        """A line without its end: taken as it is when its run has ended, or when nothing came for a while (a
-        prompt).
-        """
+        """Take an incomplete line if its run has ended, or if it has been idle for a while, like a prompt."""
         if file.number in self.ended:
             return Piece([data], len(data), False)
         seen, since = self._unfinished.get(file.name, (-1, now))
@@ -267,7 +265,7 @@ class Drain:
         return Piece([], 0, False)
 
     def _write(self, file: RawFile, line: Line, piece: Piece) -> int:
-        """Lines and the new position in one batch; the offset of the first line."""
+        """Append lines and the new read position in one batch. Returns the offset of the first line."""
         assert self._read is not None
         name = file.name
         read = {**self._read, name: self._read.get(name, 0) + piece.size}
@@ -276,7 +274,7 @@ class Drain:
         return offset
 
     def _drop(self, fd: int, file: RawFile, line: Line, floor: int) -> list[Line]:
-        """Give up everything before the first line that begins at or after `floor`, and leave a marker."""
+        """Drop everything before the first line that begins at or after `floor`, and leave a marker."""
         assert self._read is not None
         target = floor + os.pread(fd, PART_BYTES_MAX, floor).find(b"\n") + 1
         size = target - self._read.get(file.name, 0)
@@ -286,7 +284,7 @@ class Drain:
         return [marker._replace(offset=offset)]
 
     def _give_back(self, fd: int, name: str) -> None:
-        """Punch out what was read. Where the disk cannot do that, the file goes when the next run has begun."""
+        """Punch out the consumed bytes. Without hole punching, the space is freed only after the next run starts."""
         position, done = (self._read or {}).get(name, 0), self._given_back.get(name, 0)
         if position - done >= PUNCH_BYTES:
             self._given_back[name] = position if punch(fd, done, position) else 2**62
@@ -303,19 +301,19 @@ class Drain:
     # --- the journal -----------------------------------------------------------------------------------------------
 
     def _positions(self, files: list[RawFile]) -> dict[str, int]:
-        """How far the raw files have been read: from the journal the first time, then from memory."""
+        """The read positions of the raw files, loaded from the journal on first use."""
         if self._read is None:
             with JournalReader(self.folder / "log") as reader:
                 last = reader.last_batch()
                 self._next_offset = reader.next_offset()
-            known = decode_read(unpack(last.data)[-1]) if last else {}
-            self._read = {file.name: known.get(file.name, 0) for file in files}
+            saved = decode_read(unpack(last.data)[-1]) if last else {}
+            self._read = {file.name: saved.get(file.name, 0) for file in files}
         return self._read
 
     def _open(self) -> Journal:
         if self._journal is None:
             journal = Journal.open(self.folder / "log", self._keep())
-            if journal.next_offset != self._next_offset:  # the previous system process lived a little longer
+            if journal.next_offset != self._next_offset:  # the previous system process wrote after we read
                 journal.close(durable=False)
                 self._read = None
                 raise Conflict(f"cannot append to the log of {self.instance}: another process modified it")
@@ -333,7 +331,7 @@ class Drain:
         return int(min(self.logs.keep_bytes, self.bytes_max))
 
     def _keep(self) -> Keep:
-        """What `logs` means for the journal."""
+        """The journal's retention settings."""
         return Keep(self._segment_bytes(), 24 * 3600 * 1000, self._keep_bytes(), round(self.logs.keep_s * 1000))
 
     @property
@@ -341,7 +339,7 @@ class Drain:
         return self._journal is not None
 
     def retain(self, now: float) -> None:
-        """Remove what is too old or too much; does nothing when it was done a moment ago with the same limits."""
+        """Apply retention, unless it ran recently with the same limits."""
         since, until_bytes, logs, bytes_max = self._retained
         changed = logs is not self.logs or bytes_max != self.bytes_max
         if changed or self.bytes > until_bytes or not 0 <= now - since < RETAIN_EVERY_S:

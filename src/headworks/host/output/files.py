@@ -1,13 +1,13 @@
-"""The files for the output of a run, and their names.
+"""The files that hold the output of runs.
 
     <home>/runtime/units/<app>/<unit>/<instance or 0>/
         stdio/12.19b2c0ffee0.out     what run #12 wrote to stdout; `.err` is stderr
         stdio/stdout, stdio/stderr   links to the files of the newest run
         log/                         the journal: every line of every run, in the segment format
 
-Each run has its own files. So the run of each byte is known, and a raw file can be removed as soon as its run has ended
-and its lines are in the journal. The middle part of the name is the time of creation, which keeps names unique when a
-store is lost and run numbers start again. The reader of these files: `drain.py`.
+Each run has its own files, so every byte can be attributed to a run, and a raw file can be removed once its run has
+ended and its lines are in the journal. The middle part of the name is the creation time, which keeps names unique if
+the store is lost and run numbers restart. `drain.py` reads these files.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class RawFile(NamedTuple):
 
 @lru_cache(maxsize=20_000)
 def folder_of(home: Path, instance: str) -> Path:
-    """The folder of an instance: `main/web.1` lies in `main/web/1`, `main/report` in `main/report/0`."""
+    """The directory of an instance: `main/web/1` for `main/web.1`, and `main/report/0` for `main/report`."""
     app, unit = split_app(instance)
     name, index = split_instance(unit)
     index = index or "0"
@@ -58,37 +58,37 @@ def folder_of(home: Path, instance: str) -> Path:
 
 
 def instances(home: Path) -> list[str]:
-    """The names of all instances that have a folder, also of units that are gone. Raises PermissionError for a user
-    who may not read the folder of all units.
-    """
+    """All instances that have a directory, including those of removed units. May raise PermissionError."""
     top = f"{home}/{Layout.UNITS}"
     try:
         apps = os.listdir(top)
     except FileNotFoundError:
         return []
     units = [(app, unit) for app in apps for unit in _names_in(f"{top}/{app}")]
-    found = [(app, unit, index) for app, unit in units for index in _names_in(f"{top}/{app}/{unit}")]
-    return [_name(*each) for each in sorted(found) if each[2].isdigit()]
+    paths = [(app, unit, index) for app, unit in units for index in _names_in(f"{top}/{app}/{unit}")]
+    return [_name(*parts) for parts in sorted(paths) if parts[2].isdigit()]
 
 
 def has_folder(home: Path, instance: str) -> bool:
-    """Whether `instances` holds this name. Looks at one folder only, however many there are."""
+    """Whether `instances` would include this name. Checks only that one directory."""
     try:
-        folder = folder_of(home, instance)
+        directory = folder_of(home, instance)
     except Refused:
         return False
-    return instance_in(folder) == instance and os.path.isdir(folder)
+    return instance_in(directory) == instance and os.path.isdir(directory)
 
 
 def was_unit(home: Path | str, unit: str) -> bool:
     """Whether a unit of this name ever ran here: `main/db`, or `db` in any app."""
     app, _, name = unit.rpartition("/")
-    found = [f"{one}/{name}" for one in ([app] if app else _names_in(f"{home}/{Layout.UNITS}"))]
-    return any(is_instance(one) and os.path.isdir(f"{home}/{Layout.UNITS}/{one}") for one in found)
+    candidates = [f"{candidate}/{name}" for candidate in ([app] if app else _names_in(f"{home}/{Layout.UNITS}"))]
+    return any(
+        is_instance(candidate) and os.path.isdir(f"{home}/{Layout.UNITS}/{candidate}") for candidate in candidates
+    )
 
 
 def instance_in(folder: Path) -> str:
-    """The name of the instance that a folder belongs to."""
+    """The name of the instance that a directory belongs to."""
     return _name(*folder.parts[-3:])
 
 
@@ -96,54 +96,54 @@ def _name(app: str, unit: str, index: str) -> str:
     return f"{app}/{unit}" if index == "0" else f"{app}/{unit}.{index}"
 
 
-def _names_in(folder: str) -> list[str]:
-    """What lies in a folder; nothing when it is none, or closed to this user."""
+def _names_in(directory: str) -> list[str]:
+    """List a directory. Empty if it is missing, not a directory, or unreadable."""
     try:
-        return os.listdir(folder)
+        return os.listdir(directory)
     except (FileNotFoundError, NotADirectoryError, PermissionError):
         return []
 
 
 def raw_files(folder: Path) -> list[RawFile]:
-    """The raw files in an instance's folder, those of older runs first."""
+    """The raw files of an instance, oldest run first."""
     stdio = f"{folder}/stdio"
-    found = sorted(_raw_names(stdio))
-    return [RawFile(Path(stdio, name), number, SUFFIXES[name[-4:]], name) for number, name in found]
+    names = sorted(_raw_names(stdio))
+    return [RawFile(Path(stdio, name), number, SUFFIXES[name[-4:]], name) for number, name in names]
 
 
 def run_numbers(folder: Path) -> set[int]:
-    """Of the runs that have raw files in an instance's folder."""
+    """The numbers of the runs that have raw files."""
     return {number for number, _ in _raw_names(f"{folder}/stdio")}
 
 
 def _raw_names(stdio: str) -> list[tuple[int, str]]:
-    """Each with the number of its run."""
+    """The run number and name of each raw file."""
     try:
         names = os.listdir(stdio)
     except FileNotFoundError:
         return []
-    found = []
+    matches = []
     for name in names:
         number, _, rest = name.partition(".")
         if rest[-4:] in SUFFIXES and number.isdigit():
-            found.append((int(number), name))
-    return found
+            matches.append((int(number), name))
+    return matches
 
 
 def remove(folder: Path) -> None:
-    """Remove the folder of an instance, and those above it that are empty then."""
+    """Remove an instance's directory, and its parents if they become empty."""
     shutil.rmtree(folder, ignore_errors=True)
-    for above in folder.parents[:2]:  # of the unit and the app
+    for parent in folder.parents[:2]:  # of the unit and the app
         with suppress(OSError):
-            above.rmdir()
+            parent.rmdir()
 
 
 def has_raw_bytes(folder: Path) -> bool:
-    """Whether a raw file in an instance's folder holds anything."""
+    """Whether any raw file of an instance is non-empty."""
     try:
-        with os.scandir(f"{folder}/stdio") as found:
-            return any(file.name[-4:] in SUFFIXES and file.stat().st_size for file in found)
-    except FileNotFoundError:  # there is no folder, or a file has just been taken over: then look properly
+        with os.scandir(f"{folder}/stdio") as entries:
+            return any(file.name[-4:] in SUFFIXES and file.stat().st_size for file in entries)
+    except FileNotFoundError:  # no directory, or a file was just consumed; if so, the caller must check
         return os.path.isdir(f"{folder}/stdio")
 
 
@@ -153,43 +153,43 @@ def prepare(home: Path, run: str, *, merge: bool = False, owner: tuple[int, int]
     They belong to `owner` (uid, gid), so that a program can open its own /dev/stderr.
     """
     instance = folder_of(home, instance_of(run))
-    folder = f"{instance}/stdio"  # text, since a `Path` for each file takes as long as all system calls here
+    directory = f"{instance}/stdio"  # a string, since `Path` objects would cost as much as the system calls
     number = run_number(run)
     try:
-        is_new = _make_folder(folder)
-        made = {} if is_new else _made(folder, number)
-        start = f"{folder}/{number}.{time.time_ns() // 1_000_000:x}"
+        is_new = _make_folder(directory)
+        paths = {} if is_new else _made(directory, number)
+        prefix = f"{directory}/{number}.{time.time_ns() // 1_000_000:x}"
         for suffix, stream in SUFFIXES.items():
-            path = made.setdefault(stream, start + suffix)
+            path = paths.setdefault(stream, prefix + suffix)
             if merge and stream == STDERR:
-                path = made[STDERR] = made[STDOUT]
+                path = paths[STDERR] = paths[STDOUT]
             fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
             try:
                 if owner:
                     os.fchown(fd, *owner)
             finally:
                 os.close(fd)
-            link(f"{folder}/{stream}", os.path.basename(path))
+            link(f"{directory}/{stream}", os.path.basename(path))
     except OSError as error:
         raise Unavailable(
             f"cannot create the output files of {run}: {error.strerror}", hint="check for a full disk"
         ) from error
-    return Stdio(Path(f"{folder}/stdin"), Path(made[STDOUT]), Path(made[STDERR]))
+    return Stdio(Path(f"{directory}/stdin"), Path(paths[STDOUT]), Path(paths[STDERR]))
 
 
-def _made(folder: str, number: int) -> dict[str, str]:
-    """The files that a run has already, by stream."""
-    names = (name for name in os.listdir(folder) if name.startswith(f"{number}.") and name[-4:] in SUFFIXES)
-    return {SUFFIXES[name[-4:]]: f"{folder}/{name}" for name in names}
+def _made(directory: str, number: int) -> dict[str, str]:
+    """The existing files of a run, by stream."""
+    names = (name for name in os.listdir(directory) if name.startswith(f"{number}.") and name[-4:] in SUFFIXES)
+    return {SUFFIXES[name[-4:]]: f"{directory}/{name}" for name in names}
 
 
 def _make_folder(path: str) -> bool:
-    """Whether there was none."""
+    """Create a directory and its parents. Returns whether it is new."""
     try:
         os.mkdir(path, 0o700)
     except FileExistsError:
         return False
     except FileNotFoundError:
         os.makedirs(os.path.dirname(path), exist_ok=True)
-        return _make_folder(path)  # boot may have made it meanwhile
+        return _make_folder(path)  # boot may have created it concurrently
     return True

@@ -4,7 +4,7 @@
         for line in follower.past(): …
         while True: follower.wait(60); for line in follower.lines(): …
 
-Offsets begin again when a person removes the files of a log, so each deletion is checked. Old lines: `reader.py`.
+Offsets restart if a user deletes a log's files, so each deletion is checked. Existing lines: `reader.py`.
 """
 
 from __future__ import annotations
@@ -31,26 +31,25 @@ from headworks.streams.log.record_batch import BatchHeader
 from headworks.streams.log.recovery.scan import ScannedBatch
 from headworks.streams.log.segment import base_offsets
 
-LOOK_EVERY_S = 1.0  # instances without a log yet are looked at so often
-LISTING_SHARE = 0.05  # of the time, for finding new instances among many
-READERS_OPEN = 128  # a follower of more instances closes their files after each look
+LOOK_EVERY_S = 1.0  # polling interval for instances without a log yet
+LISTING_SHARE = 0.05  # the fraction of time spent listing instances
+READERS_OPEN = 128  # with more instances, files are closed after each read
 
 
 class Follower:
-    """Existing lines, then new ones as they are written, without gaps or repetitions. A call of `lines` returns about
-    `CHUNK_BYTES` of each instance at most, and the next one what follows.
+    """Yields existing lines, then new ones, without gaps or duplicates.
 
-    Lines come as they are stored: one with `continued` continues in a later one. A named instance need not have run
-    yet. With no names, instances that appear later are followed too.
+    Each call of `lines` returns up to about `CHUNK_BYTES` per instance. Lines are returned as stored, so one marked
+    `continued` is incomplete. A named instance need not have run yet. Without names, new instances are followed too.
     """
 
     def __init__(self, home: Path, names: Sequence[str] = (), wanted: LogQuery | None = None) -> None:
         self._home, self._names, self._wanted = home, list(names), replace(wanted or LogQuery(), unread=False)
         self._inotify = Inotify()
-        self._watched: dict[str, int] = {}  # instances with a log: the numbers of their notices
-        self._awaited: dict[str, int] = {}  # those without one: the same for the folder in which it will appear
-        self._pruned: set[str] = set()  # files were deleted: polled until they have a log, as the folder may go, too
-        self._behind: set[str] = set()  # instances with more than one call returns
+        self._watched: dict[str, int] = {}  # watch descriptors of instances with a log
+        self._awaited: dict[str, int] = {}  # for those without a log, watches on the parent directory
+        self._pruned: set[str] = set()  # files were deleted; polled, as the directory may go too
+        self._behind: set[str] = set()  # instances with more lines to read
         self._list_again_at = 0.0
         self._known = list(names)
         self._list()
@@ -59,20 +58,20 @@ class Follower:
             cursor.seek_to_end()
 
     def past(self) -> Iterator[Line]:
-        """The wanted lines from before this follower was made."""
+        """The matching lines that existed when this follower was created."""
         ends = {name: cursor.offset for name, cursor in self._cursors.items()}
         return merged_lines(self._home, self._known, self._wanted, ends)
 
     def lines(self) -> list[Line]:
-        """What came since the last call, the oldest first."""
+        """The lines written since the last call, oldest first."""
         self._list()
-        noticed = self._inotify.read()
+        changed = self._inotify.read()
         if deleted_in := self._inotify.deleted_in:
             self._unwatch(deleted_in)
-        out: list[Line] = []
+        lines: list[Line] = []
         for name in self._known:
-            number = self._watched.get(name, self._awaited.get(name))
-            if number is not None and number not in noticed and -1 not in noticed and name not in self._behind:
+            watch = self._watched.get(name, self._awaited.get(name))
+            if watch is not None and watch not in changed and -1 not in changed and name not in self._behind:
                 continue
             if name in self._pruned and not base_offsets(folder_of(self._home, name) / "log"):
                 continue
@@ -81,13 +80,11 @@ class Follower:
             if name in self._pruned:
                 self._pruned.remove(name)
                 self._cursors[name].rewind_if_replaced()
-            out += self._new(name)
-        return sorted(out, key=attrgetter("at"))
+            lines += self._new(name)
+        return sorted(lines, key=attrgetter("at"))
 
     def rest(self) -> Iterator[Line]:
-        """All that the journals have by now. Linux shows written bytes a moment before it sends their notice, so a
-        caller that has seen the last line in a journal cannot rely on `lines`.
-        """
+        """Everything in the journals now. Writes are visible before their inotify event, so `lines` may lag."""
         self._behind.update(self._known)
         while lines := self.lines():
             yield from lines
@@ -114,20 +111,20 @@ class Follower:
         self.close()
 
     def _list(self) -> None:
-        """Look for new instances, unless all were named. Among very many that takes a while: then not each time."""
-        began = time.monotonic()
-        if not self._names and began >= self._list_again_at:
+        """Discover new instances, unless all were named. Throttled, because listing many is slow."""
+        started = time.monotonic()
+        if not self._names and started >= self._list_again_at:
             self._known = instances(self._home)
-            ended = time.monotonic()
-            self._list_again_at = ended + (ended - began) / LISTING_SHARE
+            finished = time.monotonic()
+            self._list_again_at = finished + (finished - started) / LISTING_SHARE
 
     def _watch(self, name: str) -> None:
-        """Have new lines noticed. Where no watches are left, the instance is looked at every time."""
-        folder = folder_of(self._home, name)
+        """Watch for new lines. If no watches are left, the instance is polled instead."""
+        directory = folder_of(self._home, name)
         with suppress(OSError):
-            if name not in self._awaited and not (folder / "log").exists():
-                self._awaited[name] = self._inotify.watch(folder, touched=True)
-            self._watched[name] = self._inotify.watch(folder / "log", touched=True)  # it may have appeared meanwhile
+            if name not in self._awaited and not (directory / "log").exists():
+                self._awaited[name] = self._inotify.watch(directory, touched=True)
+            self._watched[name] = self._inotify.watch(directory / "log", touched=True)  # it may have appeared meanwhile
             if name in self._awaited:
                 self._inotify.unwatch(self._awaited.pop(name))
 
@@ -139,25 +136,25 @@ class Follower:
                 self._pruned.add(name)
 
     def _new(self, name: str) -> list[Line]:
-        folder = folder_of(self._home, name)
-        cursor = self._cursors.setdefault(name, LogCursor(folder / "log"))
-        out: list[Line] = []
+        directory = folder_of(self._home, name)
+        cursor = self._cursors.setdefault(name, LogCursor(directory / "log"))
+        lines: list[Line] = []
         while True:
             offset, batches = cursor.offset, cursor.read()
-            for found in batches:
-                out += fitting_lines(folder, found, self._wanted, offset)
+            for batch in batches:
+                lines += fitting_lines(directory, batch, self._wanted, offset)
             if batches:
                 self._behind.add(name)
             else:
                 self._behind.discard(name)
                 if len(self._cursors) > READERS_OPEN:
                     cursor.close()
-            if out or not batches:
-                return out if self._wanted.grep is None else list(filter(self._wanted.matches, out))
+            if lines or not batches:
+                return lines if self._wanted.grep is None else list(filter(self._wanted.matches, lines))
 
 
 class LogCursor:
-    """Reads a journal forward, from its start. `offset`: of the next record."""
+    """Reads a journal forward from its start. `offset` is that of the next record."""
 
     def __init__(self, folder: Path) -> None:
         self._reader = JournalReader(folder)
@@ -165,12 +162,12 @@ class LogCursor:
         self.offset = 0
 
     def seek_to_end(self) -> None:
-        """Skip all that the journal has now."""
+        """Skip all existing records."""
         last = self._reader.last_batch()
         self._last, self.offset = last.header if last else None, self._reader.next_offset()
 
     def read(self) -> list[ScannedBatch]:
-        """The next batches that retention has left; none at the end."""
+        """The next retained batches, or an empty list at the end."""
         while True:
             try:
                 batches = self._reader.batches(self.offset)
@@ -179,20 +176,20 @@ class LogCursor:
                 continue
             if batches:
                 self.offset = batches[-1].header.last_offset + 1
-                self._last = next((one.header for one in reversed(batches) if one.header.records), self._last)
+                self._last = next((batch.header for batch in reversed(batches) if batch.header.records), self._last)
             return batches
 
     def rewind_if_replaced(self) -> None:
-        """After files were deleted: if the last batch is not at its offset any more, continue after its time."""
+        """After a deletion, reposition by timestamp if the last batch is no longer at its offset."""
         self.close()
         if self._last is None:
             self.offset = 0
             return
         with suppress(NotFound):  # retention has deleted it, and the offsets continue
-            found = self._reader.batches(self._last.base_offset, 1)
-            if not found or found[0].header != self._last:
+            batches = self._reader.batches(self._last.base_offset, 1)
+            if not batches or batches[0].header != self._last:
                 self.offset = self._reader.find(self._last.max_timestamp_ms + 1)
 
     def close(self) -> None:
-        """Give the open file back; the cursor may be used again."""
+        """Close the file. The cursor remains usable."""
         self._reader.close()

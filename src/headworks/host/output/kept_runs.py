@@ -1,10 +1,9 @@
-"""Kept runs: a user has marked them, so what they wrote and reported stays for as long as the mark is there.
+"""Kept runs, whose output and reports a user has exempted from retention.
 
-The file `kept/12.jsonl` in the folder of an instance is the mark, and holds the output of run #12: a line of JSON for
-each line. So neither `logs: {keep}` nor the disk limit reaches it. `system/unit_data/reports.py` leaves the reports of
-such runs in their file.
+The file `kept/12.jsonl` in an instance's directory marks run #12 and holds its output as JSON lines, out of reach of
+`logs: {keep}` and the disk limit. `system/unit_data/reports.py` retains the reports of such runs.
 
-Who calls this: `system/api/disk.py`; `reader.py` shows the lines.
+Written by `system/api/disk.py` and read by `reader.py`.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ FOLDER, ENDING = "kept", ".jsonl"
 
 
 def kept_runs(folder: Path) -> frozenset[int]:
-    """The numbers of the marked runs of an instance."""
+    """The numbers of an instance's kept runs."""
     try:
         names = os.listdir(f"{folder}/{FOLDER}")
     except (FileNotFoundError, NotADirectoryError):
@@ -32,14 +31,14 @@ def kept_runs(folder: Path) -> frozenset[int]:
 
 
 def keep(home: Path, run: str, lines: list[Line]) -> None:
-    """Mark a run that has ended, with all that it wrote."""
+    """Mark an ended run as kept, and save its output."""
     path = _path(folder_of(home, instance_of(run)), run)
     path.parent.mkdir(mode=0o700, exist_ok=True)
     files.replace(path, b"".join(msgspec.json.encode(line) + b"\n" for line in lines), durable=True)
 
 
 def let_go(home: Path, run: str) -> bool:
-    """Take the mark away; False when there was none."""
+    """Unmark a run. Returns whether it was kept."""
     path = _path(folder_of(home, instance_of(run)), run)
     was_kept = path.exists()
     files.remove_durably(path)
@@ -47,7 +46,7 @@ def let_go(home: Path, run: str) -> bool:
 
 
 def lines_of_kept(folder: Path, run: str) -> list[Line] | None:
-    """What a marked run wrote; None for any other run."""
+    """The output of a kept run, or None for any other run."""
     try:
         data = _path(folder, run).read_bytes()
     except (FileNotFoundError, NotADirectoryError):
@@ -55,5 +54,5 @@ def lines_of_kept(folder: Path, run: str) -> list[Line] | None:
     return [msgspec.json.decode(line, type=Line) for line in data.splitlines()]
 
 
-def _path(folder: Path, run: str) -> Path:
-    return folder / FOLDER / f"{run_number(run)}{ENDING}"
+def _path(directory: Path, run: str) -> Path:
+    return directory / FOLDER / f"{run_number(run)}{ENDING}"

@@ -1,4 +1,4 @@
-"""Levels of log lines: the first word such as `WARN` or `error` in a line says how grave it is."""
+"""Log levels. A line's severity is given by its first word such as `WARN` or `error`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _LEVEL = re.compile(
 
 
 class LevelPattern:
-    """Looks like a compiled pattern: a line matches when it names a level grave enough, and the inner pattern too."""
+    """Acts like a compiled pattern. Matches lines of at least this level that also match `inner`."""
 
     def __init__(self, level: str, inner: re.Pattern[bytes] | None) -> None:
         self._least = LEVELS.index(level)
@@ -30,14 +30,14 @@ class LevelPattern:
 
     def search(self, data: bytes) -> re.Match[bytes] | None:
         """The match of the level's name."""
-        data = without_colours(data)  # else the end of such a code belongs to the word
-        found = _LEVEL.search(data)
-        if found is None or level_number(found[0]) < self._least:
+        data = without_colours(data)  # otherwise the `m` of a colour code would join the word
+        match = _LEVEL.search(data)
+        if match is None or level_number(match[0]) < self._least:
             return None
-        return found if self.inner is None or self.inner.search(data) else None
+        return match if self.inner is None or self.inner.search(data) else None
 
 
 def level_number(word: bytes) -> int:
-    """The place of a word like `WARN` among the levels."""
+    """The index in `LEVELS` of a word such as `WARN`."""
     name = word.decode().lower()
     return LEVELS.index(LEVEL_WORDS.get(name, name))

@@ -8,8 +8,8 @@ the time of arrival. Headers, all of them rare:
               its end came late
     dropped   a marker instead of a line: this number of bytes was lost here
     read      only on the last record of a batch: how far each raw file has been read, `name:byte name:byte`. A batch
-              is written whole or not at all, so lines and position can never disagree, and no line is lost or doubled
-              when the reader dies.
+              is written whole or not at all, so lines and position can never disagree, and no line is lost or
+              duplicated when the reader dies.
 
 Writer: `drain.py`. Reader: `reader.py`.
 """
@@ -46,11 +46,11 @@ class Line(NamedTuple):
 
     run: str
     stream: str  # stdout or stderr
-    at: float  # when it arrived, seconds since 1970
+    at: float  # arrival time, in seconds since the epoch
     data: bytes  # without the newline
     continued: bool = False  # the next part of this run and stream belongs to the same line
     offset: int = -1  # in the journal of the instance
-    dropped: int = 0  # bytes lost here; then this is a marker and `data` says so in words
+    dropped: int = 0  # bytes lost here; if set, this is a marker and `data` describes the loss
 
     @property
     def instance(self) -> str:
@@ -58,38 +58,44 @@ class Line(NamedTuple):
 
 
 def finds(pattern: re.Pattern[bytes], data: bytes) -> bool:
-    """Whether a pattern matches a line as people see it: without colours. One that names an escape finds that, too."""
+    """Whether a pattern matches a line, either as stored or with its colour codes removed."""
     return bool(pattern.search(data)) or (b"\x1b" in data and bool(pattern.search(without_colours(data))))
 
 
 def without_colours(data: bytes) -> bytes:
-    """A line without the codes for colours."""
+    """Strip colour codes."""
     return _COLOURS.sub(b"", data) if b"\x1b" in data else data
 
 
 def text_of_drop(size: int) -> bytes:
-    """The marker's words."""
+    """The text of a marker for dropped output."""
     return b"[%d bytes dropped: written faster than they could be kept]" % size
 
 
 def text_of_damage(lines: int) -> bytes:
-    """The words of a marker where lines cannot be read."""
+    """The text of a marker for corrupt lines."""
     return b"[%s damaged here]" % (b"1 line was" if lines == 1 else b"%d lines were" % lines)
 
 
 def pack_lines(first: Line, values: list[bytes], read: Mapping[str, int]) -> PackedRecords:
-    """One batch of lines that arrived together. Run, stream and time come from `first`; so does `continued`, which is
-    about the last of `values`. `read` says how far the raw files have been read when this batch is written."""
-    like = Record(first.run.encode(), None, _STDERR if first.stream == "stderr" else _STDOUT, round(first.at * 1000))
+    """Pack lines that arrived together into a batch. `read` holds the read positions after this batch.
+
+    Run, stream and time come from `first`, as does `continued`, which applies to the last of `values`.
+    """
+    template = Record(
+        first.run.encode(), None, _STDERR if first.stream == "stderr" else _STDOUT, round(first.at * 1000)
+    )
     marks: Headers = (("more", b""),) if first.continued else ()
     if first.dropped:
         marks = (("dropped", b"%d" % first.dropped),)
-    last = Record(like.key, values[-1], (*like.headers, *marks, ("read", encode_read(read))), like.timestamp_ms)
-    return pack_alike(values[:-1], like, last)
+    last = Record(
+        template.key, values[-1], (*template.headers, *marks, ("read", encode_read(read))), template.timestamp_ms
+    )
+    return pack_alike(values[:-1], template, last)
 
 
 def pack_mixed(lines: Sequence[Line], read: Mapping[str, int]) -> PackedRecords:
-    """One batch of whole lines of one run, of both streams; `read` as above."""
+    """Pack complete lines from both streams of a run into a batch. `read` is as for `pack_lines`."""
     key = lines[0].run.encode()
     records = [
         Record(key, line.data, _STDERR if line.stream == "stderr" else _STDOUT, round(line.at * 1000)) for line in lines
@@ -99,23 +105,23 @@ def pack_mixed(lines: Sequence[Line], read: Mapping[str, int]) -> PackedRecords:
 
 
 def encode_read(read: Mapping[str, int]) -> bytes:
-    """`name:byte name:byte`; names are those of `files.py` and have neither blank nor colon."""
+    """Encode read positions as `name:byte name:byte`. Raw file names contain neither spaces nor colons."""
     return " ".join([f"{name}:{position}" for name, position in read.items()]).encode()
 
 
 def decode_read(record: Record) -> dict[str, int]:
-    """How far the raw files had been read when this last record of a batch was written."""
+    """The read positions stored in the last record of a batch."""
     data = dict(record.headers).get("read") or b""
     return {name: int(position) for name, _, position in (part.partition(":") for part in data.decode().split())}
 
 
 def to_line(record: Record) -> Line:
-    """The line that a record of a log journal holds."""
+    """Decode a log record."""
     return _line((record.key, record.value, record.headers, record.timestamp_ms, record.offset))
 
 
 def lines_in(batch: bytes) -> list[Line]:
-    """The lines that a batch of a log journal holds."""
+    """Decode a batch of log records."""
     alike = unpack_alike(batch)
     if alike is None:
         return unpack_into(_line, batch)
@@ -139,12 +145,12 @@ _new_line: Callable[[tuple[str, str, float, bytes, bool, int, int]], Line] = par
 
 @lru_cache(maxsize=1024)
 def _text(key: bytes | None) -> str:
-    """The name of a run: many lines have the same."""
+    """Decode a run ID. Cached, because many lines share one."""
     return (key or b"").decode()
 
 
 def join_parts(lines: Iterable[Line]) -> Iterator[Line]:
-    """Whole lines again, where they came in parts; one longer than `JOINED_BYTES_MAX` stays in several pieces."""
+    """Reassemble lines from their parts. A line longer than `JOINED_BYTES_MAX` stays split."""
     waiting: dict[tuple[str, str], list[Line]] = {}
     sizes: dict[tuple[str, str], int] = {}
     for line in lines:
@@ -173,7 +179,7 @@ def _joined(parts: list[Line]) -> Line:
 
 
 class Piece(NamedTuple):
-    """What can be taken from the beginning of raw bytes."""
+    """The lines cut from the start of a raw buffer."""
 
     values: list[bytes]
     size: int  # bytes taken, newlines included
@@ -181,9 +187,7 @@ class Piece(NamedTuple):
 
 
 def cut(data: bytes) -> Piece:
-    """The whole lines at the beginning of `data`, or a part of a long one, or nothing while the end of a line is
-    missing.
-    """
+    """Take the complete lines at the start of `data`, or part of a long line. A short incomplete line is left."""
     end = data.rfind(b"\n") + 1
     if end:
         values = data[:end].split(b"\n", LINES_MAX)

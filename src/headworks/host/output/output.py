@@ -14,13 +14,13 @@ One thread of the system process follows these files and moves their lines into 
     output.close()
 
 `on_lines` is called in the output thread and must return at once (`loop.call_soon_threadsafe`). Lines that came before
-`follow`, or while system was away, are in the journal: read them with `reader.read_logs`, which works in every
+`follow`, or while system was down, are in the journal: read them with `reader.read_logs`, which works in every
 process, also when no system runs. All methods may be called from any thread; only `prepare` and `close` touch the disk.
 
 Fairness: instances with unread output wait in a queue (round robin), and each turn moves a limited amount. The thread
 works at most half of the time, so a flood of lines blocks neither other instances nor the system loop. Output beyond
 the backlog limit is dropped and counted (`drain.py`). Without a flood, and while no reader waits, it works a fifth of
-the time. Hundreds of instances that write a little all the time take turns (`hwboot/look_queue.py`).
+the time. Instances with a steady trickle of output are polled in turn (`hwboot/look_queue.py`).
 """
 
 from __future__ import annotations
@@ -51,16 +51,16 @@ from hwboot.look_queue import LookQueue
 
 __all__ = ["Line", "Output", "Stdio"]
 
-EVERY_S = 0.02  # an instance that writes all the time is looked at so often while it is followed
-QUIET_EVERY_S = 0.2  # … and so often while it is not
-LOOKS_PER_S, WAIT_S_MAX = 400, 2.5  # for all of those together
-BURST_S = 0.01  # after so much work without a pause comes a pause as long as the work
+EVERY_S = 0.02  # polling interval for a busy instance while it is followed
+QUIET_EVERY_S = 0.2  # … and while it is not
+LOOKS_PER_S, WAIT_S_MAX = 400, 2.5  # shared by all such instances
+BURST_S = 0.01  # after this much continuous work, pause for as long as the work took
 PAUSE_S_MAX = 0.05
-QUIET_PAUSE = 4  # … and so many times as long when nothing is urgent
-STEADY_ROUNDS, STEADY_PAUSE_S = 8, 0.02  # after so many rounds without such a pause, instances share a round
-GATHER_S = 0.05  # … which follows so long after the last one
-FIRST_LOOK_S = 0.2  # new output is noticed at once; what was there before can wait until a thousand starts are over
-RETRY_S = 1.0  # after a failure, and between looks at folders that cannot be watched
+QUIET_PAUSE = 4  # … or this many times as long if nothing is urgent
+STEADY_ROUNDS, STEADY_PAUSE_S = 8, 0.02  # after this many rounds without such a pause, batch the instances
+GATHER_S = 0.05  # … into rounds this far apart
+FIRST_LOOK_S = 0.2  # new output is detected at once; existing output can wait out a mass start
+RETRY_S = 1.0  # after a failure, and between polls of directories that cannot be watched
 OPEN_MIN, OPEN_MAX = 64, 2000  # journals held open, as far as the limit of open files allows
 OPEN_SHARE = 16  # of that limit: a journal has several files
 
@@ -74,51 +74,51 @@ class Output:
     def __init__(self, home: Path, on_lines: OnLines | None = None, on_problem: OnProblem | None = None) -> None:
         self.home = home
         self._on_lines, self._on_problem = on_lines, on_problem
-        self._orders: deque[Callable[[], object]] = deque()  # from other threads, done in ours
+        self._orders: deque[Callable[[], object]] = deque()  # commands from other threads
         self._wake_read, self._wake_write = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-        self._waking = threading.Lock()  # no thread writes to a descriptor that may be another file's by now
+        self._waking = threading.Lock()  # prevents a write to a closed and reused descriptor
         self._inotify = Inotify()
         self._drains: dict[str, Drain] = {}
-        self._watched: dict[int, str] = {}  # inotify's number: instance
+        self._watched: dict[int, str] = {}  # instances by watch descriptor
         self._unwatched: set[str] = set()
-        self._queue: dict[str, None] = {}  # instances to look at now, in order
-        self._later = TimerQueue()  # instances to look at, and when (monotonic)
+        self._queue: dict[str, None] = {}  # instances to visit now, in order
+        self._later = TimerQueue()  # instances to visit later, by monotonic time
         self._steady = LookQueue(LOOKS_PER_S, WAIT_S_MAX)
-        self._open: dict[str, None] = {}  # instances with an open journal, the least used first
+        self._open: dict[str, None] = {}  # instances with an open journal, least recently used first
         self._waiting: dict[str, dict[str, Future[None]]] = {}  # for the end of an instance's runs
         self._contested: dict[str, float] = {}  # since when another process holds an instance's journal
-        self._trouble: dict[str, str] = {}  # what was told last about an instance
+        self._trouble: dict[str, str] = {}  # the last error reported for each instance
         self._followed: set[str] = set()
-        self._behind: set[str] = set()  # instances that write more than one look takes
+        self._behind: set[str] = set()  # instances with more output than one step moves
         files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         self._open_max = min(max(files // OPEN_SHARE, OPEN_MIN), OPEN_MAX)
-        self._limits = (math.inf, math.inf)  # of each instance, when the disk limit of the platform asks for less
+        self._limits = (math.inf, math.inf)  # per-instance caps imposed by the disk limit
         self._closing = False
         self._thread = threading.Thread(target=self._run, name="output", daemon=True)
 
-    # --- called by others ------------------------------------------------------------------------------------------
+    # --- public interface ------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Begin; instances that have a folder already are looked at first."""
+        """Start the thread, beginning with the instances that already have a directory."""
         for instance in output_files.instances(self.home):
             self._order(partial(self._add, instance))
         self._thread.start()
 
     def configure(self, instance: str, logs: Logs) -> None:
-        """Set how much is kept of an instance's output and how much may wait to be read."""
+        """Set an instance's retention and backlog limits."""
 
-        folder_of(self.home, instance)  # a wrong name is refused here, not in the thread
+        folder_of(self.home, instance)  # reject an invalid name here, not in the thread
 
         def order() -> None:
             drain = self._add(instance)
             if drain.logs != logs:
                 drain.logs = logs
-                self._schedule(instance, time.monotonic() + FIRST_LOOK_S)  # there may be more now than it keeps
+                self._schedule(instance, time.monotonic() + FIRST_LOOK_S)  # retention may be due
 
         self._order(order)
 
     def shorten(self, bytes_max: float, unread_max: float) -> None:
-        """Keep no more than this of each instance, and let no more wait to be read, whatever its settings say."""
+        """Cap the retention and backlog of all instances, overriding their settings."""
 
         def order() -> None:
             self._limits = (bytes_max, unread_max)
@@ -129,13 +129,13 @@ class Output:
         self._order(order)
 
     def forget(self, instance: str) -> Future[bool]:
-        """Remove the folder of an instance that is not configured any more; False when a run still writes there."""
+        """Remove the directory of an instance that is no longer configured. Resolves to False if a run is active."""
         future: Future[bool] = Future()
-        folder = folder_of(self.home, instance)
+        directory = folder_of(self.home, instance)
 
         def order() -> None:
             drain = self._drains.get(instance)
-            if any(drain is None or file.number not in drain.ended for file in output_files.raw_files(folder)):
+            if any(drain is None or file.number not in drain.ended for file in output_files.raw_files(directory)):
                 future.set_result(False)
                 return
             if drain is not None:
@@ -144,47 +144,47 @@ class Output:
             self._later.drop(instance)
             self._steady.forget(instance)
             self._unwatched.discard(instance)
-            for known in (self._queue, self._open, self._contested, self._trouble):
-                known.pop(instance, None)
+            for table in (self._queue, self._open, self._contested, self._trouble):
+                table.pop(instance, None)
             for number in [number for number, watched in self._watched.items() if watched == instance]:
                 del self._watched[number]
-            output_files.remove(folder)
+            output_files.remove(directory)
             future.set_result(True)
 
         self._order(order)
         return future
 
     def prepare(self, run: str, *, merge: bool = False, owner: tuple[int, int] | None = None) -> Stdio:
-        """Make the files that a run will write into; the paths are for boot's `spawn`. `owner` is (uid, gid)."""
+        """Create a run's output files and return the paths for boot's `spawn`. `owner` is (uid, gid)."""
         stdio = output_files.prepare(self.home, run, merge=merge, owner=owner)
 
         def order() -> None:
             drain = self._add(instance_of(run))
             drain.new_run(run_number(run))
-            if run_number(run) > 1:  # a person may have removed the folder that is watched
+            if run_number(run) > 1:  # a user may have removed the watched directory
                 self._watch(instance_of(run), drain)
 
         self._order(order)
         return stdio
 
     def ended(self, run: str) -> Future[None]:
-        """This run writes no more. The result comes when all of its lines are in the journal."""
+        """Mark a run as ended. The future resolves once all its lines are in the journal."""
         future: Future[None] = Future()
         folder_of(self.home, instance_of(run))
         number = run_number(run)
 
         def order() -> None:
             self._add(instance_of(run)).ended.add(number)
-            waits = self._waiting.setdefault(instance_of(run), {}).setdefault(run, future)
-            if waits is not future:  # two callers wait for it
-                waits.add_done_callback(lambda _: future.set_result(None))
+            pending = self._waiting.setdefault(instance_of(run), {}).setdefault(run, future)
+            if pending is not future:  # another caller is already waiting
+                pending.add_done_callback(lambda _: future.set_result(None))
             self._schedule(instance_of(run))
 
         self._order(order)
         return future
 
     def living(self, runs: Iterable[str]) -> None:
-        """Only these runs still write; all others have ended."""
+        """Mark all runs except these as ended."""
         alive = {(instance_of(run), run_number(run)) for run in runs}
 
         def order() -> None:
@@ -196,14 +196,14 @@ class Output:
         self._order(order)
 
     def follow(self, instance: str) -> None:
-        """Call `on_lines` for what this instance writes from now on."""
+        """Call `on_lines` for this instance's future output."""
         self._order(lambda: self._followed.add(instance))
 
     def unfollow(self, instance: str) -> None:
         self._order(lambda: self._followed.discard(instance))
 
     def statistics(self) -> dict[str, dict[str, int]]:
-        """Counts per instance since the start of this process; `backlog_bytes` is what waits to be read now."""
+        """Per-instance counters since this process started, and the current `backlog_bytes`."""
         return {
             instance: {
                 "lines": drain.lines,
@@ -211,7 +211,7 @@ class Output:
                 "dropped_bytes": drain.dropped_bytes,
                 "backlog_bytes": drain.backlog_bytes,
             }
-            for instance, drain in self._drains.copy().items()  # `list` could be interrupted by the thread
+            for instance, drain in self._drains.copy().items()  # `list` could race with the output thread
         }
 
     def close(self) -> None:
@@ -255,13 +255,13 @@ class Output:
             self._take_due(time.monotonic())
             self._visit_until(busy_since + BURST_S)
 
-    def _visit_until(self, until: float) -> None:
-        """Look at those that wait now, each once, until this time or until an order comes."""
+    def _visit_until(self, deadline: float) -> None:
+        """Visit each queued instance once, stopping at the deadline or when a command arrives."""
         for _ in range(0 if self._closing else len(self._queue)):
             instance = next(iter(self._queue))
             del self._queue[instance]
             self._visit(instance)
-            if self._orders or time.monotonic() > until:
+            if self._orders or time.monotonic() > deadline:
                 return
 
     def _idle_ms(self) -> int | None:
@@ -271,7 +271,7 @@ class Output:
 
     def _order(self, order: Callable[[], object]) -> None:
         self._orders.append(order)
-        with self._waking, suppress(BlockingIOError):  # it is awake already
+        with self._waking, suppress(BlockingIOError):  # a wakeup is already pending
             if self._wake_write >= 0:
                 os.write(self._wake_write, b"\0")
 
@@ -291,7 +291,7 @@ class Output:
         return instance not in self._followed and self._drains[instance].writes_little
 
     def _schedule_next(self, instance: str, now: float) -> None:
-        """Look at an instance that has written, but not too often."""
+        """Schedule a rate-limited visit to an instance that has new output."""
         every_s = EVERY_S if instance in self._followed else QUIET_EVERY_S
         self._schedule(instance, max(now, self._steady.looked_at(instance) + every_s))
 
@@ -301,7 +301,7 @@ class Output:
         self._queue.update(dict.fromkeys(self._later.take(now)))
 
     def _schedule(self, instance: str, at: float = 0.0) -> None:
-        """Look at an instance at this time, or sooner when that was planned."""
+        """Schedule a visit, unless an earlier one is planned."""
         self._add(instance)
         if instance not in self._queue and at < self._later.at(instance):
             self._later.put(instance, at)
@@ -315,17 +315,17 @@ class Output:
         return drain
 
     def _watch(self, instance: str, drain: Drain) -> None:
-        """Notice what is written from now on, and read soon what was written before."""
-        folder = f"{drain.folder}/stdio"
+        """Watch for new output, and schedule a read of the existing output."""
+        directory = f"{drain.folder}/stdio"
         try:
-            if not os.path.isdir(folder):
-                os.makedirs(folder, mode=0o700, exist_ok=True)
-            number = self._inotify.watch(folder)
-            if self._watched.get(number) == instance:
+            if not os.path.isdir(directory):
+                os.makedirs(directory, mode=0o700, exist_ok=True)
+            watch = self._inotify.watch(directory)
+            if self._watched.get(watch) == instance:
                 return
-            self._watched[number] = instance
+            self._watched[watch] = instance
             self._unwatched.discard(instance)
-        except OSError:  # too many watches on this machine: look at it every second instead
+        except OSError:  # out of inotify watches; poll every second instead
             self._unwatched.add(instance)
         self._schedule(instance, time.monotonic() + FIRST_LOOK_S)
 
@@ -346,7 +346,7 @@ class Output:
             self._resolve(instance, drain)
             self._trouble.pop(instance, None)
             self._contested.pop(instance, None)
-        except Conflict as error:  # a reader looks at the last lines just now; or a process before us still lives
+        except Conflict as error:  # a reader holds the lock, or the previous system process is still alive
             since = self._contested.setdefault(instance, now)
             if now - since > RETRY_S:
                 self._report(instance, error)
@@ -354,14 +354,14 @@ class Output:
         except Error as error:
             self._report(instance, error)
             self._schedule(instance, now + RETRY_S)
-        except Exception as error:  # whatever is wrong with one unit's output must not stop that of the others
+        except Exception as error:  # one unit's failure must not stop the output of the others
             self._report(instance, Error(f"cannot store the output of {instance}: {error!r}", code="output"))
             self._schedule(instance, now + RETRY_S)
         self._schedule(instance, now + (RETRY_S if instance in self._unwatched else RETAIN_EVERY_S))
         self._limit_open(instance, drain)
 
     def _report(self, instance: str, error: Error) -> None:
-        """Once, until it changes."""
+        """Report an error, unless it repeats the previous one."""
         if self._on_problem and self._trouble.get(instance) != error.message:
             self._on_problem(instance, error)
         self._trouble[instance] = error.message

@@ -1,7 +1,7 @@
-"""Pages of a log: some lines before or behind a place, for readers that scroll through gigabytes.
+"""Pages of a log, for clients that scroll through gigabytes.
 
-The place is the offset of a line in the journal of its instance. A page is read directly at its place, so it costs the
-same anywhere. A search reads until it has enough lines or its budget is spent, and says where it stopped.
+A page is addressed by an offset in the instance's journal, so it costs the same anywhere in the log. A search reads
+until it has enough lines or its budget is spent, and reports where it stopped.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from headworks.redact import Redactor
 from headworks.streams.log.journal_reader import JournalReader
 
 PART_LINES_MAX = 2000
-PART_BYTES_MAX = 64 * 1024 * 1024  # of output are searched for one part
+PART_BYTES_MAX = 64 * 1024 * 1024  # the search budget for one page
 TEXT_MAX = 64 * 1024  # characters of one line
-STEP_LINES = 4000  # read at once by a search …
-STEP_BYTES = 8 * 1024 * 1024  # … and twice as many after a step of less
+STEP_LINES = 4000  # the initial step of a search …
+STEP_BYTES = 8 * 1024 * 1024  # … which doubles after a step that read less than this
 READ_BYTES = 1 << 20
 
 
@@ -38,12 +38,13 @@ class LogLine(Struct, frozen=True):
     text: str
     offset: int = -1
     dropped: int = 0
-    node: str | UnsetType = UNSET  # in answers of several nodes
+    node: str | UnsetType = UNSET  # in merged responses
 
 
 class LogPart(Struct, frozen=True):
-    """Answer of GET /v1/logs/{name}. All wanted lines between the offsets `begin` and `end` are there; the whole log
-    goes from `first` to `last`. A search that took too long ends early: continue with `before=begin` or `after=end`.
+    """The response of GET /v1/logs/{name}: all matching lines between the offsets `begin` and `end`.
+
+    The whole log spans `first` to `last`. If a search ends early, continue with `before=begin` or `after=end`.
     """
 
     lines: list[LogLine]
@@ -55,7 +56,7 @@ class LogPart(Struct, frozen=True):
 
 
 class LogRange(Struct, frozen=True):
-    """Which part of a log: the end of it, or what is before or after an offset, or since a time."""
+    """Selects a page: before or after an offset, since a time, or by default the end of the log."""
 
     before: int | None = None
     after: int | None = None
@@ -64,9 +65,7 @@ class LogRange(Struct, frozen=True):
 
 
 class LogPage(Struct, frozen=True):
-    """Lines in their order. All wanted lines between the offsets `begin` and `end` are among them, and nothing of the
-    log lies outside of `first` and `last`.
-    """
+    """All matching lines between the offsets `begin` and `end`, in order. The log spans `first` to `last`."""
 
     lines: list[Line]
     begin: int
@@ -76,13 +75,13 @@ class LogPage(Struct, frozen=True):
 
 
 def shape(line: Line) -> LogLine:
-    """A line as the API shows it."""
+    """Convert a line to its API form."""
     text = line.data[: 4 * TEXT_MAX].decode("utf-8", "replace")
     return LogLine(line.run, line.stream, line.at, text[:TEXT_MAX], line.offset, line.dropped)
 
 
 def part_query(find: str | None, stream: str | None, level: str | None, redact: Redactor | None = None) -> LogQuery:
-    """Which lines of a part are wanted. `find` is plain text: a careless regular expression could block the process."""
+    """Build the query for a page. `find` is literal, because a regular expression could block the process."""
     pattern = re.compile(re.escape(find.encode("utf-8", "surrogateescape")), re.IGNORECASE) if find else None
     if level and level not in LEVELS:
         raise Refused(f"cannot use level={level!r}", hint=f"use one of {', '.join(LEVELS)}")
@@ -93,7 +92,7 @@ def part_query(find: str | None, stream: str | None, level: str | None, redact: 
 
 
 def read_part(home: Path, name: str, wanted: LogQuery, place: LogRange) -> LogPart:
-    """A part of the log of this instance, as the API and the console show it."""
+    """Read a page of an instance's log for the API and the console."""
     limit = max(1, min(place.limit, PART_LINES_MAX))
     if place.since is not None:
         page = page_after(home, name, wanted, _offset_at(home, name, place.since), limit)
@@ -105,16 +104,16 @@ def read_part(home: Path, name: str, wanted: LogQuery, place: LogRange) -> LogPa
 
 
 def page_before(home: Path, name: str, wanted: LogQuery, before: int | None, count: int) -> LogPage:
-    """The newest `count` wanted lines before this offset; None: before the end."""
+    """The last `count` matching lines before an offset, or before the end if it is None."""
     with JournalReader(folder_of(home, name) / "log") as reader:
         first, last = reader.first_offset(), reader.next_offset()
         end = last if before is None else max(first, min(before, last))
-        begin, left, parts, step = end, count, list[list[Line]](), _step(wanted, count)
-        while begin > first and left > 0:
+        begin, missing, parts, step = end, count, list[list[Line]](), _step(wanted, count)
+        while begin > first and missing > 0:
             start, spent = max(first, begin - step), wanted.effort.bytes_spent
-            found = list(filter(wanted.matches, join_parts(_between(reader, wanted, start, begin))))
-            parts.append(found)
-            begin, left = start, left - len(found)
+            matches = list(filter(wanted.matches, join_parts(_between(reader, wanted, start, begin))))
+            parts.append(matches)
+            begin, missing = start, missing - len(matches)
             step *= 2 if wanted.effort.bytes_spent - spent < STEP_BYTES else 1
             if not wanted.effort.may_continue:
                 break
@@ -126,27 +125,27 @@ def page_before(home: Path, name: str, wanted: LogQuery, before: int | None, cou
 
 
 def page_after(home: Path, name: str, wanted: LogQuery, after: int, count: int) -> LogPage:
-    """The first `count` wanted lines from this offset on."""
+    """The first `count` matching lines from an offset on."""
     with JournalReader(folder_of(home, name) / "log") as reader:
         first, last = reader.first_offset(), reader.next_offset()
-        begin = place = max(first, min(after, last))
+        begin = position = max(first, min(after, last))
         lines, step = list[Line](), _step(wanted, count)
-        while place < last and len(lines) < count:
-            end, spent = min(last, place + step), wanted.effort.bytes_spent
-            lines += filter(wanted.matches, join_parts(_between(reader, wanted, place, end)))
-            place = end
+        while position < last and len(lines) < count:
+            end, spent = min(last, position + step), wanted.effort.bytes_spent
+            lines += filter(wanted.matches, join_parts(_between(reader, wanted, position, end)))
+            position = end
             step *= 2 if wanted.effort.bytes_spent - spent < STEP_BYTES else 1
             if not wanted.effort.may_continue:
                 break
         if len(lines) > count:
             lines = lines[:count]
-            place = lines[-1].offset + 1
-        return LogPage(lines, begin, place, first, last)
+            position = lines[-1].offset + 1
+        return LogPage(lines, begin, position, first, last)
 
 
-def _step(wanted: LogQuery, count: int) -> int:
-    """How many lines are read first to find so many."""
-    return max(count, STEP_LINES) if wanted.is_selective else count
+def _step(query: LogQuery, count: int) -> int:
+    """The number of lines to read in the first step."""
+    return max(count, STEP_LINES) if query.is_selective else count
 
 
 def _offset_at(home: Path, name: str, at: float) -> int:
@@ -155,12 +154,12 @@ def _offset_at(home: Path, name: str, at: float) -> int:
         return reader.find(round(at * 1000))
 
 
-def _between(reader: JournalReader, wanted: LogQuery, start: int, end: int) -> Iterator[Line]:
-    scan = ForwardScan(reader.folder.parent, wanted)
+def _between(reader: JournalReader, query: LogQuery, start: int, end: int) -> Iterator[Line]:
+    scan = ForwardScan(reader.folder.parent, query)
     while start < end:
         try:
             batches = reader.batches(start, READ_BYTES)
-        except NotFound as gone:  # retention was faster
+        except NotFound as gone:  # deleted by retention meanwhile
             start = int(gone.detail["first"])
             continue
         if not batches:
@@ -168,4 +167,4 @@ def _between(reader: JournalReader, wanted: LogQuery, start: int, end: int) -> I
         for batch in batches:
             yield from (line for line in scan.lines(batch, start) if line.offset < end)
         start = batches[-1].header.last_offset + 1
-        wanted.effort.spend(batches)
+        query.effort.spend(batches)

@@ -2,11 +2,11 @@
 
     for line in read_logs(home, ["main/web.1"], LogQuery(since=…, grep=re.compile(rb"error"), tail=100)): …
 
-Each instance is read from its own journal, the newest lines from its end, so the last hundred lines of a gigabyte
-cost as much as a hundred lines. A line that was longer than one record is joined again. Where the
-journal is damaged, a marker gives the number of lost lines. While no system process runs, the newest lines may still be
-in the raw files: `LogQuery(unread=True)` adds them, each exactly once. Format of the lines: `lines.py`.
-New lines as they come: `follower.py`.
+Each instance has its own journal. A tail is read backwards, so its cost does not depend on the size of the log. Lines
+that span several records are reassembled, and corrupt ones are replaced by a marker with their count. While the system
+process is down, the newest lines may still be in the raw files; `LogQuery(unread=True)` includes them exactly once.
+
+Record format: `lines.py`. Following new lines: `follower.py`.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ from headworks.streams.log.recovery.scan import CHUNK_BYTES, ScannedBatch
 from headworks.streams.log.segment import base_offsets
 
 UNREAD_BYTES_MAX = 8 * 1024 * 1024  # of one raw file
-MERGED_BYTES_MAX = 128 * 1024 * 1024  # read ahead of many instances together
+MERGED_BYTES_MAX = 128 * 1024 * 1024  # total read-ahead across instances
 _TOKEN = re.compile(rb"(\\?.)([*?+]*)", re.DOTALL)  # an atom and its quantifier
 _NOT_LITERAL = frozenset({b".", b"^", b"$", rb"\d", rb"\D", rb"\w", rb"\W", rb"\s", rb"\S", rb"\b", rb"\B"})
 _MORE, _READ = b"\x08more\x00", b"\x08read"  # the last two headers of a batch whose last line continues, encoded
@@ -64,16 +64,16 @@ class ReadBudget:
         self.bytes_spent = 0
 
     def end(self) -> None:
-        """End the search: its client has gone."""
+        """Cancel the search, as when its client disconnects."""
         self._bytes_left = 0
 
     @property
     def may_continue(self) -> bool:
-        """Whether there is something left."""
+        """Whether any budget remains."""
         return self._bytes_left > 0
 
     def spend(self, batches: Sequence[ScannedBatch]) -> bool:
-        """Count these bytes; whether the search may continue."""
+        """Charge for these batches, and return whether the search may continue."""
         size = sum(len(batch.data) for batch in batches)
         self._bytes_left -= size
         self.bytes_spent += size
@@ -81,23 +81,23 @@ class ReadBudget:
 
 
 class LogQuery(Struct, frozen=True):
-    """Which lines. The default is all of them."""
+    """Selects log lines. By default, all of them."""
 
-    since: float | None = None  # seconds since 1970
+    since: float | None = None  # seconds since the epoch
     until: float | None = None
-    tail: int | None = None  # only so many of the newest, over all instances together
+    tail: int | None = None  # only the newest N lines, across all instances
     grep: re.Pattern[bytes] | None = None
-    text: bytes = b""  # in small letters: every line that `grep` matches has it
+    text: bytes = b""  # a lowercase literal that every match of `grep` contains
     stream: str | None = None  # stdout or stderr
     run: str | None = None  # main/web.1#12
     previous: bool = False  # the run before the newest one
-    unread: bool = False  # also what no system process has taken over yet
-    redact: Redactor | None = None  # takes secrets out, before `grep` looks at a line
-    effort: ReadBudget = field(default_factory=ReadBudget)  # what lies behind it is left out
-    chunk_bytes: int = CHUNK_BYTES  # read ahead of each instance; when it is less, the file is closed in between
+    unread: bool = False  # include output that is not in the journal yet
+    redact: Redactor | None = None  # applied before `grep`
+    effort: ReadBudget = field(default_factory=ReadBudget)  # lines beyond the budget are omitted
+    chunk_bytes: int = CHUNK_BYTES  # read-ahead per instance; below the default, the file is closed between reads
 
     def fits(self, line: Line) -> bool:
-        """Whether a line is wanted, but for `grep`, which looks at whole lines."""
+        """Whether a line passes all filters except `grep`, which needs complete lines."""
         return (
             (self.since is None or line.at >= self.since)
             and (self.until is None or line.at <= self.until)
@@ -106,7 +106,7 @@ class LogQuery(Struct, frozen=True):
         )
 
     def fits_all(self, header: BatchHeader) -> bool:
-        """Whether all lines of a batch are wanted, for all that its header tells."""
+        """Whether the header alone shows that every line of a batch fits."""
         first_ms, last_ms = header.base_timestamp_ms, header.max_timestamp_ms
         return (
             (self.since is None or first_ms / 1000 >= self.since)
@@ -117,29 +117,27 @@ class LogQuery(Struct, frozen=True):
 
     @property
     def is_selective(self) -> bool:
-        """Whether lines are left out because of what they are."""
+        """Whether the query filters by content, stream or run."""
         return not (self.grep is None and self.stream is None and self.run is None)
 
     def may_match(self, batch: ScannedBatch) -> bool:
-        """Whether a batch can have lines with `text`: a search need not unpack the others. Each record has the name
-        of its run, where the text does not count.
-        """
+        """Whether a batch may contain `text`, and so must be unpacked. Occurrences in record keys do not count."""
         data = batch.data
         if not self.text or not batch.header.records:
             return True
         if self.redact is not None and (not self.text.isascii() or self.text in MARK.encode()):
             return True  # the text may overlap a redaction mark, which is not stored
         if data.find(b"\x1b[", HEADER_SIZE) >= 0 or data.endswith(_MORE, 0, data.rfind(_READ)):
-            return True  # colours may be within the text, and a long line may have it in two parts
+            return True  # the text may be split by colour codes or across records
         names = (first_key(data) or b"").lower().count(self.text) * batch.header.records
         return data.lower().count(self.text) > names
 
     def matches(self, line: Line) -> bool:
-        """Whether `grep` finds something in a line, as its reader sees it."""
+        """Whether `grep` matches the redacted line."""
         return self.grep is None or finds(self.grep, self.shown(line).data)
 
     def shown(self, line: Line) -> Line:
-        """A line as its reader sees it. Secrets are missing: else a search would tell them letter by letter."""
+        """Redact a line. Searches use this form, or they could reveal a secret character by character."""
         return line if self.redact is None else line._replace(data=self.redact.known_bytes(line.data))
 
 
@@ -163,7 +161,7 @@ def required_text(pattern: re.Pattern[bytes] | LevelPattern | None) -> bytes:
 
 
 def read_logs(home: Path, names: Sequence[str] = (), wanted: LogQuery | None = None) -> Iterator[Line]:
-    """Lines of these instances (of all when none is named), the oldest first. `NotFound` for one that never existed."""
+    """The lines of these instances, or of all, oldest first. Raises `NotFound` for an unknown instance."""
     return merged_lines(home, _known(home, names), wanted or LogQuery(), {})
 
 
@@ -175,72 +173,72 @@ def _known(home: Path, names: Sequence[str]) -> list[str]:
 
 
 def merged_lines(home: Path, names: Sequence[str], wanted: LogQuery, ends: Mapping[str, int]) -> Iterator[Line]:
-    """Lines of several instances, each up to the offset in `ends`, when it is there."""
+    """Merge the lines of several instances by time, each up to its offset in `ends`, if any."""
     chunk_bytes = min(CHUNK_BYTES, MERGED_BYTES_MAX // max(1, len(names)))
     wanted = replace(wanted, chunk_bytes=chunk_bytes, text=required_text(wanted.grep))
-    each = [_lines(folder_of(home, name), name, wanted, ends.get(name)) for name in names]
-    merged = each[0] if len(each) == 1 else heapq.merge(*each, key=attrgetter("at"))
+    streams = [_lines(folder_of(home, name), name, wanted, ends.get(name)) for name in names]
+    merged = streams[0] if len(streams) == 1 else heapq.merge(*streams, key=attrgetter("at"))
     if wanted.tail is None:
         return merged
     return iter(list(merged)[-wanted.tail :] if wanted.tail > 0 else [])
 
 
-def _lines(folder: Path, name: str, wanted: LogQuery, end: int | None) -> Iterator[Line]:
-    # Most of very many units have said nothing. The raw files first: their bytes go into the journal, never back.
-    if wanted.run is not None and (kept := lines_of_kept(folder, wanted.run)) is not None:
-        found = [line for line in kept if wanted.fits(line) and wanted.matches(line)]
-        return iter(found if wanted.tail is None else found[-wanted.tail :] if wanted.tail else [])
-    if not (wanted.unread and has_raw_bytes(folder)) and not base_offsets(folder / "log"):
+def _lines(directory: Path, name: str, query: LogQuery, end: int | None) -> Iterator[Line]:
+    # Fast path for silent units. Check the raw files first, since bytes only move from there into the journal.
+    if query.run is not None and (kept := lines_of_kept(directory, query.run)) is not None:
+        matches = [line for line in kept if query.fits(line) and query.matches(line)]
+        return iter(matches if query.tail is None else matches[-query.tail :] if query.tail else [])
+    if not (query.unread and has_raw_bytes(directory)) and not base_offsets(directory / "log"):
         return iter(())
-    if wanted.previous:
-        run = _previous_run(folder, name)
+    if query.previous:
+        run = _previous_run(directory, name)
         if run is None:
             return iter(())
-        wanted = replace(wanted, run=run)
-    late: list[Line] = []
-    if wanted.unread:
-        with _no_writer(folder) as alone:
-            if alone:
-                late, end = _unread(folder, name)
+        query = replace(query, run=run)
+    unread: list[Line] = []
+    if query.unread:
+        with _no_writer(directory) as locked:
+            if locked:
+                unread, end = _unread(directory, name)
     if end is None:
-        end = _end(folder)
-    late = [line for line in late if wanted.fits(line)]
-    if wanted.tail is None:
-        start, end = (0, end) if wanted.run is None else _span(folder, run_number(wanted.run), end)
-        parts = _forward(folder, wanted, start, end)
+        end = _end(directory)
+    unread = [line for line in unread if query.fits(line)]
+    if query.tail is None:
+        start, end = (0, end) if query.run is None else _span(directory, run_number(query.run), end)
+        parts = _forward(directory, query, start, end)
     else:
-        parts = _from_the_end(folder, wanted, end, wanted.tail - sum(map(wanted.matches, late)))
-    lines = join_parts(chain(parts, late))
-    return lines if wanted.grep is None else filter(wanted.matches, lines)
+        parts = _from_the_end(directory, query, end, query.tail - sum(map(query.matches, unread)))
+    lines = join_parts(chain(parts, unread))
+    return lines if query.grep is None else filter(query.matches, lines)
 
 
-def _end(folder: Path) -> int:
-    with JournalReader(folder / "log") as reader:
+def _end(directory: Path) -> int:
+    with JournalReader(directory / "log") as reader:
         return reader.next_offset()
 
 
-def _forward(folder: Path, wanted: LogQuery, start: int, end: int) -> Iterator[Line]:
+def _forward(directory: Path, query: LogQuery, start: int, end: int) -> Iterator[Line]:
     """Lines from `since` on, between two offsets; batches that are too new are not unpacked."""
-    with JournalReader(folder / "log") as reader:
-        first = reader.first_offset() if wanted.since is None else reader.find(round(wanted.since * 1000))
-        offset, scan = max(start, first), ForwardScan(folder, wanted)
+    with JournalReader(directory / "log") as reader:
+        first = reader.first_offset() if query.since is None else reader.find(round(query.since * 1000))
+        offset, scan = max(start, first), ForwardScan(directory, query)
         while offset < end:
             try:
-                batches = reader.batches(offset, wanted.chunk_bytes)
-            except NotFound as gone:  # retention was faster
+                batches = reader.batches(offset, query.chunk_bytes)
+            except NotFound as gone:  # deleted by retention meanwhile
                 offset = int(gone.detail["first"])
                 continue
-            if wanted.chunk_bytes < CHUNK_BYTES:
+            if query.chunk_bytes < CHUNK_BYTES:
                 reader.close()
             if not batches:
                 return
-            for found in batches:
-                if found.header.base_offset >= end:  # it was written meanwhile
+            for batch in batches:
+                if batch.header.base_offset >= end:  # written after the read began
                     return
-                if wanted.until is None or found.header.base_timestamp_ms <= wanted.until * 1000:
-                    yield from scan.lines(found, offset)
+                if query.until is None or batch.header.base_timestamp_ms <= query.until * 1000:
+                    yield from scan.lines(batch, offset)
             offset = batches[-1].header.last_offset + 1
-            if not wanted.effort.spend(batches):
+            if not query.effort.spend(batches):
                 return
 
 
@@ -262,28 +260,28 @@ class ForwardScan:
 
 
 def fitting_lines(folder: Path, found: ScannedBatch, wanted: LogQuery, offset: int = 0) -> list[Line]:
-    """The wanted lines of a batch from `offset` on, but for `grep`. Lines that cannot be read are one marker."""
+    """The lines of a batch from `offset` on that fit, ignoring `grep`. Corrupt lines become one marker."""
     lines = lines_in(found.data) if found.header.records else [_missing(folder, found)]
     if found.header.base_offset >= offset and wanted.fits_all(found.header):
         return lines
     return [line for line in lines if line.offset >= offset and wanted.fits(line)]
 
 
-def _missing(folder: Path, found: ScannedBatch) -> Line:
-    """The marker for lines that were damaged; it belongs to the run that follows, or to the last one."""
-    header = found.header
-    with JournalReader(folder / "log") as reader:
-        beside = next(iter(reader.read(header.last_offset + 1, 1)), None) or reader.last_record()
-    run = (beside.key or b"").decode() if beside else f"{instance_in(folder)}#0"
+def _missing(directory: Path, batch: ScannedBatch) -> Line:
+    """The marker for corrupt lines, attributed to the following run, or else the last one."""
+    header = batch.header
+    with JournalReader(directory / "log") as reader:
+        neighbour = next(iter(reader.read(header.last_offset + 1, 1)), None) or reader.last_record()
+    run = (neighbour.key or b"").decode() if neighbour else f"{instance_in(directory)}#0"
     count = header.last_offset_delta + 1
     at = header.max_timestamp_ms / 1000
     return Line(run, "stdout", at, text_of_damage(count), offset=header.last_offset, dropped=count)
 
 
-def _span(folder: Path, run: int, end: int) -> tuple[int, int]:
-    """Between which offsets the lines of a run lie; runs of one instance follow each other, but may overlap."""
+def _span(directory: Path, run: int, end: int) -> tuple[int, int]:
+    """The offset range of a run's lines. Runs of an instance are consecutive, but may overlap."""
     last = 0
-    with JournalReader(folder / "log") as reader:
+    with JournalReader(directory / "log") as reader:
         for block in reader.backward():
             numbers = _numbers_in(block)
             if run in numbers:
@@ -294,42 +292,42 @@ def _span(folder: Path, run: int, end: int) -> tuple[int, int]:
 
 
 def _numbers_in(block: list[ScannedBatch]) -> set[int]:
-    """Of which runs the lines in some batches are."""
+    """The run numbers in these batches."""
     return {_number_in(batch) for batch in block if batch.header.records}
 
 
 def _number_in(batch: ScannedBatch) -> int:
-    """Of which run the lines in a batch are: all of one."""
+    """The run number of a batch. A batch never mixes runs."""
     return run_number((first_key(batch.data) or b"").decode())
 
 
-def _from_the_end(folder: Path, wanted: LogQuery, end: int, missing: int) -> Iterator[Line]:
-    """The newest lines, read backwards until none is missing, or until everything older is of no interest."""
+def _from_the_end(directory: Path, query: LogQuery, end: int, missing: int) -> Iterator[Line]:
+    """Read backwards until `missing` lines are found, or older ones cannot match."""
     blocks: list[list[Line]] = []
-    missing += 1  # the oldest may lack a part
-    run = run_number(wanted.run) if wanted.run else -1
-    with JournalReader(folder / "log") as reader:
+    missing += 1  # the oldest line may be incomplete
+    run = run_number(query.run) if query.run else -1
+    with JournalReader(directory / "log") as reader:
         for block in reader.backward():
-            older = [batch for batch in block if batch.header.base_offset < end and wanted.may_match(batch)]
-            lines = [line for batch in older for line in fitting_lines(folder, batch, wanted)]
+            older = [batch for batch in block if batch.header.base_offset < end and query.may_match(batch)]
+            lines = [line for batch in older for line in fitting_lines(directory, batch, query)]
             blocks.append(lines)
-            missing -= sum(not line.continued and wanted.matches(line) for line in lines)
-            too_old = wanted.since is not None and all(b.header.max_timestamp_ms < wanted.since * 1000 for b in block)
+            missing -= sum(not line.continued and query.matches(line) for line in lines)
+            too_old = query.since is not None and all(b.header.max_timestamp_ms < query.since * 1000 for b in block)
             if missing <= 0 or too_old or max(_numbers_in(block), default=run) < run:
                 break
-            if not wanted.effort.spend(block):
+            if not query.effort.spend(block):
                 break
     for line in chain.from_iterable(reversed(blocks)):
-        if line.continued and wanted.text:  # its remainder may be in a skipped batch
-            yield from _forward(folder, replace(wanted, effort=ReadBudget()), line.offset, end)
+        if line.continued and query.text:  # its remainder may be in a skipped batch
+            yield from _forward(directory, replace(query, effort=ReadBudget()), line.offset, end)
             return
         yield line
 
 
-def _previous_run(folder: Path, name: str) -> str | None:
+def _previous_run(directory: Path, name: str) -> str | None:
     """The run before the newest one that was started."""
-    newest = max((file.number for file in raw_files(folder)), default=-1)
-    with JournalReader(folder / "log") as reader:
+    newest = max((file.number for file in raw_files(directory)), default=-1)
+    with JournalReader(directory / "log") as reader:
         for block in reader.backward():
             for number in [_number_in(batch) for batch in reversed(block) if batch.header.records]:
                 if newest < 0:
@@ -339,14 +337,12 @@ def _previous_run(folder: Path, name: str) -> str | None:
     return None
 
 
-# --- lines that no system process has taken over yet --------------------------------------------------------------
+# --- output that is not in the journal yet ---------------------------------------------------------------------------
 
 
 @contextmanager
 def _no_writer(folder: Path) -> Iterator[bool]:
-    """Keep the journal from being written for a moment; False when the system process is writing it, which will take
-    the rest over.
-    """
+    """Lock out writers. Yields False if the system process has the journal open, and so will move the rest."""
     try:
         fd = os.open(folder / "log" / POINT_NAME, os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
@@ -361,45 +357,42 @@ def _no_writer(folder: Path) -> Iterator[bool]:
         os.close(fd)
 
 
-def _unread(folder: Path, name: str) -> tuple[list[Line], int]:
-    """What the raw files hold behind the place that the journal's last batch names, and the offset after that batch."""
-    with JournalReader(folder / "log") as reader:
+def _unread(directory: Path, name: str) -> tuple[list[Line], int]:
+    """The lines in the raw files beyond the journal's read positions, and the journal's next offset."""
+    with JournalReader(directory / "log") as reader:
         last = reader.last_batch()
     read = decode_read(unpack(last.data)[-1]) if last else {}
-    out: list[Line] = []
-    for _, group in groupby(raw_files(folder), attrgetter("number")):
+    unread: list[Line] = []
+    for _, group in groupby(raw_files(directory), attrgetter("number")):
         files = list(group)
         lines = [line for file in files for line in _unread_of(file, name, read.get(file.path.name, 0))]
-        out += in_turn(lines, files[-1].path) if len(files) > 1 else [line for _, _, line in lines]
-    return out, last.header.last_offset + 1 if last else 0
+        unread += in_turn(lines, files[-1].path) if len(files) > 1 else [line for _, _, line in lines]
+    return unread, last.header.last_offset + 1 if last else 0
 
 
 def _unread_of(file: RawFile, name: str, start: int) -> list[tuple[int, int, Line]]:
-    """For `in_turn`: the lines of one raw file from this place on, but no more than are worth reading now."""
+    """The lines of a raw file from `start` on, limited to the last `UNREAD_BYTES_MAX`, as input for `in_turn`."""
     try:
         raw = file.path.open("rb")
-    except FileNotFoundError:  # it goes when it was taken over
+    except FileNotFoundError:  # removed once it was consumed
         return []
     with raw:
-        state = os.fstat(raw.fileno())
-        start = min(start, state.st_size)
-        position = data_from(raw.fileno(), max(start, state.st_size - UNREAD_BYTES_MAX))
+        status = os.fstat(raw.fileno())
+        start = min(start, status.st_size)
+        position = data_from(raw.fileno(), max(start, status.st_size - UNREAD_BYTES_MAX))
         raw.seek(position)
         values = raw.read(UNREAD_BYTES_MAX).split(b"\n")
     if not values[-1]:
         values.pop()
-    line = Line(f"{name}#{file.number}", file.stream, state.st_mtime, b"")
+    line = Line(f"{name}#{file.number}", file.stream, status.st_mtime, b"")
     stream = int(file.stream == STDERR)
-    out = []
+    lines = []
     if position > start:
         cut = len(values.pop(0)) + 1 if values else 0
         size, position = position - start + cut, position + cut
-        words = b"[%d bytes not shown: the system process has not read them yet]" % size
-        out.append((stream, position, line._replace(dropped=size, data=words)))
+        text = b"[%d bytes not shown: the system process has not read them yet]" % size
+        lines.append((stream, position, line._replace(dropped=size, data=text)))
     for value in values:
         position += len(value) + 1
-        out.append((stream, position, line._replace(data=value)))
-    return out
-
-
-# --- following ----------------------------------------------------------------------------------------------------
+        lines.append((stream, position, line._replace(data=value)))
+    return lines

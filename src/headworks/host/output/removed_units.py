@@ -1,5 +1,5 @@
-"""Names in questions about the past. Output and events outlive their unit, so there the whole name of a removed unit
-still means that unit: `db` is not `db-backup`.
+"""Name resolution for historical queries. Output and events outlive their unit, so the exact name of a removed unit
+still resolves to it: `db` is not `db-backup`.
 
 Read next: `headworks/names.py`.
 """
@@ -16,13 +16,13 @@ from headworks.names import Names, resolve, unit_of
 
 
 def resolve_with_removed(home: Path | str, words: Sequence[str], current: Iterable[str]) -> tuple[str, ...]:
-    """As `names.resolve_all`, and the whole name of a removed unit or instance means that one."""
-    known, found = Names(current if words else (), partial(was_unit, home)), list[str]()
+    """Like `names.resolve_all`, but also resolves the exact names of removed units and instances."""
+    index, matches = Names(current if words else (), partial(was_unit, home)), list[str]()
     for word in words:
         try:
-            found += known.resolve(word)
+            matches += index.resolve(word)
         except NotFound:
             if not was_unit(home, unit_of(word)):
                 raise
-            found += resolve(word, instances(Path(home)))
-    return tuple(dict.fromkeys(found))
+            matches += resolve(word, instances(Path(home)))
+    return tuple(dict.fromkeys(matches))

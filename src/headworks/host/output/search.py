@@ -1,7 +1,6 @@
-"""Search in the output of many instances: the newest lines of each that fit.
+"""Searches the output of many instances for the newest matching lines of each.
 
-It goes from instance to instance, and stops after a moment: a search through gigabytes is answered in parts, and each
-says where the next one begins.
+Instances are searched in turn, under a time limit. A large search is thus paginated, and each response has a cursor.
 """
 
 from __future__ import annotations
@@ -18,12 +17,12 @@ from headworks.host.output.pages import LogLine, page_before, shape
 from headworks.host.output.reader import LogQuery
 from headworks.model.merged_response import MergedResponse
 
-ANSWER_S = 0.5  # after this no other instance is begun
+ANSWER_S = 0.5  # no further instance is started after this time
 LINES_MAX = 100  # of one instance
 
 
 class LogHits(Struct, frozen=True):
-    """The newest lines of an instance that fit. `more`: there are older ones."""
+    """The newest matching lines of an instance. `more` is set if there are older ones."""
 
     name: str
     lines: list[LogLine]
@@ -31,8 +30,9 @@ class LogHits(Struct, frozen=True):
 
 
 class LogSearch(MergedResponse, frozen=True):
-    """Answer of GET /v1/search. `searched`: so many of `count` instances are done. `cursor`: give it back to continue;
-    empty at the end. An instance with much output may have hits in several parts, the newest first.
+    """The response of GET /v1/search. `searched` of `count` instances are complete.
+
+    Pass `cursor` to continue; it is empty at the end. A large log may have hits in several responses, newest first.
     """
 
     hits: list[LogHits]
@@ -43,33 +43,33 @@ class LogSearch(MergedResponse, frozen=True):
 
     @classmethod
     def joined(cls, answers: Mapping[str, LogSearch], here: str, query: Mapping[str, str]) -> LogSearch:
-        """See `MergedResponse`. A cursor may be the name of an instance, and then comes with that of its node."""
-        (node, one), *others = answers.items()
+        """Accept one node's response, and strip the node suffix from a cursor that is an instance name."""
+        (node, response), *others = answers.items()
         if others:
             raise Refused(
                 "cannot search several nodes at once: cursors are specific to a node",
                 hint="query each node separately with the `node` parameter",
             )
-        return cls(one.hits, one.searched, one.count, one.cursor.removesuffix(f"@{node}"))
+        return cls(response.hits, response.searched, response.count, response.cursor.removesuffix(f"@{node}"))
 
 
 def search(home: Path, names: Iterable[str], wanted: LogQuery, *, cursor: str = "", limit: int = 5) -> LogSearch:
-    """Search these instances, or those behind `cursor`, for as long as one answer may take."""
+    """Search these instances from `cursor` on, until the time limit of one response."""
     ordered, limit = sorted(names), max(1, min(limit, LINES_MAX))
     begin, _, offset = cursor.partition("@")
     if offset and not offset.isdecimal():
         raise Refused(f"cannot use cursor={cursor[:100]!r}", hint="pass the cursor from the previous response")
-    place = bisect_left(ordered, begin)
-    before = int(offset) if offset and ordered[place : place + 1] == [begin] else None
-    until, hits = time.monotonic() + ANSWER_S, list[LogHits]()
-    while place < len(ordered):
-        page = page_before(home, ordered[place], wanted, before, limit + 1)
+    index = bisect_left(ordered, begin)
+    before = int(offset) if offset and ordered[index : index + 1] == [begin] else None
+    deadline, hits = time.monotonic() + ANSWER_S, list[LogHits]()
+    while index < len(ordered):
+        page = page_before(home, ordered[index], wanted, before, limit + 1)
         more = len(page.lines) > limit
         if page.lines:
-            hits.append(LogHits(ordered[place], [shape(wanted.shown(line)) for line in page.lines[-limit:]], more))
+            hits.append(LogHits(ordered[index], [shape(wanted.shown(line)) for line in page.lines[-limit:]], more))
         if not more and page.begin > page.first:
-            return LogSearch(hits, place, len(ordered), f"{ordered[place]}@{page.begin}")
-        place, before = place + 1, None
-        if time.monotonic() >= until or not wanted.effort.may_continue:
+            return LogSearch(hits, index, len(ordered), f"{ordered[index]}@{page.begin}")
+        index, before = index + 1, None
+        if time.monotonic() >= deadline or not wanted.effort.may_continue:
             break
-    return LogSearch(hits, place, len(ordered), ordered[place] if place < len(ordered) else "")
+    return LogSearch(hits, index, len(ordered), ordered[index] if index < len(ordered) else "")

@@ -1,6 +1,6 @@
-"""Sparse files: files with holes, which take no space on the disk.
+"""Hole punching and reading of sparse files.
 
-Punching a hole frees the space of output that was read, while a program appends to the file. Users: `drain.py`,
+Punching a hole frees the space of consumed output while a program keeps appending to the file. Used by `drain.py`,
 `stream_order.py` and `reader.py`.
 """
 
@@ -15,7 +15,7 @@ BLOCK_BYTES = 4096
 
 
 def punch(fd: int, start: int, end: int) -> bool:
-    """Give back the whole blocks between two positions; their bytes read as zeros then. False: this disk cannot."""
+    """Deallocate the whole blocks in a range, which then read as zeros. Returns False if that is unsupported."""
     start, end = -(-start // BLOCK_BYTES) * BLOCK_BYTES, end // BLOCK_BYTES * BLOCK_BYTES
     if end <= start:
         return True
@@ -29,9 +29,7 @@ def punch(fd: int, start: int, end: int) -> bool:
 
 
 def data_from(fd: int, position: int) -> int:
-    """Where the first byte at or after `position` lies that is not in a hole; the end of the file when there is
-    none.
-    """
+    """The first position at or after `position` that is not in a hole, or the end of the file."""
     try:
         return os.lseek(fd, position, os.SEEK_DATA)
     except OSError as error:
@@ -41,7 +39,7 @@ def data_from(fd: int, position: int) -> int:
 
 
 def read_to_hole(fd: int, position: int, size_max: int) -> bytes:
-    """What is in a file from `position` on up to the next hole; one zero when that begins here."""
+    """Read from `position` up to the next hole. Returns a single zero byte if `position` is in a hole."""
     data = os.pread(fd, size_max, position)
     if b"\0" not in data:  # as in nearly all output
         return data
@@ -49,9 +47,9 @@ def read_to_hole(fd: int, position: int, size_max: int) -> bytes:
 
 
 def end_of_gap(fd: int, position: int, data: bytes) -> int:
-    """Where a gap ends that begins at `position`, where `data` was read; `position` when there is none.
+    """The end of the gap at `position`, where `data` was read, or `position` if there is none.
 
-    The disk keeps whole blocks: a gap may begin with the zeros that fill the last block before it.
+    Holes consist of whole blocks, so a gap may begin with zeros at the end of the preceding block.
     """
     edge = -(-position // BLOCK_BYTES) * BLOCK_BYTES
     if data[: edge - position].strip(b"\0"):

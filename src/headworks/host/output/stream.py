@@ -1,12 +1,12 @@
-"""Output stream: lines of this home for another node, read and sent by a process of its own.
+"""Streams this home's output to another node from a subprocess.
 
-A search in gigabytes of output, or a careless regular expression, is no work for the system process. That one starts
-`python -m headworks.host.output.stream`, writes a `StreamTask` to its standard input, and passes on what comes from its
-standard output: frames of a length (4 bytes) and a list of lines in MessagePack. `null` stands behind the lines that
-there were; new ones follow if they are wanted, and an empty list when there are none for a while.
+A search through gigabytes, or a slow regular expression, must not block the system process. It therefore starts `python
+-m headworks.host.output.stream`, writes a `StreamTask` to its stdin, and forwards its stdout. Each frame is a 4-byte
+length and a MessagePack list of lines. `null` marks the end of the existing lines. In follow mode, new lines come after
+it, with an empty list as a keepalive.
 
-The process ends when its standard input does, or when its output is no longer read. Who calls this:
-`system/api/output.py`; who reads it: `client/node_output.py`.
+The process exits when its stdin or stdout is closed. Started by `system/api/output.py`; the client is
+`client/node_output.py`.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ from headworks.host.output.written import wait_for_output
 from headworks.names import on_node
 from headworks.redact import Redactor
 
-ALIVE_S = 5.0  # an idle stream says something so often
-AWAITED_MAX = 100  # instances whose last lines may be on their way
+ALIVE_S = 5.0  # keepalive interval
+AWAITED_MAX = 100  # instances whose pending output is awaited
 FRAME_LINES = 1000
 FRAME_BYTES = 1 << 18
 FRAME_BYTES_MAX = 128 << 20  # one line may have 64 MiB
@@ -40,7 +40,7 @@ _decode = msgspec.msgpack.Decoder(list[Line] | None).decode
 
 
 class WantedOutput(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/nodes/output: what `hw logs` takes. Without `names`: all units, also new ones."""
+    """The body of POST /v1/nodes/output: the options of `hw logs`. Empty `names` selects all units, even new ones."""
 
     names: list[str] = []
     follow: bool = False
@@ -55,9 +55,7 @@ class WantedOutput(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class StreamTask(WantedOutput, frozen=True, kw_only=True, forbid_unknown_fields=False):
-    """What is wanted, with `names` resolved to instances. `node`: the name of this node, which the names of runs get.
-    `secrets` are taken out of all lines.
-    """
+    """The request, with `names` resolved to instances. `node` is appended to run IDs, and `secrets` are redacted."""
 
     home: str
     node: str
@@ -66,7 +64,7 @@ class StreamTask(WantedOutput, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 def query_of(task: StreamTask) -> LogQuery:
-    """What the reader of logs is asked. Raises re.error."""
+    """Build the log query for a task. Raises re.error."""
     pattern = re.compile(task.grep.encode("utf-8", "surrogateescape")) if task.grep else None
     if task.level:
         pattern = LevelPattern(task.level, pattern)  # type: ignore[assignment]
@@ -77,13 +75,13 @@ def query_of(task: StreamTask) -> LogQuery:
 
 
 def frame(lines: list[Line] | None) -> bytes:
-    """Lines as they are sent."""
+    """Encode lines as one frame."""
     body = _encode(lines)
     return len(body).to_bytes(4, "big") + body
 
 
 def whole_frames(received: bytearray) -> Iterator[list[Line] | None]:
-    """Take the complete frames out of what was received."""
+    """Remove and decode the complete frames in a buffer."""
     while len(received) >= 4:
         end = 4 + int.from_bytes(received[:4], "big")
         if end > FRAME_BYTES_MAX:
@@ -96,25 +94,25 @@ def whole_frames(received: bytearray) -> Iterator[list[Line] | None]:
 
 
 def frames(lines: Iterable[Line]) -> Iterator[bytes]:
-    """Many lines in frames of a moderate size."""
-    some, size = list[Line](), 0
+    """Split lines into frames of moderate size."""
+    batch, size = list[Line](), 0
     for line in lines:
-        some.append(line)
+        batch.append(line)
         size += len(line.data)
-        if len(some) >= FRAME_LINES or size >= FRAME_BYTES:
-            yield frame(some)
-            some, size = [], 0
-    if some:
-        yield frame(some)
+        if len(batch) >= FRAME_LINES or size >= FRAME_BYTES:
+            yield frame(batch)
+            batch, size = [], 0
+    if batch:
+        yield frame(batch)
 
 
 def main() -> None:
-    """Carry out the task on standard input."""
+    """Execute the task read from stdin."""
     task = msgspec.json.decode(sys.stdin.buffer.readline(), type=StreamTask)
-    wanted, home, out = query_of(task), Path(task.home), sys.stdout.buffer
+    query, home, out = query_of(task), Path(task.home), sys.stdout.buffer
 
-    def ready(lines: Iterable[Line]) -> Iterator[bytes]:
-        return frames(wanted.shown(line)._replace(run=on_node(line.run, task.node)) for line in lines)
+    def encode(lines: Iterable[Line]) -> Iterator[bytes]:
+        return frames(query.shown(line)._replace(run=on_node(line.run, task.node)) for line in lines)
 
     if task.is_empty:
         out.write(frame(None))
@@ -122,15 +120,15 @@ def main() -> None:
     if not task.follow:
         for name in task.names[:AWAITED_MAX]:
             wait_for_output(home, f"{name}#0")
-        out.writelines((*ready(read_logs(home, task.names, wanted)), frame(None)))
+        out.writelines((*encode(read_logs(home, task.names, query)), frame(None)))
         return
-    with Follower(home, task.names, wanted) as follower:
-        out.writelines((*ready(follower.past()), frame(None)))
+    with Follower(home, task.names, query) as follower:
+        out.writelines((*encode(follower.past()), frame(None)))
         sent_at = 0.0
         while True:
             lines = follower.lines()
             if lines or time.monotonic() > sent_at + ALIVE_S:
-                out.writelines(ready(lines) if lines else [frame([])])
+                out.writelines(encode(lines) if lines else [frame([])])
                 out.flush()
                 sent_at = time.monotonic()
             if polling.is_readable(sys.stdin):

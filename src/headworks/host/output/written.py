@@ -1,6 +1,6 @@
-"""Written output: whether all that a run has written is in its journal by now, for `hw run` and `hw logs`.
+"""Checks whether a run's output has reached its journal, for `hw run` and `hw logs`.
 
-A program writes into plain files, and the system process moves their lines into the journal a moment later.
+A program writes to plain files, and the system process moves their lines into the journal shortly afterwards.
 """
 
 from __future__ import annotations
@@ -20,23 +20,21 @@ def all_taken_over(home: Path, instance: str, above: int) -> bool:
 
 
 def wait_for_output(home: Path, run: str) -> None:
-    """Wait a moment until what a run has written by now is in the journal: the last lines of one that has just ended
-    may still be on their way.
-    """
-    instance, until = instance_of(run), time.monotonic() + OUTPUT_S
+    """Wait briefly until a run's output so far is in the journal, since its last lines may still be pending."""
+    instance, deadline = instance_of(run), time.monotonic() + OUTPUT_S
     written = _written(home, instance, run_number(run) - 1)
-    while not _are_taken_over(home, instance, written) and time.monotonic() < until:
+    while not _are_taken_over(home, instance, written) and time.monotonic() < deadline:
         time.sleep(0.02)
 
 
 def _written(home: Path, instance: str, above: int) -> dict[str, int]:
-    """The sizes of the files with the output of these runs."""
+    """The sizes of the raw files of runs numbered above `above`."""
     from headworks.host.output.files import folder_of, raw_files
 
     sizes = {}
     for file in raw_files(folder_of(home, instance)):
         if file.number > above:
-            with suppress(FileNotFoundError):  # it goes when it was taken over
+            with suppress(FileNotFoundError):  # removed once it was consumed
                 sizes[file.path.name] = file.path.stat().st_size
     return sizes
 
@@ -49,8 +47,10 @@ def _are_taken_over(home: Path, instance: str, sizes: dict[str, int]) -> bool:
 
     if not any(sizes.values()):
         return True
-    folder = folder_of(home, instance)
-    with JournalReader(folder / "log") as reader:
+    directory = folder_of(home, instance)
+    with JournalReader(directory / "log") as reader:
         last = reader.last_batch()
-    taken = decode_read(unpack(last.data)[-1]) if last else {}
-    return all(taken.get(name, 0) >= size or not (folder / "stdio" / name).exists() for name, size in sizes.items())
+    positions = decode_read(unpack(last.data)[-1]) if last else {}
+    return all(
+        positions.get(name, 0) >= size or not (directory / "stdio" / name).exists() for name, size in sizes.items()
+    )
