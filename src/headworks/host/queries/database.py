@@ -1,7 +1,4 @@
-"""Asks a database for the first value of the first row: a program that reads the question from its standard input.
-
-Who starts this: `query.py`.
-"""
+"""Reads a query from stdin, runs it, and prints the first value of the first row. Started by `query.py`."""
 
 from __future__ import annotations
 
@@ -18,7 +15,7 @@ ROWS_MAX = 1
 
 
 class DatabaseQuery(msgspec.Struct, frozen=True):
-    """What is asked. `user`: who asks; empty: the user of this process."""
+    """A query, and the system user to run it as. An empty `user` keeps the current one."""
 
     address: str
     query: str
@@ -27,29 +24,29 @@ class DatabaseQuery(msgspec.Struct, frozen=True):
 
 
 def answer(question: DatabaseQuery) -> str:
-    """The value as text."""
+    """Run the query and return its value as a string."""
     if question.address.startswith("sqlite:"):
         return _sqlite(question)
     return _postgresql(question)
 
 
-def _sqlite(question: DatabaseQuery) -> str:
-    path = question.address.removeprefix("sqlite:").removeprefix("//")
-    opened = sqlite3.connect(f"file:{quote(path)}?mode=rw", uri=True, timeout=question.timeout_s)
+def _sqlite(query: DatabaseQuery) -> str:
+    path = query.address.removeprefix("sqlite:").removeprefix("//")
+    connection = sqlite3.connect(f"file:{quote(path)}?mode=rw", uri=True, timeout=query.timeout_s)
     try:
-        opened.execute("pragma query_only = on")
-        return _text(opened.execute(question.query).fetchone())
+        connection.execute("pragma query_only = on")
+        return _text(connection.execute(query.query).fetchone())
     finally:
-        opened.close()
+        connection.close()
 
 
-def _postgresql(question: DatabaseQuery) -> str:
+def _postgresql(query: DatabaseQuery) -> str:
     import psycopg
 
-    timeout_s = max(2, round(question.timeout_s))
-    with psycopg.connect(question.address, connect_timeout=timeout_s) as opened:
-        opened.read_only = True
-        return _text(opened.execute(question.query.encode()).fetchone())
+    timeout_s = max(2, round(query.timeout_s))
+    with psycopg.connect(query.address, connect_timeout=timeout_s) as connection:
+        connection.read_only = True
+        return _text(connection.execute(query.query.encode()).fetchone())
 
 
 def _text(row: Any) -> str:
@@ -58,7 +55,7 @@ def _text(row: Any) -> str:
 
 
 def _become(user: str) -> None:
-    """The libraries are loaded already: the user may not be allowed to read them."""
+    """Switch user. Drivers must be imported first, because the user may not be able to read them."""
     entry = pwd.getpwnam(user)
     if entry.pw_uid != os.geteuid():
         os.initgroups(user, entry.pw_gid)
@@ -67,19 +64,19 @@ def _become(user: str) -> None:
 
 
 def main() -> int:
-    """Print the value, or what is wrong."""
-    question = msgspec.json.decode(sys.stdin.buffer.read(), type=DatabaseQuery)
-    if not question.address.startswith("sqlite:"):
+    """Print the value or the error, and return the exit status."""
+    query = msgspec.json.decode(sys.stdin.buffer.read(), type=DatabaseQuery)
+    if not query.address.startswith("sqlite:"):
         try:
             import psycopg  # noqa: F401
         except ImportError:
             print("the PostgreSQL driver is not installed; run pip install 'headworks[postgresql]'")
             return 1
     try:
-        if question.user:
-            _become(question.user)
-        print(answer(question))
-    except Exception as error:  # drivers have classes of their own
+        if query.user:
+            _become(query.user)
+        print(answer(query))
+    except Exception as error:  # each driver has its own exception classes
         print(" ".join(str(error).split()) or type(error).__name__)
         return 1
     return 0
