@@ -1,9 +1,9 @@
-"""The folder of the apps: `modules` in the home, or the one that `apps_directory` in platform.yaml names.
+"""The apps directory: `modules` in the home, or the `apps_directory` of platform.yaml.
 
-In the second case `modules` is a link to it. The apps are moved when the setting changes, so there is always one place.
-A folder belongs to one platform: its file `.headworks-home` names the home.
+In the second case, `modules` is a symlink to it. Changing the setting moves the apps, so they are always in one place.
+A directory belongs to one platform, whose home is named in its `.headworks-home` file.
 
-Who calls this: `hw up` and `hw apply`.
+Used by `hw up` and `hw apply`.
 """
 
 from __future__ import annotations
@@ -22,8 +22,9 @@ OWNER = ".headworks-home"
 
 
 def use_apps_directory(home: Path, wanted: str, *, runs: bool) -> int:
-    """Have the apps in this folder; empty: in the home. The result is how many were moved. Raises Refused or Conflict
-    before anything is changed.
+    """Move the apps to `wanted`, or into the home if it is empty. Returns the number moved.
+
+    Raises Refused or Conflict before anything is changed.
     """
     modules = home / Layout.APPS
     old, new = Path(apps_folder(home)), Path(wanted) if wanted else modules
@@ -33,20 +34,20 @@ def use_apps_directory(home: Path, wanted: str, *, runs: bool) -> int:
     if old == new:
         files.replace(new / OWNER, os.fsencode(home), durable=True, mode=0o644)  # the home may have been moved
         return 0
-    moved = [one for one in sorted(old.iterdir()) if one.name != OWNER] if old.is_dir() else []
+    moved = [app for app in sorted(old.iterdir()) if app.name != OWNER] if old.is_dir() else []
     if moved and runs:
         hint = "run `hw down`, then `hw up DIRECTORY` to move them; nothing was changed"
         raise Conflict(f"cannot move the apps from {old} to {new} while the platform is running", hint=hint)
-    place = new if wanted else modules.with_name(f".{modules.name}.new")  # until it is complete
-    if both := next((one.name for one in moved if (place / one.name).exists()), ""):
+    destination = new if wanted else modules.with_name(f".{modules.name}.new")  # temporary until complete
+    if duplicate := next((app.name for app in moved if (destination / app.name).exists()), ""):
         hint = "remove or rename one of them; nothing was changed"
-        raise Conflict(f"cannot move {old / both} to {place}: {both} already exists there", hint=hint)
-    place.mkdir(mode=0o755, parents=True, exist_ok=True)
-    for one in moved:
-        _move(one, place / one.name)
-    if moved and place.stat().st_dev != old.stat().st_dev:
-        keep_results(place)
-    files.sync_file_system(place)
+        raise Conflict(f"cannot move {old / duplicate} to {destination}: {duplicate} already exists there", hint=hint)
+    destination.mkdir(mode=0o755, parents=True, exist_ok=True)
+    for app in moved:
+        _move(app, destination / app.name)
+    if moved and destination.stat().st_dev != old.stat().st_dev:
+        keep_results(destination)
+    files.sync_file_system(destination)
     if wanted:
         files.replace(new / OWNER, os.fsencode(home), durable=True, mode=0o644)
         if modules.is_dir() and not modules.is_symlink():
@@ -54,7 +55,7 @@ def use_apps_directory(home: Path, wanted: str, *, runs: bool) -> int:
         files.link(modules, str(new))
     else:
         modules.unlink()
-        place.rename(modules)
+        destination.rename(modules)
     (old / OWNER).unlink(missing_ok=True)
     files.sync_file_system(home)
     return len(moved)
@@ -76,7 +77,7 @@ def _move(source: Path, target: Path) -> None:
 
 
 def _check(home: Path, new: Path) -> None:
-    """Refuse a folder that cannot be the one of the apps."""
+    """Reject a directory that cannot hold the apps."""
     if new.resolve().is_relative_to(home.resolve()) and new != home / Layout.APPS:
         hint = "omit `apps_directory` to store apps in the home directory"
         raise Refused(f"cannot store apps in {new}: the path is inside the platform's home directory", hint=hint)

@@ -1,9 +1,9 @@
-"""Archives: lists the entries of .tar.gz, .tgz, .tar and .zip files, and reads their content.
+"""Lists and reads the entries of .tar.gz, .tgz, .tar and .zip archives.
 
-A header says how long a name or a file is, and may lie. So no header makes this read more than `READ_BYTES_MAX` at
-once, and a compressed archive is never unpacked further than its limit, not even to look for the next header.
+The lengths in headers are untrusted. No header can cause a read of more than `READ_BYTES_MAX` at once, and an archive
+is never decompressed beyond its limit, not even to seek to the next header.
 
-Who calls this: `sources.py`. Which entries are allowed: `entries.py`.
+Used by `sources.py`. `entries.py` validates the entries.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from headworks.host.releases.folders import ARCHIVE_ENDINGS
 
 READ_BYTES_MAX = 1024**2
 CHUNK_BYTES = 256 * 1024
-HEADERS_BYTES_MAX = 64 * 1024**2  # of a tar file, beside the content of its files
+HEADERS_BYTES_MAX = 64 * 1024**2  # tar overhead allowed in addition to file content
 LINK_BYTES_MAX = 4096
 _GZIP, _ZIP = b"\x1f\x8b", b"PK"
 _UTF8_NAME, _ENCRYPTED = 0x800, 0x1
 _OF_ZIP = {zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED}
-# What the readers of Python raise for damaged archives: more than they document.
+# Exceptions that Python's readers raise for corrupt archives, including undocumented ones.
 _DAMAGE = (
     tarfile.TarError, zipfile.BadZipFile, gzip.BadGzipFile, zlib.error, EOFError, ValueError, OverflowError,
     RecursionError, NotImplementedError, RuntimeError, IndexError, KeyError, TypeError,
@@ -45,7 +45,7 @@ class _Reader(Protocol):
 
 
 class OpenArchive:
-    """An archive whose entries are listed once, and then read in the same order. Raises Refused where it is damaged."""
+    """An archive whose entries are listed once and then read in the same order. Raises Refused if it is corrupt."""
 
     def __init__(self, reader: _Reader, source: str) -> None:
         self._reader, self._source = reader, source
@@ -56,14 +56,14 @@ class OpenArchive:
             yield from self._reader.entries()
 
     def chunks(self, entry: SourceEntry) -> Iterator[bytes]:
-        """The content of a file, as long as its header says."""
+        """Yield a file's content, up to the size in its header."""
         with _damage_as_refusal(self._source):
             yield from self._reader.chunks(entry)
 
 
 @contextmanager
 def open_archive(path: str, checked: CheckedEntries) -> Iterator[OpenArchive]:
-    """An archive by its content, whatever its name ends in."""
+    """Open an archive, detecting its format from its content instead of its name."""
     with open(path, "rb") as file:
         start = file.read(len(_GZIP))
         file.seek(0)
@@ -91,7 +91,7 @@ def _damage_as_refusal(source: str) -> Iterator[None]:
 
 
 class _Bounded:
-    """A tar file that is unpacked while it is read, up to the limit of `checked`."""
+    """A tar stream that enforces the size limit of `checked` while it is decompressed."""
 
     def __init__(self, file: IO[bytes], checked: CheckedEntries) -> None:
         self._file, self._source = file, checked.source
@@ -99,7 +99,7 @@ class _Bounded:
         self._in_a_row_bytes = 0
 
     def handed_on(self) -> None:
-        """What was read so far is in memory no more. Newer Pythons read a long header in pieces, and keep them all."""
+        """Mark the data read so far as released. Newer Pythons read a long header in pieces and keep them all."""
         self._in_a_row_bytes = 0
 
     def read(self, size: int = -1) -> bytes:
@@ -128,38 +128,38 @@ class _Bounded:
 
 
 class _Tar:
-    """A tar file with the extensions of GNU and POSIX."""
+    """A tar file with GNU and POSIX extensions."""
 
     def __init__(self, file: _Bounded) -> None:
         self._file = file
 
     def entries(self) -> Iterator[SourceEntry]:
         file: Any = self._file
-        opened = tarfile.TarFile(fileobj=file, encoding="utf-8", errors="surrogateescape")
+        tar = tarfile.TarFile(fileobj=file, encoding="utf-8", errors="surrogateescape")
         last = -1
-        while (member := opened.next()) is not None:
-            if member.offset <= last:  # a negative length would lead back for ever
+        while (member := tar.next()) is not None:
+            if member.offset <= last:  # a negative length would loop forever
                 raise tarfile.ReadError("invalid header length")
             last = member.offset
-            opened.members = []  # type: ignore[attr-defined]  # it remembers them all
+            tar.members = []  # type: ignore[attr-defined]  # tarfile caches all members
             self._file.handed_on()
             yield _of_tar(member)
-        # At a damaged header tarfile stops as if the archive ended there.
-        self._file.seek(opened.offset)
+        # tarfile treats a corrupt header as the end of the archive.
+        self._file.seek(tar.offset)
         end = self._file.read(tarfile.BLOCKSIZE)
         if len(end) < tarfile.BLOCKSIZE or end.strip(b"\0"):
             raise tarfile.ReadError("unexpected end of archive")
-        while self._file.read(CHUNK_BYTES):  # to the checksum of gzip
+        while self._file.read(CHUNK_BYTES):  # read on to verify the gzip checksum
             self._file.handed_on()
 
     def chunks(self, entry: SourceEntry) -> Iterator[bytes]:
-        left = entry.size_bytes
+        remaining = entry.size_bytes
         self._file.seek(entry.content)
-        while left:
-            data = self._file.read(min(left, CHUNK_BYTES))
+        while remaining:
+            data = self._file.read(min(remaining, CHUNK_BYTES))
             if not data:
                 raise EOFError(f"{entry.name} is truncated")
-            left -= len(data)
+            remaining -= len(data)
             self._file.handed_on()
             yield data
 
@@ -227,7 +227,7 @@ class _Zip:
 
 
 def _name(info: zipfile.ZipInfo) -> str:
-    """The name of an entry. Some programs write UTF-8 and do not say so."""
+    """The name of an entry. Some programs write UTF-8 without setting the flag."""
     name = info.orig_filename
     if info.flag_bits & _UTF8_NAME or name.isascii():
         return name

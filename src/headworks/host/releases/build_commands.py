@@ -1,9 +1,9 @@
-"""Build commands: run what `build:` and `test:` of an app say, and hand on their output line by line.
+"""Runs an app's `build:` and `test:` commands, and forwards their output line by line.
 
-Each command has a session of its own. When it has ended, or the deployment is interrupted, all that is left of the
-session is ended. Its processes inherit the lock of the release's folder (`folders.py`).
+Each command runs in its own session. When it exits or the deployment is interrupted, the session's remaining processes
+are killed. They inherit the lock on the release directory (`folders.py`).
 
-Who calls this: `operations/releases/preparation.py`.
+Used by `operations/releases/preparation.py`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from headworks.host import processes
 from headworks.redact import Redactor
 
 LINE_BYTES_MAX = 8 * 1024  # a longer line is shown in parts
-LOG_BYTES_MAX = 8 * 1024**2  # then the log goes on in a new file; the one before is `NAME.log.1`
+LOG_BYTES_MAX = 8 * 1024**2  # then the log is rotated to `NAME.log.1`
 ENCODING_GROWTH_MAX = 6  # a byte as a JSON escape
 POLL_S, LAST_OUTPUT_S, GRACE_S = 0.1, 1.0, 5.0
 START_HINTS = {
@@ -36,7 +36,7 @@ START_HINTS = {
 
 
 class BuildContext(Struct, frozen=True):
-    """Where and as which user commands run. `user`: empty for the own one. `deadline`: on the monotonic clock."""
+    """Where and how commands run. An empty `user` means the current one; `deadline` is monotonic time."""
 
     folder: Path
     env: Mapping[str, str]
@@ -70,7 +70,7 @@ class BuildLog:
 
 
 def run_command(argv: Sequence[str], place: BuildContext, show: Callable[[str], None]) -> None:
-    """Run one command to its end. Raises Error when it fails, and Refused when it cannot be started."""
+    """Run a command to completion. Raises Error if it fails, and Refused if it cannot be started."""
     try:
         user, group, groups = _account(place.user)
         process = subprocess.Popen(
@@ -99,17 +99,17 @@ def run_command(argv: Sequence[str], place: BuildContext, show: Callable[[str], 
         raise Error("timed out", exit_code=124)
     if process.returncode:
         code = process.returncode
-        name = next((one.name for one in signal.Signals if one == -code), f"signal {-code}")
+        name = next((member.name for member in signal.Signals if member == -code), f"signal {-code}")
         raise Error(f"exited with status {code}" if code > 0 else f"was killed by {name}")
 
 
-def _exists(program: str, place: BuildContext) -> bool:
-    folders = [""] if "/" in program else place.env["PATH"].split(":")
-    return any((place.folder / folder / program).is_file() for folder in folders)
+def _exists(program: str, context: BuildContext) -> bool:
+    directories = [""] if "/" in program else context.env["PATH"].split(":")
+    return any((context.folder / directory / program).is_file() for directory in directories)
 
 
 def _account(user: str) -> tuple[int | None, int | None, list[int] | None]:
-    """The user, the group and all groups that a process gets; None: the own ones."""
+    """The UID, GID and supplementary groups for a process. None keeps the current ones."""
     if not user:
         return None, None, None
     entry = pwd.getpwnam(user)
@@ -117,32 +117,32 @@ def _account(user: str) -> tuple[int | None, int | None, list[int] | None]:
 
 
 def _follow(process: subprocess.Popen[bytes], deadline: float | None, lines: _Lines) -> bool:
-    """Hand on the output until the process has ended. What it has left behind may keep the pipe open for ever."""
+    """Forward output until the process exits, since leftover children may hold the pipe open. False on timeout."""
     assert process.stdout is not None
-    fd, last_at = process.stdout.fileno(), None
+    fd, exited_at = process.stdout.fileno(), None
     while True:
-        ready = polling.is_readable(fd, 0 if last_at else POLL_S)
+        ready = polling.is_readable(fd, 0 if exited_at else POLL_S)
         data = os.read(fd, LINE_BYTES_MAX) if ready else b""
         lines.add(data)
         now = time.monotonic()
         if deadline is not None and now > deadline:
             return False
-        if last_at is None and _has_ended(process.pid):
-            last_at = now
-        elif last_at is not None and (not data or now > last_at + LAST_OUTPUT_S):
+        if exited_at is None and _has_ended(process.pid):
+            exited_at = now
+        elif exited_at is not None and (not data or now > exited_at + LAST_OUTPUT_S):
             lines.add(b"\n" if lines.rest else b"")
             return True
         elif ready and not data:
-            time.sleep(POLL_S)  # it has closed its output, and works on
+            time.sleep(POLL_S)  # it closed its output but is still running
 
 
 def _has_ended(pid: int) -> bool:
-    """Whether a child has ended. Its number stays taken until it is waited for."""
+    """Whether a child has exited. Does not reap it, so its PID stays reserved."""
     return os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
 
 
 class _Lines:
-    """Makes lines of output: those of progress bars end with a carriage return."""
+    """Splits output into redacted lines. A carriage return, as in progress bars, also ends a line."""
 
     def __init__(self, show: Callable[[str], None], secrets: Sequence[str]) -> None:
         self.rest = b""
@@ -161,13 +161,13 @@ class _Lines:
 
 
 def end_session(leader: int) -> None:
-    """End all processes of a session: first politely, then at once."""
-    for number in (signal.SIGTERM, signal.SIGKILL):
+    """Terminate all processes of a session with SIGTERM, then SIGKILL."""
+    for signum in (signal.SIGTERM, signal.SIGKILL):
         deadline = time.monotonic() + GRACE_S
-        while left := _members(leader):
-            for pid in left:
+        while remaining := _members(leader):
+            for pid in remaining:
                 with suppress(ProcessLookupError, PermissionError):
-                    os.kill(pid, number)
+                    os.kill(pid, signum)
             if time.monotonic() > deadline:
                 break
             time.sleep(POLL_S / 10)
@@ -176,5 +176,5 @@ def end_session(leader: int) -> None:
 
 
 def _members(leader: int) -> list[int]:
-    found = ((pid, processes.stat(pid)) for pid in processes.all_pids())
-    return [pid for pid, stat in found if stat.session == leader and stat.state not in "ZX"]
+    stats = ((pid, processes.stat(pid)) for pid in processes.all_pids())
+    return [pid for pid, stat in stats if stat.session == leader and stat.state not in "ZX"]

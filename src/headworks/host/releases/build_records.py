@@ -3,7 +3,7 @@
 Build output often embeds its own path, as virtual environments do in every script. The records show when a build is
 stale (`defects.py`), and hold the inputs for a rebuild (`operations/releases/rebuilding.py`).
 
-    modules/shop/built/1.4          the folder in which the release 1.4 was built, and when
+    modules/shop/built/1.4          the directory in which the release 1.4 was built, and when
     modules/shop/built/1.4.files    the files of its source, as JSON
     modules/shop/built/1.4@notes    `BuildNotes`, as JSON; optional
 
@@ -52,7 +52,7 @@ def write_notes(app: AppFolder, release: str, notes: BuildNotes) -> None:
 
 
 def record_build(app: AppFolder, release: str, source: Collection[str], at: float) -> None:
-    """A release was built where it is now."""
+    """Record that a release was built in its current directory."""
     app.built.mkdir(mode=0o755, exist_ok=True)
     files.replace(app.built / f"{release}{FILES}", msgspec.json.encode(sorted(source)), durable=True)
     _record_directory(app, release, at, str(app.versions / release))
@@ -75,17 +75,17 @@ def build_directory(app: AppFolder, release: str) -> str:
 
 
 def source_of(app: AppFolder, release: str) -> tuple[list[str], float]:
-    """The files of its source, and when it was built."""
+    """The source files of a release, and its build time."""
     data = (app.built / f"{release}{FILES}").read_bytes()
     return msgspec.json.decode(data, type=list[str]), _read(app, release)[0]
 
 
 def copy_release(app: AppFolder, release: str, target: Path) -> None:
-    """Copy a release into an empty folder, without what was built in it. Links stay links."""
-    folder = app.versions / release
+    """Copy a release into an empty directory, without its build output. Symlinks are preserved."""
+    directory = app.versions / release
     is_built = (app.built / f"{release}{FILES}").exists()
-    for name in source_of(app, release)[0] if is_built else release_entries(folder):
-        old, new = folder / name, target / name
+    for name in source_of(app, release)[0] if is_built else release_entries(directory):
+        old, new = directory / name, target / name
         if old.is_symlink() or old.is_file():
             new.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
             shutil.copy2(old, new, follow_symlinks=False)
@@ -94,20 +94,22 @@ def copy_release(app: AppFolder, release: str, target: Path) -> None:
 
 
 def release_entries(folder: Path) -> Iterator[str]:
-    """All that lies in a folder, without caches and virtual environments."""
-    for place, folders, names in os.walk(folder):
-        folders[:] = [one for one in folders if one not in NOT_SOURCE and not Path(place, one, ENVIRONMENT).exists()]
-        yield from (str(Path(place, name).relative_to(folder)) for name in (*folders, *names))
+    """All paths in a directory, excluding caches and virtual environments."""
+    for parent, subdirs, names in os.walk(folder):
+        subdirs[:] = [
+            subdir for subdir in subdirs if subdir not in NOT_SOURCE and not Path(parent, subdir, ENVIRONMENT).exists()
+        ]
+        yield from (str(Path(parent, name).relative_to(folder)) for name in (*subdirs, *names))
 
 
 def forget(app: AppFolder) -> None:
-    """Remove the records of releases without a folder."""
+    """Remove the records of releases that have no directory."""
     remove_orphans(app, app.built, (FILES, NOTES))
 
 
 def _read(app: AppFolder, release: str) -> tuple[float, str]:
     try:
-        at, _, place = (app.built / release).read_bytes().decode("utf-8", "surrogateescape").partition("\n")
-        return float(at), place
+        at, _, directory = (app.built / release).read_bytes().decode("utf-8", "surrogateescape").partition("\n")
+        return float(at), directory
     except (OSError, ValueError):
         return 0.0, ""

@@ -2,7 +2,7 @@
 
 Neither a push nor `git archive` transfers their content, and a clone lacks it until it is fetched.
 
-Who calls this: `operations/releases/preparation.py`.
+Used by `operations/releases/preparation.py`.
 """
 
 from __future__ import annotations

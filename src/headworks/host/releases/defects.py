@@ -4,7 +4,7 @@ A build is stale after a move, a restore or an upgrade of the system's Python. O
 releases, so a power cut could also leave their files empty. Builds and programs may modify a release, which rules out
 a comparison with its digest. The checks therefore read only files that are never empty in a working release.
 
-Who calls this: `system/processes/release_repair.py`, `operations/releases/`, `hw doctor`.
+Used by `system/processes/release_repair.py`, `operations/releases/`, `hw doctor`.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""Entries: decides whether the content of an archive or folder may be written into the folder of a release. Pure.
+"""Validates the entries of an archive or directory before they are written into a release. Pure.
 
-All entries are checked before the first one is written, so a refused archive leaves nothing behind. An entry must stay
-inside of the folder, also through the links of other entries. Two entries must not become one file, also not on a file
-system that ignores case. An archive must not unpack to far more than its own size.
+All entries are checked before the first is written, so a rejected archive leaves nothing behind. An entry must stay
+inside the directory, even through other entries' symlinks. Two entries must not collide, even on a case-insensitive
+file system. An archive must not expand to far more than its own size.
 
-Python's own filter for tar files does not exist in every Python that Headworks supports, accepts names that differ only
-in case, and has no limit for sizes.
+Python's tar filter is missing in some supported versions, accepts names that differ only in case, and has no size
+limit.
 
-Who calls this: `sources.py`, with the entries that `archives.py` reads.
+Used by `sources.py`, with the entries that `archives.py` reads.
 """
 
 from __future__ import annotations
@@ -25,31 +25,31 @@ from headworks.model.escaping import escape
 
 ENTRIES_MAX = 200_000
 UNPACKED_BYTES_MAX = 16 * 1024**3
-GROWTH_MAX, GROWTH_FREE_BYTES = 100, 64 * 1024**2  # an archive may grow by this factor, and any archive to this size
+GROWTH_MAX, GROWTH_FREE_BYTES = 100, 64 * 1024**2  # the expansion ratio, plus a fixed allowance
 PATH_BYTES_MAX, NAME_BYTES_MAX = 2048, 255
-LINKS_MAX = 40  # that follow each other: as in the kernel
+LINKS_MAX = 40  # symlinks followed in one path, as in the kernel
 NAME_SHOWN_MAX = 200
 
 EntryKind = Literal["file", "folder", "link", "hard link", "device"]
 
 
 class SourceEntry(Struct, frozen=True):
-    """One entry as the archive or folder has it."""
+    """An unvalidated entry of an archive or directory."""
 
     name: str
     kind: EntryKind
     size_bytes: int = 0
-    target: str = ""  # of a link, as it is written; of a hard link the name of another entry
+    target: str = ""  # a symlink's target, or the entry that a hard link refers to
     is_program: bool = False
     modified_at: float = 0.0
-    content: Any = None  # what the reader needs to find the bytes
+    content: Any = None  # the reader's handle for the content
 
 
 class CheckedEntries:
-    """The accepted entries of one source by their final paths, in the order in which they can be written.
+    """The accepted entries of a source by final path, in the order in which they can be written.
 
-    `source`: for messages. `packed_bytes`: the size of the archive; None for a folder, which is as large as it is, and
-    whose file system tells upper from lower case.
+    `source` is used in messages. `packed_bytes` is the archive's size, or None for a directory, which is exempt from
+    the expansion and case checks.
     """
 
     def __init__(self, source: str, packed_bytes: int | None = None) -> None:
@@ -64,7 +64,7 @@ class CheckedEntries:
             self.bytes_max = min(self.bytes_max, packed_bytes * GROWTH_MAX + GROWTH_FREE_BYTES)
 
     def add(self, entry: SourceEntry) -> None:
-        """Accept one more entry. Raises Refused, with the name of the entry."""
+        """Validate and add an entry. Raises Refused."""
         path = self._path(entry)
         if not path:
             if entry.kind != "folder":
@@ -90,31 +90,29 @@ class CheckedEntries:
 
     @property
     def folders(self) -> list[str]:
-        """All folders below the top one, each after the one that it is in."""
+        """All subdirectories, parents first."""
         return sorted(self._folders - {""})
 
     def folder_around(self, names: Collection[str]) -> str:
-        """`shop-1.4/` when all entries lie in this one folder, as in most archives, and a file of one of these names
-        lies right there; else empty.
-        """
+        """The single top-level directory, such as `shop-1.4/`, if it directly contains one of `names`; else empty."""
         tops = {path.partition("/")[0] for path in (*self.by_path, *self.folders)}
         top = f"{min(tops, default='')}/"
         return top if len(tops) == 1 and any(f"{top}{name}" in self.by_path for name in names) else ""
 
     def check_links(self, top: str = "") -> None:
-        """Refuse links that lead out of the folder `top`. Only now all links are known that they may lead through."""
+        """Reject symlinks that escape `top`. Call this after adding all entries, since links may be chained."""
         for path, entry in self.by_path.items():
             if entry.kind == "link" and (problem := self._problem_of_link(path, entry, top.count("/"))):
                 raise self.refused(entry, problem)
 
     def refused(self, entry: SourceEntry, problem: str) -> Refused:
-        """The error about one entry."""
+        """The error for an invalid entry."""
         name = escape(entry.name)
         shown = name if len(name) <= NAME_SHOWN_MAX else f"{name[:NAME_SHOWN_MAX]}…"
         return Refused(f"cannot use {self.source}: the entry `{shown}` {problem}", hint="nothing was unpacked")
 
     def too_large(self, entry: SourceEntry) -> Refused:
-        """The error about an archive that would fill the disk."""
+        """The error for an entry that exceeds the size limit."""
         if self.bytes_max == UNPACKED_BYTES_MAX:
             return self.refused(entry, f"brings the total size above {UNPACKED_BYTES_MAX >> 30} GiB")
         return self.refused(
@@ -122,7 +120,7 @@ class CheckedEntries:
         )
 
     def _path(self, entry: SourceEntry) -> str:
-        """The path below the folder; empty for the folder itself."""
+        """The normalized relative path; empty for the root."""
         name = entry.name
         if name.startswith("/"):
             raise self.refused(entry, "has an absolute path")
@@ -142,15 +140,15 @@ class CheckedEntries:
         return path
 
     def _reserve(self, entry: SourceEntry, path: str) -> None:
-        """Take the path of this entry and of all folders above it."""
-        at = path.find("/")
-        while at >= 0:
-            above = path[:at]
-            if above in self.by_path:
-                raise self.refused(entry, f"is in `{escape(above)}`, which is a file or a link")
-            self._spell(entry, above)
-            self._folders.add(above)
-            at = path.find("/", at + 1)
+        """Claim the entry's path and its parent directories."""
+        slash = path.find("/")
+        while slash >= 0:
+            parent = path[:slash]
+            if parent in self.by_path:
+                raise self.refused(entry, f"is in `{escape(parent)}`, which is a file or a link")
+            self._spell(entry, parent)
+            self._folders.add(parent)
+            slash = path.find("/", slash + 1)
         if path in self.by_path or (path in self._folders and entry.kind != "folder"):
             raise self.refused(entry, "is a duplicate")
         self._spell(entry, path)
@@ -163,7 +161,7 @@ class CheckedEntries:
             raise self.refused(entry, f"differs from `{escape(other)}` only in case")
 
     def _hard_link(self, entry: SourceEntry) -> SourceEntry:
-        """The entry with the path of the file that it shares its content with."""
+        """Validate a hard link and normalize its target."""
         target = "/".join(part for part in entry.target.split("/") if part not in ("", "."))
         other = self.by_path.get(target)
         if entry.target.startswith("/") or other is None or other.kind not in ("file", "hard link"):
@@ -173,30 +171,31 @@ class CheckedEntries:
         return SourceEntry(entry.name, "hard link", target=target, is_program=other.is_program)
 
     def _problem_of_link(self, path: str, entry: SourceEntry, depth: int) -> str:
-        """Follow a link as the kernel would. Names that do not exist count as folders: a build may create them.
-        `depth`: of the folder that it must not leave.
+        """Resolve a symlink as the kernel would, and describe any escape above `depth`.
+
+        Missing names count as directories, because a build may create them.
         """
-        place, followed = path.split("/")[:-1], 0
+        resolved, followed = path.split("/")[:-1], 0
         todo = deque(entry.target.split("/"))
         if entry.target.startswith("/") or not entry.target or "\0" in entry.target:
             return f"is a link to `{escape(entry.target)}`, which is outside the directory"
         while todo:
-            step = todo.popleft()
-            if step in ("", "."):
+            component = todo.popleft()
+            if component in ("", "."):
                 continue
-            if step == "..":
-                if len(place) <= depth:
+            if component == "..":
+                if len(resolved) <= depth:
                     return f"is a link to `{escape(entry.target)}`, which is outside the directory"
-                place.pop()
+                resolved.pop()
                 continue
-            place.append(step)
-            found = self.by_path.get("/".join(place))
-            if found is not None and found.kind == "link":
+            resolved.append(component)
+            other = self.by_path.get("/".join(resolved))
+            if other is not None and other.kind == "link":
                 followed += 1
                 if followed > LINKS_MAX:
                     return "is a symlink loop"
-                place.pop()
-                if found.target.startswith("/"):
-                    return f"is a link through `{escape(found.name)}`, which points outside the directory"
-                todo.extendleft(reversed(found.target.split("/")))
+                resolved.pop()
+                if other.target.startswith("/"):
+                    return f"is a link through `{escape(other.name)}`, which points outside the directory"
+                todo.extendleft(reversed(other.target.split("/")))
         return ""

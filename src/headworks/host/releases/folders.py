@@ -1,7 +1,7 @@
-"""Release folders: which folder a new release gets, and when an old one is removed.
+"""Allocates the directories of new releases, and removes old ones.
 
     modules/.new.…               a source that is being copied
-    modules/shop/version/1.4     the release 1.4; the same name with other files gets the folder `1.4+2`
+    modules/shop/version/1.4     the release 1.4; the same name with other files gets the directory `1.4+2`
     modules/shop/current         a symlink to the current release
     modules/shop/data            what all its releases share
     modules/shop/logs/1.4.log    the output of its build and tests
@@ -10,14 +10,14 @@
     modules/shop/deploy          archives that are put here are deployed
     modules/shop/git             commits that are pushed here are deployed
 
-A release is built in its final folder, since virtual environments cannot be moved. It is complete when the platform
-knows it. Until then the deployment holds a lock on the folder itself, which all processes of the build inherit. When
-`hw deploy` is killed, its build may run on. Other deployments leave the folder alone as long as the lock is held;
-afterwards they remove it. So nothing has to be recorded, waited for or ended.
+A release is built in its final directory, since virtual environments cannot be moved. It is complete once the platform
+has registered it. Until then the deployment holds a lock on the directory, which all build processes inherit, so it
+stays locked if a build outlives a killed `hw deploy`. Other deployments skip a locked directory and remove an abandoned
+one. Nothing therefore has to be recorded, awaited or killed.
 
-The lock does not show processes that close all inherited files, as some daemons do.
+The lock does not cover processes that close all inherited descriptors, as some daemons do.
 
-Who calls this: `operations/releases/`.
+Used by `operations/releases/`.
 """
 
 from __future__ import annotations
@@ -36,16 +36,16 @@ from headworks.home import apps_folder
 from headworks.timeline import timeline_above
 
 ARCHIVE_ENDINGS = (".tar.gz", ".tgz", ".tar", ".zip")
-CHECKSUM, SIGNATURE, RESULT = ".sha256", ".sig", ".result"  # endings of the files beside an archive
+CHECKSUM, SIGNATURE, RESULT = ".sha256", ".sig", ".result"  # suffixes of the files next to an archive
 UNCHANGED = "running units are not affected"
 TEMPORARY_AGE_S = 3600.0
-FAILED_LOGS_MAX = 10  # of releases without a folder
+FAILED_LOGS_MAX = 10  # logs kept for releases without a directory
 _ASIDE = ".moved."
-_NEW, _REMOVED = ".new.", ".removed."  # no app and no release has a name that begins with a dot
+_NEW, _REMOVED = ".new.", ".removed."  # app and release names never begin with a dot
 
 
 class AppFolder:
-    """The folder of a deployed app."""
+    """The directory of a deployed app."""
 
     def __init__(self, home: Path, app: str) -> None:
         self.name = app
@@ -53,12 +53,12 @@ class AppFolder:
         self.versions, self.data = self.path / "version", self.path / "data"
         self.logs, self.deploy, self.built = self.path / "logs", self.path / "deploy", self.path / "built"
         self.sources = self.path / "source"
-        self.repository = self.path / "git"  # that `hw git-remote` makes
+        self.repository = self.path / "git"  # created by `hw git-remote`
 
     def create(self) -> None:
-        """Create what is missing. Programs with their own `user:` must be able to pass."""
-        for folder in (self.path, self.versions, self.data, self.logs, self.deploy):
-            folder.mkdir(mode=0o755, exist_ok=True)
+        """Create missing directories. They must be traversable for units with their own `user:`."""
+        for directory in (self.path, self.versions, self.data, self.logs, self.deploy):
+            directory.mkdir(mode=0o755, exist_ok=True)
 
     def previous_build(self, release: str) -> Path:
         """The path at which a rebuild keeps the old directory of a release until the new one is complete."""
@@ -89,28 +89,29 @@ class AppFolder:
 
 
 class ReleaseFolder:
-    """The folder of a release that is being made. `lock` is for the processes of its build."""
+    """The directory of a release in preparation. Build processes inherit `lock`."""
 
     def __init__(self, path: Path, lock: int) -> None:
         self.path, self.lock = path, lock
 
     @classmethod
     def create(cls, home: Path) -> ReleaseFolder:
-        """An empty folder for a source whose app is not known yet."""
-        import tempfile  # the system process needs this module, and not that one
+        """Create an empty, locked directory for a source whose app is not known yet."""
+        import tempfile  # imported lazily, since the system process never needs it
 
         modules = Path(apps_folder(home))
         modules.mkdir(mode=0o755, exist_ok=True)
         while True:
             path = Path(tempfile.mkdtemp(prefix=_NEW, dir=modules))
             lock = lock_of(path)
-            if lock is not None and _is_at(lock, path):  # else another deployment took it for an abandoned one
+            if lock is not None and _is_at(lock, path):  # otherwise another deployment removed it as abandoned
                 path.chmod(0o755)
                 return cls(path, lock)
 
     def move_to(self, app: AppFolder, label: str, known: Callable[[], Collection[str]]) -> str:
-        """Give the folder its final path, before anything is built there. The result is the name of the release.
-        `known`: the names of the releases that the platform knows now.
+        """Move the directory to its final path before the build, and return the release's name.
+
+        `known` returns the names of the currently registered releases.
         """
         self._move_to_disk_of(app.path)
         names = (label if number == 1 else f"{label}+{number}" for number in count(1))
@@ -130,62 +131,62 @@ class ReleaseFolder:
             return name
         raise AssertionError("unreachable")
 
-    def _move_to_disk_of(self, folder: Path) -> None:
-        """Continue in a copy if an app has a disk of its own: only within one a folder can be renamed."""
-        if self.path.stat().st_dev == folder.stat().st_dev:
+    def _move_to_disk_of(self, directory: Path) -> None:
+        """Switch to a copy if the target is on another file system, which a rename cannot cross."""
+        if self.path.stat().st_dev == directory.stat().st_dev:
             return
         import tempfile
 
-        copy = Path(tempfile.mkdtemp(prefix=_NEW, dir=folder))
+        copy = Path(tempfile.mkdtemp(prefix=_NEW, dir=directory))
         lock = lock_of(copy)
         assert lock is not None
         copy.chmod(0o755)
         try:
             shutil.copytree(self.path, copy, symlinks=True, dirs_exist_ok=True)
-        except shutil.Error as error:  # has a list of all files that could not be copied
+        except shutil.Error as error:  # lists all files that could not be copied
             remove_tree(copy)
             os.close(lock)
             reason = str(error.args[0][0][2]).rpartition("] ")[2].partition(":")[0].lower()
-            raise Refused(f"cannot copy the release to {folder}: {reason}", hint=UNCHANGED) from None
+            raise Refused(f"cannot copy the release to {directory}: {reason}", hint=UNCHANGED) from None
         self.discard()
         self.path, self.lock = copy, lock
 
     def rename_to(self, path: Path) -> None:
-        """Give the folder a path that is free."""
+        """Move the directory to an unused path."""
         self._move_to_disk_of(path.parent)
         self.path.rename(path)
         self.path = path
 
     @classmethod
     def found(cls, path: Path, identity: Sequence[int]) -> ReleaseFolder | None:
-        """The folder that another process has built and let go; None when it is gone, changed or in use."""
+        """Lock a directory that another process has built. None if it is missing, modified or in use."""
         lock = lock_of(path)
         if lock is None:
             return None
-        folder = cls(path, lock)
-        if _is_at(lock, path) and folder.identity == tuple(identity):
-            return folder
+        directory = cls(path, lock)
+        if _is_at(lock, path) and directory.identity == tuple(identity):
+            return directory
         os.close(lock)
         return None
 
     @property
     def identity(self) -> tuple[int, int]:
-        """Changes when this path gets another folder, or the folder other entries."""
-        found = os.fstat(self.lock)
-        return found.st_ino, found.st_ctime_ns
+        """The inode and ctime, which change if the directory is replaced or its entries change."""
+        status = os.fstat(self.lock)
+        return status.st_ino, status.st_ctime_ns
 
     def complete(self) -> None:
-        """Give up the lock: the platform knows the release, or another process will tell it."""
+        """Release the lock, once the release is registered or another process will register it."""
         os.close(self.lock)
 
     def discard(self) -> None:
-        """Remove the folder: there will be no such release."""
+        """Remove the directory of an abandoned release."""
         remove_atomically(self.path)
         os.close(self.lock)
 
 
 def _take_away(path: Path, known: Callable[[], Collection[str]]) -> bool:
-    """Remove a folder that an interrupted deployment has left; False when it is still in use, or needed."""
+    """Remove an abandoned directory. Returns False if it is locked or still needed."""
     lock = lock_of(path)
     if lock is None:
         return False
@@ -207,8 +208,9 @@ def remove_interrupted(home: Path) -> None:
 
 
 def remove_old(app: AppFolder, needed: Callable[[], Collection[str]]) -> Iterator[str]:
-    """Remove the folders of all releases but the needed ones, and what interrupted deployments have left. Yields the
-    names. `needed` is asked again for each of them, since a deployment may complete meanwhile.
+    """Remove unneeded releases and the leftovers of interrupted deployments, and yield their names.
+
+    `needed` is called again for each release, since a deployment may complete meanwhile.
     """
     for path in (*app.path.glob(f"{_NEW}*"), *app.versions.glob(f"{_NEW}*")):
         _take_away(path, tuple)
@@ -225,7 +227,7 @@ def remove_old(app: AppFolder, needed: Callable[[], Collection[str]]) -> Iterato
 
 
 def remove_release(app: AppFolder, name: str, needed: Callable[[], Collection[str]]) -> bool:
-    """Remove the folder of one release, unless a deployment uses it, or it is needed after all."""
+    """Remove the directory of one release, unless it is locked or needed."""
     return (app.versions / name).is_dir() and _take_away(app.versions / name, needed)
 
 
@@ -243,8 +245,9 @@ def remove_orphans(app: AppFolder, directory: Path, suffixes: Sequence[str]) -> 
 
 
 def keep_results(apps: Path) -> None:
-    """After the folder of the apps was copied: archives that have had their turn are not deployed again. A result
-    counts if it is as new as the last change of its archive, and a copy is a change.
+    """Prevent processed archives from being redeployed after the apps directory was copied.
+
+    A result is valid only if it is as new as its archive's ctime, which a copy updates.
     """
     for result in apps.glob(f"*/deploy/*{RESULT}"):
         with suppress(OSError):
@@ -253,7 +256,7 @@ def keep_results(apps: Path) -> None:
 
 
 def lock_of(path: Path) -> int | None:
-    """A descriptor that holds the lock of a folder; None while another process holds it."""
+    """Lock a directory and return the descriptor. None if it is missing or another process holds the lock."""
     try:
         fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except (FileNotFoundError, NotADirectoryError):
@@ -267,7 +270,7 @@ def lock_of(path: Path) -> int | None:
 
 
 def _is_at(fd: int, path: Path) -> bool:
-    """Whether an open folder still has this path."""
+    """Whether an open directory still has this path."""
     try:
         return os.path.samestat(os.fstat(fd), path.stat())
     except FileNotFoundError:
@@ -275,24 +278,24 @@ def _is_at(fd: int, path: Path) -> bool:
 
 
 def remove_atomically(path: Path) -> None:
-    """Remove a folder that others may look at: it is whole, or has no name of a release."""
-    gone = path.with_name(f"{_REMOVED}{os.getpid()}.{path.name}")
-    path.replace(gone)
-    remove_tree(gone)
+    """Rename a directory before deleting it, so that nobody sees a partial release."""
+    trash = path.with_name(f"{_REMOVED}{os.getpid()}.{path.name}")
+    path.replace(trash)
+    remove_tree(trash)
 
 
 def remove_tree(path: Path) -> None:
-    """Remove a file or folder, also with folders that their program has closed, as Go does with its packages."""
+    """Remove a file or tree, including read-only directories such as those of Go's module cache."""
     if path.is_symlink() or not path.is_dir():
         path.unlink(missing_ok=True)
         return
     try:
         shutil.rmtree(path)
-    except FileNotFoundError:  # another deployment removes it, too
+    except FileNotFoundError:  # another deployment is removing it too
         shutil.rmtree(path, ignore_errors=True)
     except PermissionError:
-        for place, folders, _ in os.walk(path):
-            for one in (place, *(os.path.join(place, name) for name in folders)):
-                if not os.path.islink(one):
-                    os.chmod(one, 0o700)
+        for parent, subdirs, _ in os.walk(path):
+            for directory in (parent, *(os.path.join(parent, name) for name in subdirs)):
+                if not os.path.islink(directory):
+                    os.chmod(directory, 0o700)
         shutil.rmtree(path)

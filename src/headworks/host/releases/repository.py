@@ -3,7 +3,7 @@
 By default git does not sync loose objects or references. A power cut leaves them empty, and git then rejects every
 push. An empty hook is worse, because the push succeeds and deploys nothing.
 
-Who calls this: `cli/commands/git_remote.py`, `system/processes/release_repair.py`, `hw doctor`.
+Used by `cli/commands/git_remote.py`, `system/processes/release_repair.py`, `hw doctor`.
 """
 
 from __future__ import annotations

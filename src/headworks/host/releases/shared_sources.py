@@ -1,12 +1,13 @@
-"""Shared sources: what other nodes need to prepare a release themselves.
+"""The sources from which other nodes prepare a release themselves.
 
     modules/shop/source/1.4.tar.gz   the source of the release 1.4, as it was before the build
     modules/shop/source/1.4.json     `SourceNote`: how it was deployed
     modules/shop/source/1.4.images   the digests of its container images, also without other nodes
 
-The folder of a release cannot be sent: what was built in it works only there, and programs may have changed its files.
+A release directory cannot be sent instead: its build output is not relocatable, and programs may have changed its
+files.
 
-Who calls this: `operations/releases/preparation.py`. Who sends them: `system/api/cluster_apps.py`.
+Written by `operations/releases/preparation.py` and served by `system/api/cluster_apps.py`.
 """
 
 from __future__ import annotations
@@ -23,11 +24,11 @@ from headworks.host.releases.folders import AppFolder, remove_orphans
 from headworks.model.specs import PlatformSpec
 
 ARCHIVE, NOTE = ".tar.gz", ".json"
-COMPRESSION = 1  # quick: programs that are compressed already take most of the time
+COMPRESSION = 1  # fastest; already compressed binaries dominate the time
 
 
 class SourceNote(msgspec.Struct, frozen=True):
-    """The platform to which a source was deployed. `again`: all its units restart, also those with the same files."""
+    """The platform that a source was deployed to. With `again`, even units with unchanged files restart."""
 
     platform: PlatformSpec
     again: bool = False
@@ -69,17 +70,17 @@ def with_remote_services(platform: PlatformSpec, app: AppFolder, release: str) -
 
 
 def is_kept(app: AppFolder, release: str) -> bool:
-    """Whether other nodes can have the source of this release."""
+    """Whether the source of this release is available to other nodes."""
     return kept_source(app, release).exists()
 
 
 def _without_owner(entry: tarfile.TarInfo) -> tarfile.TarInfo:
-    """Users of this machine mean nothing on another one."""
+    """Strip ownership, which is meaningless on another machine."""
     entry.uid = entry.gid = 0
     entry.uname = entry.gname = ""
     return entry
 
 
 def forget_sources(app: AppFolder) -> None:
-    """Remove the sources of releases without a folder."""
+    """Remove the sources of releases that have no directory."""
     remove_orphans(app, app.sources, (ARCHIVE, NOTE, pins.SUFFIX))

@@ -1,14 +1,14 @@
-"""Checksums and signatures: whether an archive is whole, which archives may be deployed, and who made them.
+"""Verifies the checksums and signatures of archives.
 
-A file `shop-1.5.tar.gz.sha256` beside an archive, as `sha256sum` writes it, must fit the archive.
+A `shop-1.5.tar.gz.sha256` file next to an archive, in `sha256sum` format, must match it.
 
-When the home has a file `modules/allowed_signers`, in the format of ssh, each archive needs a signature by one of these
-keys: `ssh-keygen -Y sign -f KEY -n file shop-1.5.tar.gz` writes it beside the archive, as `shop-1.5.tar.gz.sig`.
+If the home has `modules/allowed_signers`, in OpenSSH's format, every archive must be signed by one of its keys.
+`ssh-keygen -Y sign -f KEY -n file shop-1.5.tar.gz` creates the signature, `shop-1.5.tar.gz.sig`.
 
-The archive is copied first, and the copy is checked and unpacked. So a user who may write into `deploy/` cannot
-exchange it in between.
+A private copy of the archive is verified and unpacked, so a user with write access to `deploy/` cannot swap it in
+between.
 
-Who calls this: `operations/releases/deployment.py`, and `operations/releases/fetching.py` on the other nodes.
+Used by `operations/releases/deployment.py`, and by `operations/releases/fetching.py` on the other nodes.
 """
 
 from __future__ import annotations
@@ -40,16 +40,16 @@ _FORMS = (_SUM, _TAGGED_SUM, _POWERSHELL_SUM)
 
 @contextmanager
 def checked_archive(home: Path, archive: Path) -> Iterator[tuple[Path, str]]:
-    """The archive to unpack, and what was checked, for the history. Raises Refused or Denied."""
+    """Yield the archive to unpack, and a summary of the checks for the history. Raises Refused or Denied."""
     signers, expected = Path(apps_folder(home), SIGNERS), _expected_sum(archive)
     is_signed = signers.exists()
     if not is_signed and not expected:
         yield archive, ""
         return
-    folder = ReleaseFolder.create(home)  # if this process is killed, the next deployment removes it
+    scratch = ReleaseFolder.create(home)  # if this process is killed, the next deployment removes it
     try:
-        copy, signature, checked = folder.path / archive.name, folder.path / f"{archive.name}{SIGNATURE}", ""
-        folder.path.chmod(0o700)
+        copy, signature, checked = scratch.path / archive.name, scratch.path / f"{archive.name}{SIGNATURE}", ""
+        scratch.path.chmod(0o700)
         shutil.copyfile(archive, copy)
         if expected:
             _check_sum(copy, expected)
@@ -63,17 +63,17 @@ def checked_archive(home: Path, archive: Path) -> Iterator[tuple[Path, str]]:
             checked += f", signed by {_signer(copy, signature, signers)}"
         yield copy, checked
     finally:
-        folder.discard()
+        scratch.discard()
 
 
 def _expected_sum(archive: Path) -> str:
-    """The SHA-256 that the file beside an archive has for it; empty without such a file."""
+    """The archive's SHA-256 from its checksum file, or an empty string if there is no such file."""
     path = Path(f"{archive}{CHECKSUM}")
     if not os.path.lexists(path):
         return ""
     hint = f"create it with `sha256sum {archive.name} > {path.name}`"
     try:
-        with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:  # a FIFO
+        with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:  # may be a FIFO
             data = file.read(CHECKSUM_BYTES_MAX) or b""
     except OSError as error:
         problem = f"{path.name} is unreadable ({(error.strerror or 'unknown error').lower()})"
@@ -81,10 +81,10 @@ def _expected_sum(archive: Path) -> str:
     is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell
     text = data.decode("utf-16", "replace") if is_wide else data.decode("utf-8-sig", "surrogateescape")
     lines = [line.strip() for line in re.split(r"[\r\n\0]", text)]  # `sha256sum --zero`
-    found = [one for line in lines for form in _FORMS if (one := form.fullmatch(line))]
-    if len(found) > 1:  # a single one counts also if the archive was renamed
-        found = [one for one in found if _is_about(one, archive.name)]
-    sums = {_in_hex(one["sum"]) for one in found}  # `>>` may have written it twice
+    matches = [match for line in lines for form in _FORMS if (match := form.fullmatch(line))]
+    if len(matches) > 1:  # a single checksum is accepted even if the archive was renamed
+        matches = [match for match in matches if _is_about(match, archive.name)]
+    sums = {_in_hex(match["sum"]) for match in matches}  # `>>` may have written it twice
     if len(sums) != 1:
         raise Refused(
             f"cannot deploy {archive.name}: {path.name} contains no SHA-256 checksum for it",
@@ -95,8 +95,9 @@ def _expected_sum(archive: Path) -> str:
 
 
 def _is_about(line: re.Match[str], name: str) -> bool:
-    """Whether a line names this file: after a folder, or after the sign for the mode in which it was read. A line that
-    begins with a backslash has each one in the name twice.
+    """Whether a line names this file, optionally after a directory or a mode flag.
+
+    If the line begins with a backslash, backslashes in the name are doubled.
     """
     written = name.replace("\\", "\\\\") if line[0].startswith("\\") else name
     return re.fullmatch(rf"(?:.*[/\\]|[*?U])?{re.escape(written)}", line["name"] or "") is not None
@@ -119,19 +120,21 @@ def _signer(archive: Path, signature: Path, signers: Path) -> str:
     """The name in `allowed_signers` of the key that made this signature."""
     names = _ssh_keygen(archive, "find-principals", "-s", str(signature), "-f", str(signers))
     for name in names.splitlines():
-        known = ("-f", str(signers), "-I", name, "-n", NAMESPACE, "-s", str(signature))
-        if _ssh_keygen(archive, "verify", *known):
+        options = ("-f", str(signers), "-I", name, "-n", NAMESPACE, "-s", str(signature))
+        if _ssh_keygen(archive, "verify", *options):
             return name
     hint = f"sign this exact file with `-n {NAMESPACE}` and a key listed in {signers}"
     raise Denied(f"cannot deploy {archive.name}: signature verification failed", hint=hint)
 
 
-def _ssh_keygen(archive: Path, *words: str) -> str:
-    """The output of `ssh-keygen -Y`; empty when it refuses."""
+def _ssh_keygen(archive: Path, *args: str) -> str:
+    """The output of `ssh-keygen -Y`, or an empty string if it fails."""
     try:
         with archive.open("rb") as file:
-            done = subprocess.run(["ssh-keygen", "-Y", *words], stdin=file, capture_output=True, text=True, check=False)
+            result = subprocess.run(
+                ["ssh-keygen", "-Y", *args], stdin=file, capture_output=True, text=True, check=False
+            )
     except FileNotFoundError:
         hint = "install the OpenSSH client, or remove the file `allowed_signers`"
         raise NotFound("cannot verify signatures: `ssh-keygen` not found", hint=hint) from None
-    return "" if done.returncode else done.stdout
+    return "" if result.returncode else result.stdout

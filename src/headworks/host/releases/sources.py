@@ -1,10 +1,9 @@
-"""Sources: copies the source of an app, a folder or an archive, into the folder of a release.
+"""Copies an app's source, a directory or an archive, into a release directory.
 
-The copy has a `Manifest`: a digest of each file. From it follow the digest of the release, and for each unit the digest
-of the files that it uses. What is not source stays behind: the history of version control, caches, and virtual
-environments, which work only where they were created.
+The copy has a `Manifest` with a digest of each file, from which the digests of the release and of each unit's files are
+derived. Version control data, caches and virtual environments, which are not relocatable, are excluded.
 
-Who calls this: `operations/releases/preparation.py`. Read next: `entries.py`.
+Used by `operations/releases/preparation.py`. Read next: `entries.py`.
 """
 
 from __future__ import annotations
@@ -25,28 +24,29 @@ from headworks.model.escaping import escape
 NOT_SOURCE = frozenset({
     ".git", ".hg", ".svn", "__pycache__", ".pytest_cache", ".mypy_cache", ".ruff_cache", ".tox", ".nox", ".DS_Store",
 })  # fmt: skip
-ENVIRONMENT = "pyvenv.cfg"  # what makes a folder a virtual environment
+ENVIRONMENT = "pyvenv.cfg"  # marks a virtual environment
 APP_FILE = "app.yaml"
 APP_FILES = (APP_FILE, "app.yml")
 Manifest = Mapping[str, str]  # path → kind and digest of its content
 
 
 class Content(Protocol):
-    """Where the bytes of an entry come from."""
+    """Provides the content of entries."""
 
     def chunks(self, entry: SourceEntry) -> Iterator[bytes]: ...
 
 
 def copy_source(source: Path, target: Path, without: Collection[Path] = ()) -> Manifest:
-    """Copy or unpack a source into an empty folder. Raises Refused before anything is written when it holds what it
-    must not. `without`: folders that are no part of the source although they lie in it, such as the platform's home.
+    """Copy or unpack a source into an empty directory. Raises Refused, before writing, for a forbidden entry.
+
+    `without` lists directories to exclude, such as the platform's home.
     """
     if source.is_dir():
-        checked, folder = CheckedEntries(str(source)), _Folder(source, without)
-        for entry in folder.entries():
+        checked, directory = CheckedEntries(str(source)), _Folder(source, without)
+        for entry in directory.entries():
             checked.add(entry)
         checked.check_links()
-        return _write(checked, folder, target, "")
+        return _write(checked, directory, target, "")
     if not source.exists():
         raise NotFound(f"cannot find {source}", hint="specify an app directory or archive")
     checked = CheckedEntries(source.name, source.stat().st_size)
@@ -59,50 +59,52 @@ def copy_source(source: Path, target: Path, without: Collection[Path] = ()) -> M
 
 
 def digest_of(manifest: Manifest, names: Collection[str] = (), *, but: Collection[str] = ()) -> str:
-    """The digest of a source, or of those of its files that are named or lie in named folders. `but`: without these."""
+    """The digest of a source, or only of the files and directories in `names`, excluding the paths in `but`."""
     wanted = [name.strip("/").removeprefix("./") for name in names]
-    found = hashlib.sha256()
+    hasher = hashlib.sha256()
     for path in sorted(manifest):
         is_wanted = not wanted or any(path == name or path.startswith(f"{name}/") for name in wanted)
         if is_wanted and path not in but:
-            found.update(f"{manifest[path]} {escape(path)}\0".encode())
-    return found.hexdigest()
+            hasher.update(f"{manifest[path]} {escape(path)}\0".encode())
+    return hasher.hexdigest()
 
 
 class _Folder:
-    """The entries of a folder on this machine."""
+    """The entries of a local directory."""
 
     def __init__(self, root: Path, without: Collection[Path]) -> None:
         self._root = root
         self._without = {os.path.realpath(path) for path in without}
 
     def entries(self) -> Iterator[SourceEntry]:
-        folders = [""]
-        while folders:
-            below = folders.pop()
-            with os.scandir(self._root / below) as found:
-                for one in sorted(found, key=lambda one: one.name):
-                    entry = self._entry(one, f"{below}{one.name}")
+        pending = [""]
+        while pending:
+            prefix = pending.pop()
+            with os.scandir(self._root / prefix) as children:
+                for child in sorted(children, key=lambda child: child.name):
+                    entry = self._entry(child, f"{prefix}{child.name}")
                     if entry is None:
                         continue
                     yield entry
                     if entry.kind == "folder":
-                        folders.append(f"{entry.name}/")
+                        pending.append(f"{entry.name}/")
 
-    def _entry(self, one: os.DirEntry[str], name: str) -> SourceEntry | None:
-        """None for what is no source."""
-        if one.name in NOT_SOURCE:
+    def _entry(self, child: os.DirEntry[str], name: str) -> SourceEntry | None:
+        """None for excluded files."""
+        if child.name in NOT_SOURCE:
             return None
-        found = one.stat(follow_symlinks=False)
-        if stat.S_ISLNK(found.st_mode):
-            return SourceEntry(name, "link", target=os.readlink(one.path))
-        if stat.S_ISDIR(found.st_mode):
-            is_left = os.path.exists(os.path.join(one.path, ENVIRONMENT)) or os.path.realpath(one.path) in self._without
-            return None if is_left else SourceEntry(name, "folder")
-        if not stat.S_ISREG(found.st_mode):
-            return None  # a socket or pipe that a program has left there
-        is_program = bool(found.st_mode & stat.S_IXUSR)
-        return SourceEntry(name, "file", found.st_size, "", is_program, found.st_mtime, content=one.path)
+        status = child.stat(follow_symlinks=False)
+        if stat.S_ISLNK(status.st_mode):
+            return SourceEntry(name, "link", target=os.readlink(child.path))
+        if stat.S_ISDIR(status.st_mode):
+            excluded = (
+                os.path.exists(os.path.join(child.path, ENVIRONMENT)) or os.path.realpath(child.path) in self._without
+            )
+            return None if excluded else SourceEntry(name, "folder")
+        if not stat.S_ISREG(status.st_mode):
+            return None  # a leftover socket or FIFO
+        is_program = bool(status.st_mode & stat.S_IXUSR)
+        return SourceEntry(name, "file", status.st_size, "", is_program, status.st_mtime, content=child.path)
 
     def chunks(self, entry: SourceEntry) -> Iterator[bytes]:
         with open(entry.content, "rb") as file:
@@ -111,10 +113,10 @@ class _Folder:
 
 
 def _write(checked: CheckedEntries, content: Content, target: Path, top: str) -> Manifest:
-    """Write the entries of a source. `top`: the folder around all of them, which is left out."""
+    """Write the entries of a source, stripping the leading directory `top`."""
     manifest: dict[str, str] = {}
-    for folder in checked.folders:
-        if inner := folder.removeprefix(top) if folder.startswith(top) else "":
+    for directory in checked.folders:
+        if inner := directory.removeprefix(top) if directory.startswith(top) else "":
             (target / inner).mkdir(mode=0o755, exist_ok=True)
     for path, entry in checked.by_path.items():
         inner = path.removeprefix(top)
@@ -143,7 +145,7 @@ def _write_entry(entry: SourceEntry, content: Content, target: Path, *, inner: s
             written.update(chunk)
             file.write(chunk)
         os.fchmod(file.fileno(), 0o755 if entry.is_program else 0o644)
-    with suppress(OverflowError, ValueError, OSError):  # an impossible time; `make` compares the possible ones
+    with suppress(OverflowError, ValueError, OSError):  # preserve mtimes for `make`, unless they are invalid
         os.utime(path, (entry.modified_at, entry.modified_at))
     return f"{_mode(entry)} {written.hexdigest()}"
 
