@@ -20,6 +20,6 @@ def read_number(path: Path) -> int | None:
 
 
 def read_fields(path: Path) -> dict[str, int]:
-    """`name number` in each line."""
+    """Parse a file of `name number` lines."""
     pairs = (line.split() for line in read_value(path).splitlines())
     return {pair[0]: int(pair[1]) for pair in pairs if len(pair) == 2 and pair[1].isdigit()}
