@@ -1,7 +1,6 @@
-"""Reads processors, memory, pressure, and how many files and processes there are.
+"""Reads CPU, memory and pressure metrics, and the numbers of open files and processes.
 
-In a container, or below a service manager that sets limits, these count if they are lower than those of the machine.
-Who calls this: `machine_reader.py`.
+Limits set by a container or a service manager apply if they are below the machine's. Used by `machine_reader.py`.
 """
 
 from __future__ import annotations
@@ -24,11 +23,11 @@ _AMOUNT = re.compile(r"^(\w+): *(\d+) kB", re.MULTILINE)
 _CACHE = re.compile(r"^(size|c_min) +\d+ +(\d+)", re.MULTILINE)
 _ARCSTATS = Path("/proc/spl/kstat/zfs/arcstats")
 RESOURCES = ("cpu", "memory", "io")
-_ENDLESS = 1 << 62  # some machines have no limit for open files, and say so with a number
+_ENDLESS = 1 << 62  # a huge value means that open files are unlimited
 
 
 def processors() -> Processors:
-    """Those that this process may use."""
+    """The CPUs available to this process."""
     allowed = os.sched_getaffinity(0)
     busy_s, listed = busy_in(Path("/proc/stat").read_text(), allowed)
     load = float(Path("/proc/loadavg").read_text().split()[0])
@@ -39,19 +38,20 @@ def processors() -> Processors:
 
 
 def busy_in(stat: str, allowed: set[int]) -> tuple[float, int]:
-    """For how long these processors have worked, and how many /proc/stat lists. LXC lists only those of the
-    container, and numbers them from 0.
+    """The total busy time of the allowed CPUs, and the number of CPUs in /proc/stat.
+
+    LXC lists only the container's CPUs, renumbered from 0.
     """
     ticks = {}
     for number, line in _PROCESSOR.findall(stat):
         fields = line.split()
-        ticks[int(number)] = sum(int(fields[at]) for at in _BUSY if at < len(fields))
+        ticks[int(number)] = sum(int(fields[index]) for index in _BUSY if index < len(fields))
     own = allowed if allowed <= ticks.keys() else ticks.keys()
     return sum(ticks[number] for number in own) / _TICKS_PER_S, len(ticks)
 
 
 def memory_in(meminfo: str, arcstats: str = "") -> Memory:
-    """What /proc/meminfo says. It counts the cache of ZFS as used, which shrinks to `c_min` when programs need it."""
+    """Parse /proc/meminfo. The ZFS ARC above `c_min` counts as available, since it shrinks on demand."""
     fields = {name: int(number) * 1024 for name, number in _AMOUNT.findall(meminfo)}
     if not fields.get("MemTotal"):
         raise Unavailable("/proc/meminfo does not report the memory size")
@@ -62,46 +62,46 @@ def memory_in(meminfo: str, arcstats: str = "") -> Memory:
 
 
 def memory() -> Memory:
-    """That of the machine, or the limit that leaves the smallest part."""
+    """The memory of the machine or of a cgroup limit, whichever has the smallest fraction available."""
     arcstats = ""
     with suppress(OSError):
-        if os.stat("/proc/meminfo").st_dev == os.stat(_ARCSTATS).st_dev:  # else LXC shows a part of the memory
+        if os.stat("/proc/meminfo").st_dev == os.stat(_ARCSTATS).st_dev:  # otherwise LXC virtualizes meminfo
             arcstats = _ARCSTATS.read_text()
-    whole = memory_in(Path("/proc/meminfo").read_text(), arcstats)
-    limits = [one for one in control_groups.memory_limits() if 0 < one.size_bytes < whole.size_bytes]
-    return min([whole, *limits], key=lambda one: one.available_bytes / one.size_bytes)
+    machine = memory_in(Path("/proc/meminfo").read_text(), arcstats)
+    limits = [limit for limit in control_groups.memory_limits() if 0 < limit.size_bytes < machine.size_bytes]
+    return min([machine, *limits], key=lambda limit: limit.available_bytes / limit.size_bytes)
 
 
 def pressure() -> dict[str, Pressure]:
-    """How long programs have waited for each resource."""
-    found = {}
+    """The total stall time for each resource (PSI)."""
+    stalls = {}
     for name in RESOURCES:
         try:
             lines = Path(f"/proc/pressure/{name}").read_text().splitlines()
         except OSError:
             raise Unavailable("requires Linux 4.20 or later with PSI enabled") from None
         totals = {line.split(" ", 1)[0]: int(line.rpartition("total=")[2]) / 1e6 for line in lines}
-        found[name] = Pressure(totals.get("some", 0.0), totals.get("full", 0.0))
-    return found
+        stalls[name] = Pressure(totals.get("some", 0.0), totals.get("full", 0.0))
+    return stalls
 
 
 def files(pids: Iterable[tuple[str, int]]) -> tuple[LimitedResource, ...]:
-    """Open files of the machine, and of these processes by name."""
-    used, free, most = map(int, Path("/proc/sys/fs/file-nr").read_text().split())
-    found = [LimitedResource(used - free, most)] if most < _ENDLESS else []
+    """Open files and their limits, for the machine and for each named process."""
+    used, free, maximum = map(int, Path("/proc/sys/fs/file-nr").read_text().split())
+    usage = [LimitedResource(used - free, maximum)] if maximum < _ENDLESS else []
     for name, pid in pids:
         try:
             limit = resource.prlimit(pid, resource.RLIMIT_NOFILE)[0]
             count = os.stat(f"/proc/{pid}/fd").st_size or len(os.listdir(f"/proc/{pid}/fd"))  # the size: Linux 6.2
-        except (OSError, ValueError):  # it has ended
+        except (OSError, ValueError):  # the process has exited
             continue
         if limit != resource.RLIM_INFINITY:
-            found.append(LimitedResource(count, limit, name))
-    return tuple(found)
+            usage.append(LimitedResource(count, limit, name))
+    return tuple(usage)
 
 
 def processes() -> tuple[LimitedResource, ...]:
-    """Processes and threads."""
+    """The number of processes and threads, with each limit that applies."""
     used = int(Path("/proc/loadavg").read_text().split()[3].partition("/")[2])
-    most = min(int(Path(f"/proc/sys/kernel/{name}").read_text()) for name in ("pid_max", "threads-max"))
-    return LimitedResource(used, most), *control_groups.process_limits()
+    maximum = min(int(Path(f"/proc/sys/kernel/{name}").read_text()) for name in ("pid_max", "threads-max"))
+    return LimitedResource(used, maximum), *control_groups.process_limits()

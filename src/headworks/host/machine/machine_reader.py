@@ -1,7 +1,7 @@
-"""One reading of the machine. What cannot be read is left out, with the reason; the rest is still there.
+"""Samples the machine's metrics. Unreadable ones are omitted, with the reason.
 
-A reading takes about a millisecond, and no more than a few seconds when a file system does not answer. It is made in a
-thread. Who calls this: `headworks/system/health/monitor.py`; who judges it: `headworks/core/health/`.
+A sample takes about a millisecond, or a few seconds if a file system hangs, so it runs in a thread. Called by
+`headworks/system/health/monitor.py` and evaluated in `headworks/core/health/`.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ from headworks.model.readings import Machine
 
 
 class MachineReader:
-    """Reads the machine again and again."""
+    """Takes repeated samples, keeping track of hung file systems between them."""
 
     def __init__(self, own_folders: Sequence[str]) -> None:
         self._own_folders = own_folders
         self._file_systems = FileSystems()
 
     def read(self, folders: Iterable[str], pids: Sequence[tuple[str, int]]) -> Machine:
-        """The machine as it is now. `folders`: those of the configuration. `pids`: Headworks' own processes."""
-        questions: dict[str, Callable[[], Any]] = {
+        """Take a sample. `folders` are the configured directories, and `pids` the platform's own processes."""
+        readers: dict[str, Callable[[], Any]] = {
             "processors": compute.processors,
             "memory": compute.memory,
             "pressure": compute.pressure,
@@ -34,13 +34,13 @@ class MachineReader:
             "file_systems": lambda: self._file_systems.read(self._own_folders, folders),
             "links": network.links,
         }
-        found: dict[str, Any] = {}
+        metrics: dict[str, Any] = {}
         unreadable: dict[str, str] = {}
-        for name, ask in questions.items():
+        for name, reader in readers.items():
             try:
-                found[name] = ask()
+                metrics[name] = reader()
             except Error as error:
                 unreadable[name] = error.message
             except (OSError, ValueError, LookupError) as error:  # a kernel, container or sandbox without this file
                 unreadable[name] = f"cannot read kernel statistics ({getattr(error, 'strerror', None) or error})"
-        return Machine(time.monotonic(), **found, unreadable=unreadable)
+        return Machine(time.monotonic(), **metrics, unreadable=unreadable)

@@ -1,8 +1,7 @@
-"""Reads how full the file systems below some folders are.
+"""Reads the usage of the file systems that hold a set of directories, for `machine_reader.py`.
 
-A file system whose server is gone may never answer. So all but those that are certainly local are asked in threads of
-their own. While such a thread waits, the file system counts as silent and is not asked again. Who calls this:
-`machine_reader.py`.
+A call to an unreachable network file system may hang forever, so each one that is not known to be local is queried in
+its own thread. While that thread is blocked, the file system counts as unresponsive and is not queried again.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from headworks.model.readings import FileSystem
 from headworks.procfs import Mount, mount_of, mounts
 
 T = TypeVar("T")
-ANSWER_S = 1.0  # for all that are asked at the same time
+ANSWER_S = 1.0  # shared by all concurrent queries
 FILE_SYSTEMS_MAX = 100  # those of the home come first
 LOCAL = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs", "tmpfs", "overlay", "squashfs", "vfat"})
 SECTOR_BYTES = 512  # in `diskstats`, whatever the device uses
@@ -34,7 +33,7 @@ class DiskCounters(NamedTuple):
 
 
 class Question(Generic[T]):
-    """A call that may never return, in a thread. With `at_once` it is known to return, and is made here."""
+    """Runs a call that may hang in a thread, or synchronously if `at_once`."""
 
     def __init__(self, ask: Callable[[], T], *, at_once: bool = False) -> None:
         self.began_s = time.monotonic()
@@ -54,7 +53,7 @@ class Question(Generic[T]):
             self.error = error.strerror or str(error)
 
     def is_over(self, until_s: float) -> bool:
-        """Whether it has returned; waits for that until then."""
+        """Wait until the monotonic time `until_s`, and return whether the call has finished."""
         if self._thread is None:
             return True
         self._thread.join(max(0.0, until_s - time.monotonic()))
@@ -62,53 +61,53 @@ class Question(Generic[T]):
 
 
 class FileSystems:
-    """The file systems that some folders are on."""
+    """Samples the file systems that hold a set of directories."""
 
     def __init__(self) -> None:
         self._folders: tuple[str, ...] = ()
         self._paths: Question[list[str]] | None = None
-        self._open: dict[str, Question[os.statvfs_result]] = {}  # by mount: questions without an answer
+        self._open: dict[str, Question[os.statvfs_result]] = {}  # pending queries, by mount point
 
     def read(self, own: Iterable[str], others: Iterable[str]) -> tuple[FileSystem, ...]:
-        """`own`: folders that Headworks writes to. `others`: folders of the configuration."""
-        known, until_s = mounts(), time.monotonic() + ANSWER_S
-        needed = {mount.path for folder in own if (mount := mount_of(os.path.realpath(folder), known))}
+        """Sample the file systems of the platform's `own` directories, and of the configured `others`."""
+        mount_table, until_s = mounts(), time.monotonic() + ANSWER_S
+        needed = {mount.path for directory in own if (mount := mount_of(os.path.realpath(directory), mount_table))}
         paths = self._real_paths(tuple(others), until_s)
-        found = {mount.path: mount for folder in [*needed, *paths] if (mount := mount_of(folder, known))}
-        chosen = list(found.values())[:FILE_SYSTEMS_MAX]
+        by_path = {mount.path: mount for directory in [*needed, *paths] if (mount := mount_of(directory, mount_table))}
+        chosen = list(by_path.values())[:FILE_SYSTEMS_MAX]
         for mount in chosen:
             if mount.path not in self._open:
-                ask = partial(os.statvfs, mount.path)
-                self._open[mount.path] = Question(ask, at_once=mount.kind in LOCAL)
+                query = partial(os.statvfs, mount.path)
+                self._open[mount.path] = Question(query, at_once=mount.kind in LOCAL)
         counters = _operations()
-        read = tuple(self._one(mount, until_s, counters, needed=mount.path in needed) for mount in chosen)
-        self._open = {path: question for path, question in self._open.items() if path in found}
-        return read
+        samples = tuple(self._one(mount, until_s, counters, needed=mount.path in needed) for mount in chosen)
+        self._open = {path: question for path, question in self._open.items() if path in by_path}
+        return samples
 
-    def _real_paths(self, folders: tuple[str, ...], until_s: float) -> Iterable[str]:
-        """The folders without symbolic links; as they are written while that is not known."""
-        if self._paths is None or folders != self._folders:
-            self._folders = folders
-            self._paths = Question(lambda: [os.path.realpath(folder) for folder in folders])
-        return (self._paths.answer or folders) if self._paths.is_over(until_s) else folders
+    def _real_paths(self, directories: tuple[str, ...], until_s: float) -> Iterable[str]:
+        """The directories with symlinks resolved, or unchanged while resolution is pending."""
+        if self._paths is None or directories != self._folders:
+            self._folders = directories
+            self._paths = Question(lambda: [os.path.realpath(directory) for directory in directories])
+        return (self._paths.answer or directories) if self._paths.is_over(until_s) else directories
 
     def _one(self, mount: Mount, until_s: float, counters: Mapping[str, DiskCounters], *, needed: bool) -> FileSystem:
-        question = self._open[mount.path]
-        path = os.fsencode(mount.path).decode(errors="backslashreplace")  # answers and metrics are UTF-8
-        if not question.is_over(until_s):
-            return FileSystem(path, needed=needed, silent_s=time.monotonic() - question.began_s)
+        query = self._open[mount.path]
+        path = os.fsencode(mount.path).decode(errors="backslashreplace")  # responses and metrics are UTF-8
+        if not query.is_over(until_s):
+            return FileSystem(path, needed=needed, silent_s=time.monotonic() - query.began_s)
         del self._open[mount.path]
-        found = question.answer
-        if found is None:
-            return FileSystem(path, needed=needed, error=question.error)
+        status = query.answer
+        if status is None:
+            return FileSystem(path, needed=needed, error=query.error)
         device = counters.get(_device(mount), DiskCounters())
         return FileSystem(
             path,
-            size_bytes=(found.f_blocks - found.f_bfree + found.f_bavail) * found.f_frsize,
-            free_bytes=found.f_bavail * found.f_frsize,
-            files=found.f_files,
-            free_files=found.f_favail,
-            read_only=bool(found.f_flag & os.ST_RDONLY) or "ro" in mount.super_options,
+            size_bytes=(status.f_blocks - status.f_bfree + status.f_bavail) * status.f_frsize,
+            free_bytes=status.f_bavail * status.f_frsize,
+            files=status.f_files,
+            free_files=status.f_favail,
+            read_only=bool(status.f_flag & os.ST_RDONLY) or "ro" in mount.super_options,
             needed=needed,
             operations=device.operations,
             operations_s=device.operations_s,
@@ -117,7 +116,7 @@ class FileSystems:
 
 
 def _device(mount: Mount) -> str:
-    """The number of its device. btrfs shows another one in the list of mounts."""
+    """The device number of a mount. For btrfs, mountinfo shows an anonymous device instead."""
     if mount.device.startswith("0:") and mount.source.startswith("/dev/"):
         try:
             number = os.stat(mount.source).st_rdev
@@ -136,12 +135,12 @@ def _operations() -> dict[str, DiskCounters]:
 
 
 def operations_in(table: str) -> dict[str, DiskCounters]:
-    """The same from `diskstats`. Newer kernels add fields; containers imitate the file, and some write broken lines."""
+    """Parse `diskstats`. Newer kernels add fields, and some containers emulate the file with malformed lines."""
     rows = (line.split()[:11] for line in table.splitlines())
-    fields = [one for one in rows if len(one) == 11 and all(field.isdecimal() for field in one[3:])]
+    fields = [row for row in rows if len(row) == 11 and all(field.isdecimal() for field in row[3:])]
     return {
-        f"{one[0]}:{one[1]}": DiskCounters(
-            int(one[3]) + int(one[7]), (int(one[6]) + int(one[10])) / 1000, int(one[9]) * SECTOR_BYTES
+        f"{row[0]}:{row[1]}": DiskCounters(
+            int(row[3]) + int(row[7]), (int(row[6]) + int(row[10])) / 1000, int(row[9]) * SECTOR_BYTES
         )
-        for one in fields
+        for row in fields
     }
