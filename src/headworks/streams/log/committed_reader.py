@@ -1,13 +1,12 @@
-"""Reads the committed records of a topic from the broker's files: in any process, without a connection or a lock.
+"""Reads a topic's committed records from the broker's files, in any process, without a connection or a lock.
 
     with CommittedReader(home / "data" / "orders-0") as reader:
         records, offset = reader.read(offset)
 
-It sees what a client with `read_committed` sees: records that are on the disk and belong to no transaction that is
-open or aborted. Whether a transaction counts is said by its marker, which comes after its records, so it
-looks ahead until it finds the markers of what it has read, and gives out what lies before the first that is missing.
-A marker counts before it is synced, because it only repeats a durable decision.
-It keeps nothing but open files; the offset is the caller's.
+Like a `read_committed` client, it sees only durable records that belong to no open or aborted transaction. A
+transaction's marker follows its records, so the reader looks ahead for markers and returns the records before the first
+undecided transaction. A marker counts before it is synced, because it only repeats a durable decision. The only state
+is the open files; the caller tracks the offset.
 """
 
 from __future__ import annotations
@@ -39,15 +38,15 @@ class CommittedReader:
         self.close()
 
     def close(self) -> None:
-        """Give the open file back; the reader may be used again."""
+        """Close the open file. The reader remains usable."""
         self._reader.close()
 
     def first_offset(self) -> int:
-        """The oldest offset still kept."""
+        """The oldest retained offset."""
         return self._reader.first_offset()
 
     def end(self) -> int:
-        """The offset after the last record that is on the disk. It never goes back while the topic is the same."""
+        """The offset after the last durable record. It never decreases unless the topic is recreated."""
         point = self._point()
         if point is None:
             return 0
@@ -62,38 +61,38 @@ class CommittedReader:
         return point.base_offset
 
     def read(self, offset: int, bytes_max: int = CHUNK_BYTES) -> tuple[list[Record], int]:
-        """Committed records from `offset` on, and from where to read next; none when there is nothing new.
+        """Return the committed records from `offset` on, if any, and the next offset to read.
 
-        `NotFound` as `Reader.read` when retention was faster.
+        Like `Reader.read`, raises `NotFound` if retention has deleted `offset`.
         """
-        found: list[ScannedBatch] = []
-        following = offset
-        while more := self._synced(following, bytes_max):
-            found += more
-            following = more[-1].header.last_offset + 1
-            settled, end = decided_records(found, offset)
-            if settled or end == following:
+        scanned: list[ScannedBatch] = []
+        next_offset = offset
+        while more := self._synced(next_offset, bytes_max):
+            scanned += more
+            next_offset = more[-1].header.last_offset + 1
+            settled, end = decided_records(scanned, offset)
+            if settled or end == next_offset:
                 return settled, end
-        if not found:
+        if not scanned:
             return [], offset
-        markers = [batch for batch in self._reader.batches(following, bytes_max) if batch.header.attributes & CONTROL]
-        settled, end = decided_records([*found, *markers], offset)
-        return settled, min(end, following)  # a power cut could take a later offset back
+        markers = [batch for batch in self._reader.batches(next_offset, bytes_max) if batch.header.attributes & CONTROL]
+        settled, end = decided_records([*scanned, *markers], offset)
+        return settled, min(end, next_offset)  # a later offset might not survive a power failure
 
     def _synced(self, offset: int, bytes_max: int) -> list[ScannedBatch]:
-        """Batches that are on the disk. The broker writes the recovery point after each sync."""
+        """Read only durable batches. The broker writes the recovery point after each sync."""
         point = self._point()
-        found = self._reader.batches(offset, bytes_max) if point else []
-        if not found or point is None:
+        batches = self._reader.batches(offset, bytes_max) if point else []
+        if not batches or point is None:
             return []
         base = self._reader.segment
         if base < point.base_offset:
-            return found
+            return batches
         size = self._durable_bytes(point) if base == point.base_offset else 0
-        return [batch for batch in found if batch.position + batch.header.size <= size]
+        return [batch for batch in batches if batch.position + batch.header.size <= size]
 
     def _durable_bytes(self, point: RecoveryPoint) -> int:
-        """The broker counts bytes as written only when the redo log has them."""
+        """The durable size of the segment. The broker counts bytes as written once they are in the redo log."""
         return point.trusted(point.base_offset, boot_id())
 
     def _point(self) -> RecoveryPoint | None:
@@ -104,24 +103,24 @@ class CommittedReader:
 
 
 def decided_records(batches: Iterable[ScannedBatch], offset: int) -> tuple[list[Record], int]:
-    """The records from `offset` on whose fate is known, and the offset after them. Pure."""
+    """Return the committed records from `offset` to the first undecided transaction, and the next offset. Pure."""
     batches = list(batches)
-    fates: dict[int, bool] = {}  # by producer: what its next marker says, seen from the end
-    counts: list[bool | None] = []
+    commits: dict[int, bool] = {}  # by producer: whether its next marker commits
+    visibility: list[bool | None] = []
     for header, _, data in reversed(batches):
         if header.attributes & CONTROL:
-            ended = read_end_marker(data)
-            if ended:
-                fates[header.producer_id] = ended[0]
-            counts.append(False)
+            marker = read_end_marker(data)
+            if marker:
+                commits[header.producer_id] = marker[0]
+            visibility.append(False)
         else:
-            counts.append(fates.get(header.producer_id) if header.attributes & TRANSACTIONAL else True)
+            visibility.append(commits.get(header.producer_id) if header.attributes & TRANSACTIONAL else True)
     records: list[Record] = []
     end = offset
-    for (header, _, data), fate in zip(batches, reversed(counts), strict=True):
-        if fate is None and header.records:
+    for (header, _, data), visible in zip(batches, reversed(visibility), strict=True):
+        if visible is None and header.records:
             break
-        if fate:
+        if visible:
             records += [record for record in unpack(data) if record.offset >= offset]
         end = header.last_offset + 1
     return records, end

@@ -1,15 +1,15 @@
-"""Compaction: of each key only the newest record stays. Pure.
+"""Log compaction, which keeps only the newest record of each key. Pure.
 
-Offsets never change, so a reader at an old offset finds the next record that is left. What goes:
+Offsets never change, so a reader at a removed offset gets the next surviving record. Compaction removes:
 
-* records with a newer one of the same key, and all records of aborted transactions;
-* *tombstones* (a key with a null value) and markers of transactions, but only after `delete.retention.ms`, so that a
-  reader from the start still sees the deletion. The instant from which they may go is written into their batch when
-  it is first compacted: as base timestamp, with a bit in the attributes, as Kafka does;
-* never the last batch of a producer: its header stays, without records, because it has the producer's last sequence.
+* superseded records, and all records of aborted transactions;
+* *tombstones* (a key with a null value) and transaction markers, but only after `delete.retention.ms`, so that a reader
+  from the start still sees the deletion. As in Kafka, the first compaction stores this *delete horizon* as the batch's
+  base timestamp, and sets an attribute bit;
+* never the header of a producer's last batch, because it holds the producer's last sequence number.
 
-A batch that loses nothing keeps its bytes; others are written again, uncompressed. What cannot be decompressed is left
-alone. Run over files by `log_cleaner.py`.
+A batch that loses nothing keeps its bytes; others are rewritten uncompressed. Batches that cannot be decompressed are
+left alone. `log_cleaner.py` applies this to files.
 """
 
 from __future__ import annotations
@@ -35,35 +35,35 @@ _BEFORE_CRC = struct.Struct(">qiibI")
 
 
 def short_key(key: bytes) -> bytes:
-    """A key as it is remembered: long ones by their digest."""
+    """The key as stored in the offset map, which holds only a digest of long keys."""
     return key if len(key) <= 16 else blake2b(key, digest_size=17).digest()
 
 
 class CompactionRules(Struct):
-    """What decides about a record. `last_offsets`: the last offset of each living producer's last batch."""
+    """The inputs of a compaction. `last_offsets` holds the end of each active producer's last batch."""
 
     now_ms: int
     delete_retention_ms: int
     aborted: Mapping[int, Sequence[AbortedTransaction]] = field(default_factory=dict)  # of each producer, oldest first
     last_offsets: frozenset[int] = frozenset()
     latest: dict[bytes, int] = field(default_factory=dict)
-    unreadable: int = 0  # batches whose keys are unknown: then no tombstone may go
+    unreadable: int = 0  # batches with unknown keys, which block the removal of tombstones
     now: Moment | None = None  # `now_ms` with the history of the clock
 
     def has_passed(self, horizon_ms: int) -> bool:
-        """Whether `delete.retention.ms` has really elapsed since a horizon was set, whatever the clock did."""
+        """Whether `delete.retention.ms` has elapsed since a horizon was set, allowing for clock steps."""
         if self.now is None or len(self.now.periods) == 1:
             return self.now_ms >= horizon_ms
         return self.now.age_s((horizon_ms - self.delete_retention_ms) / 1000) * 1000 >= self.delete_retention_ms
 
     def is_aborted(self, header: BatchHeader) -> bool:
-        """Whether this batch belongs to a transaction that does not count."""
+        """Whether this batch belongs to an aborted transaction."""
         ranges = self.aborted.get(header.producer_id, ()) if header.attributes & TRANSACTIONAL else ()
         number = bisect_right(ranges, header.base_offset, key=lambda aborted: aborted.last_offset)
         return number < len(ranges) and ranges[number].first_offset <= header.base_offset
 
     def learn(self, header: BatchHeader, batch: bytes) -> None:
-        """Remember the newest offset of each key. Batches come in order."""
+        """Record the newest offset of each key. Batches must be passed in order."""
         if header.attributes & CONTROL or not header.records or self.is_aborted(header):
             return
         try:
@@ -75,7 +75,7 @@ class CompactionRules(Struct):
 
 
 class BatchCleaner:
-    """Decides about the batches of a partition, from its first one on."""
+    """Compacts the batches of a partition, in order from the first."""
 
     def __init__(self, rules: CompactionRules) -> None:
         self.rules = rules
@@ -83,7 +83,7 @@ class BatchCleaner:
         self._unfinished: set[int] = set()  # producers with records left since their last marker
 
     def clean(self, header: BatchHeader, batch: bytes) -> bytes:
-        """What is left of a batch: the same bytes, others, or none."""
+        """Return the batch unchanged, rewritten, or as empty bytes if it is removed."""
         if header.attributes & CONTROL:
             return self._clean_marker(header, batch)
         if self.rules.is_aborted(header):
@@ -95,7 +95,7 @@ class BatchCleaner:
         except Refused:
             self._keep(header)
             return batch
-        kept = [record for record in records if self._stays(header, record)]
+        kept = [record for record in records if self._should_keep(header, record)]
         if not kept:
             return self._emptied(header)
         self._keep(header)
@@ -114,7 +114,7 @@ class BatchCleaner:
             return None
         return self.rules.now_ms + self.rules.delete_retention_ms
 
-    def _stays(self, header: BatchHeader, record: Record) -> bool:
+    def _should_keep(self, header: BatchHeader, record: Record) -> bool:
         if record.key is None:
             return False
         if self.rules.latest.get(short_key(record.key), -1) > record.offset:
@@ -122,12 +122,12 @@ class BatchCleaner:
         return record.value is not None or not self._expired(header)
 
     def _expired(self, header: BatchHeader) -> bool:
-        """Whether the tombstones or the marker of this batch were there for long enough."""
+        """Whether the delete horizon of this batch has passed."""
         dated = bool(header.attributes & DELETE_HORIZON)
         return dated and self.rules.has_passed(header.base_timestamp_ms) and not self.rules.unreadable
 
     def _emptied(self, header: BatchHeader) -> bytes:
-        """Nothing, or the header alone when it has a producer's last sequence."""
+        """Drop the batch, but keep its header if that holds a producer's last sequence number."""
         if header.producer_id < 0 or header.last_offset not in self.rules.last_offsets:
             return b""
         self._keep(header)
@@ -148,7 +148,7 @@ class BatchCleaner:
 
 
 def rewrite_batch(header: BatchHeader, records: Sequence[Record], horizon_ms: int | None) -> bytes:
-    """The batch with these records only: same offsets, same producer, uncompressed."""
+    """Rebuild the batch, uncompressed, with only these records. Offsets and producer are preserved."""
     base_ms = header.base_timestamp_ms if horizon_ms is None else horizon_ms
     attributes = header.attributes & ~_CODEC & ~DELETE_HORIZON | (0 if horizon_ms is None else DELETE_HORIZON)
     body = pack_at(records, header.base_offset, base_ms)
@@ -168,6 +168,6 @@ def rewrite_batch(header: BatchHeader, records: Sequence[Record], horizon_ms: in
 
 
 def is_dirty_enough(sizes: Mapping[int, int], cleaned_to: int, ratio_min: float) -> bool:
-    """Whether enough of the bytes of these segments (by base offset) is new since the last compaction."""
+    """Whether the uncompacted share of these segments reaches `ratio_min`. `sizes` is keyed by base offset."""
     dirty = sum(size for base, size in sizes.items() if base >= cleaned_to)
     return dirty > 0 and dirty >= ratio_min * sum(sizes.values())

@@ -1,10 +1,10 @@
-"""Compaction jobs: when a partition is compacted, and how the result is put in place.
+"""Compaction jobs: deciding when to compact a partition, and installing the result.
 
 Compaction is slow, so it is a `CompactionJob`: `run` in any thread, then `finish` in the thread that owns the log. A
-partition has at most one job at a time. The active segment is never compacted, so it ends when it is due.
+partition has at most one job at a time. The active segment is never compacted, so it is rolled when it is due.
 
-What compaction keeps: `compaction.py`; how files are replaced: `log_cleaner.py`. Called by `log.py`. The other way in
-which records go: `retention.py`.
+Called by `log.py`. Read next: `compaction.py` (the rules), `log_cleaner.py` (replacing files) and `retention.py`
+(deletion by age and size).
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ from headworks.streams.log.retention import segment_age_ms
 from headworks.streams.log.topic_settings import LONG_MAX
 from headworks.timeline import Moment
 
-RIPE_BYTES, RIPE_MS = 256 * 1024, 3600 * 1000  # below both, the newest segment does not end for a compaction
+RIPE_BYTES, RIPE_MS = 256 * 1024, 3600 * 1000  # below both, the active segment is not rolled for compaction
 
 
 class MaintenanceJob(Protocol):
     """Slow work on one partition: a `CompactionJob` or a `RepairJob`."""
 
     def run(self, *, gently: bool = False) -> None:
-        """The slow part, in any thread. `gently`: other threads have clients that wait."""
+        """Do the slow part, in any thread. `gently` yields to other threads, which serve clients."""
 
     def finish(self) -> int:
-        """The rest, in the thread that owns the log, also if `run` raised; bytes won."""
+        """Complete the job in the thread that owns the log, even if `run` raised. Return the bytes reclaimed."""
 
 
 class CompactionJob:
@@ -43,16 +43,16 @@ class CompactionJob:
         partition.cleaning = True
 
     def run(self, *, gently: bool = False) -> None:
-        """The slow part."""
+        """Write the compacted segments. May run in any thread."""
         try:
             self.cleaning.run(gently=gently)
         except Corrupt as error:
             base = int(Path(error.detail["file"]).stem)
-            self.partition.damage[base] = error  # trying again every few seconds would read everything each time
+            self.partition.damage[base] = error  # without this, every retry would reread the whole log
             raise
 
     def finish(self) -> int:
-        """Use what `run` wrote; bytes won. Also to be called when `run` raised: then nothing changes."""
+        """Install the output of `run` and return the bytes reclaimed. Must be called even if `run` raised."""
         partition, cleaning = self.partition, self.cleaning
         partition.cleaning = False
         if partition.closed:
@@ -66,7 +66,7 @@ class CompactionJob:
             try:
                 cleaning.put_in_place()
             except (Unavailable, OSError):
-                partition.close()  # when opened again, it uses the old files or completes this
+                partition.close()  # reopening keeps the old files or completes the swap
                 raise
         for merged in cleaning.merged:
             for base in merged.bases:
@@ -82,7 +82,7 @@ class CompactionJob:
 
 
 def due_compaction(partition: Partition, now_ms: int, now: Moment | None = None) -> CompactionJob | None:
-    """The compaction that is due, if any. `now`: with the history of the clock."""
+    """Return a job if compaction is due. `now` adds the history of the clock to `now_ms`."""
     settings, now = partition.settings, now or Moment.at(now_ms / 1000)
     if not settings.compact or partition.cleaning or partition.broken or partition.damage:
         return None
@@ -91,25 +91,26 @@ def due_compaction(partition: Partition, now_ms: int, now: Moment | None = None)
     parts = _parts(partition, now)
     sizes = {part.base: part.size for part in parts}
     cleaned_to = partition.state.cleaned_to
-    late = settings.compaction_lag_max_ms < LONG_MAX and any(
+    overdue = settings.compaction_lag_max_ms < LONG_MAX and any(
         part.base >= cleaned_to and segment_age_ms(partition, part.base, now) > settings.compaction_lag_max_ms
         for part in parts
     )
-    if not late and not is_dirty_enough(sizes, cleaned_to, settings.dirty_ratio_min):
-        if _is_ripe(partition, len(parts), now_ms):
-            partition.roll()  # once it is on the disk, one of the next looks takes it
+    if not overdue and not is_dirty_enough(sizes, cleaned_to, settings.dirty_ratio_min):
+        if _should_roll(partition, len(parts), now_ms):
+            partition.roll()  # a later check compacts it, once it is synced
         return None
     producers = partition.state.producers
     aborted: dict[int, list[AbortedTransaction]] = defaultdict(list)
-    for gone in producers.aborted:
-        aborted[gone.producer_id].append(gone)
+    for transaction in producers.aborted:
+        aborted[transaction.producer_id].append(transaction)
     rules = CompactionRules(now_ms, settings.delete_retention_ms, dict(aborted), producers.last_offsets(), now=now)
     return CompactionJob(partition, LogCleaner(partition.folder, parts, cleaned_to, settings.segment_bytes, rules))
 
 
-def _is_ripe(partition: Partition, parts: int, now_ms: int) -> bool:
-    """Whether to end the newest segment so that it can be compacted, too. `parts`: so many finished ones can be now.
-    While others wait, for their time or for the end of a transaction, there need not be more of them.
+def _should_roll(partition: Partition, parts: int, now_ms: int) -> bool:
+    """Whether to roll the active segment so that it can be compacted too.
+
+    `parts` counts the cleanable segments. Rolling is pointless while others wait for their lag or a transaction.
     """
     segments, settings = partition.segments, partition.settings
     if parts < len(segments.bases) - 1 or not segments.active.size:
@@ -122,7 +123,7 @@ def _is_ripe(partition: Partition, parts: int, now_ms: int) -> bool:
 
 
 def _parts(partition: Partition, now: Moment) -> list[CleanableSegment]:
-    """Finished segments whose records are all safe, stable and old enough."""
+    """The finished segments whose records are all durable, stable and past the minimum lag."""
     segments, lag_ms = partition.segments, partition.settings.compaction_lag_min_ms
     parts: list[CleanableSegment] = []
     for base, end in zip(segments.bases, segments.bases[1:], strict=False):

@@ -1,6 +1,6 @@
-"""The format of `__consumer_offsets`: how far each group has read each partition. Pure.
+"""The format of `__consumer_offsets`, which stores each group's committed offsets. Pure.
 
-Keys and values are Kafka's own, so every lag tool finds them. The same topic holds groups with their members:
+Keys and values use Kafka's encoding, so standard lag tools can read them. The same topic holds group metadata; see
 `broker/coordinator/stored_records.py`.
 """
 
@@ -17,7 +17,7 @@ OFFSETS_CONFIGS = {"cleanup.policy": "compact", "segment.bytes": str(16 * 1024 *
 
 
 class CommittedOffset(NamedTuple):
-    """How far a group has read a partition."""
+    """A group's committed offset in one partition."""
 
     group: str
     topic: str
@@ -25,7 +25,7 @@ class CommittedOffset(NamedTuple):
     offset: int
     metadata: str = ""
     committed_ms: int = 0
-    leader_epoch: int = -1  # of the last record that was read; -1 when the reader does not say
+    leader_epoch: int = -1  # of the last record read; -1 if the consumer did not report it
 
 
 def _text(text: str) -> bytes:
@@ -35,37 +35,37 @@ def _text(text: str) -> bytes:
 
 @lru_cache(maxsize=1024)
 def key_of(group: str, topic: str, partition: int) -> bytes:
-    """The key of a position."""
+    """Encode the record key of a committed offset."""
     return struct.pack(">h", 1) + _text(group) + _text(topic) + struct.pack(">i", partition)
 
 
 def value_of(position: CommittedOffset) -> bytes:
-    """The value of a position."""
+    """Encode the record value of a committed offset."""
     start = struct.pack(">hqi", 3, position.offset, position.leader_epoch)
     return start + _text(position.metadata) + struct.pack(">q", position.committed_ms)
 
 
 def read_committed_offset(key: bytes, value: bytes) -> CommittedOffset | None:
-    """A position; None when the record is something else (the same topic holds groups)."""
+    """Decode a committed offset. Return None for other records, such as group metadata."""
     if struct.unpack_from(">h", key)[0] not in {0, 1}:
         return None
-    group, at = _read_text(key, 2)
-    topic, at = _read_text(key, at)
+    group, at = _read_string(key, 2)
+    topic, at = _read_string(key, at)
     (partition,) = struct.unpack_from(">i", key, at)
     version, offset = struct.unpack_from(">hq", value)
     leader_epoch = struct.unpack_from(">i", value, 10)[0] if version >= 3 else -1
-    metadata, at = _read_text(value, 14 if version >= 3 else 10)
+    metadata, at = _read_string(value, 14 if version >= 3 else 10)
     committed_ms = struct.unpack_from(">q", value, at)[0]
     return CommittedOffset(group, topic, partition, offset, metadata, committed_ms, leader_epoch)
 
 
 def keys_in(data: bytes) -> Iterator[tuple[str, str, int]]:
-    """The positions (group, topic, partition) whose keys can be recognised in bytes that are damaged."""
+    """Yield (group, topic, partition) for each key that is recognisable in corrupt data."""
     at = -1
     while (at := data.find(b"\0\1", at + 1)) >= 0:
         try:
-            group, after = _read_text(data, at + 2)
-            topic, after = _read_text(data, after)
+            group, after = _read_string(data, at + 2)
+            topic, after = _read_string(data, after)
             (partition,) = struct.unpack_from(">i", data, after)
         except (struct.error, UnicodeDecodeError):
             continue
@@ -73,7 +73,7 @@ def keys_in(data: bytes) -> Iterator[tuple[str, str, int]]:
             yield group, topic, partition
 
 
-def _read_text(data: bytes, at: int) -> tuple[str, int]:
+def _read_string(data: bytes, at: int) -> tuple[str, int]:
     (size,) = struct.unpack_from(">h", data, at)
     return data[at + 2 : at + 2 + size].decode(), at + 2 + size
 

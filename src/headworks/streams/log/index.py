@@ -1,11 +1,11 @@
 """The two sparse indexes beside a segment, in Kafka's format. Pure.
 
-`.index` has 8 bytes per entry: an offset relative to the segment's base (4) and the byte in the `.log` file where the
-batch that *ends* with this offset begins (4). `.timeindex` has 12: the largest timestamp so far (8) and the relative
-offset of the last record in the batch that brought it (4). A new entry is due after `INTERVAL_BYTES` of batches, so
-an index never says where something is, only from where to look.
+An `.index` entry has 8 bytes: an offset relative to the segment's base (4) and the position in the `.log` file of the
+batch that *ends* with this offset (4). A `.timeindex` entry has 12: the largest timestamp so far (8) and the relative
+offset of the last record in its batch (4). An entry is added every `INTERVAL_BYTES`, so a lookup yields only a starting
+point for a scan.
 
-The same `Indexer` runs while a segment is written and when its indexes are rebuilt, so both give equal bytes.
+The same `Indexer` runs when a segment is written and when its indexes are rebuilt, so the results are identical.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _POSITION = struct.Struct(">4xi")
 
 
 class Indexer:
-    """Says after each batch which index entries are due."""
+    """Produces the index entries that are due after each batch."""
 
     def __init__(self, base_offset: int) -> None:
         self.base_offset = base_offset
@@ -44,14 +44,14 @@ class Indexer:
         return entry, times
 
     def finish(self) -> bytes:
-        """The entry for `.timeindex` that names the largest timestamp; empty when it is there already."""
+        """Return the `.timeindex` entry for the largest timestamp, or empty bytes if it was already written."""
         if self.timestamp_ms_max <= self._timestamp_written:
             return b""
         self._timestamp_written = self.timestamp_ms_max
         return _TIME.pack(self.timestamp_ms_max, self._timestamp_offset - self.base_offset)
 
     def resume(self, header: BatchHeader, times: bytes) -> None:
-        """Go on after existing entries; `header` is of the batch that the last entry of `.index` points at."""
+        """Continue an existing index. `header` belongs to the batch that the last `.index` entry points to."""
         if times:
             self._timestamp_written, relative = _TIME.unpack_from(times, len(times) - TIME_SIZE)
             self.timestamp_ms_max, self._timestamp_offset = self._timestamp_written, self.base_offset + relative
@@ -64,46 +64,46 @@ class Indexer:
 
 
 def position_of(index: bytes, relative: int) -> int:
-    """From which byte of the `.log` file to look for the record with this relative offset."""
-    found = _last(index, OFFSET_SIZE, relative, _OFFSET)
-    return 0 if found < 0 else int(_OFFSET.unpack_from(index, found * OFFSET_SIZE)[1])
+    """The position in the `.log` file from which to scan for this relative offset."""
+    slot = _last(index, OFFSET_SIZE, relative, _OFFSET)
+    return 0 if slot < 0 else int(_OFFSET.unpack_from(index, slot * OFFSET_SIZE)[1])
 
 
 def batch_before(index: bytes, position: int) -> int:
-    """The last byte at or before `position` of which the index knows that a batch begins there."""
-    found = _last(index, OFFSET_SIZE, position, _POSITION)
-    return 0 if found < 0 else int(_POSITION.unpack_from(index, found * OFFSET_SIZE)[0])
+    """The position of the last indexed batch that starts at or before `position`."""
+    slot = _last(index, OFFSET_SIZE, position, _POSITION)
+    return 0 if slot < 0 else int(_POSITION.unpack_from(index, slot * OFFSET_SIZE)[0])
 
 
 def offset_before(times: bytes, timestamp_ms: int) -> int:
-    """From which relative offset to look for the first record at or after `timestamp_ms`."""
-    found = _last(times, TIME_SIZE, timestamp_ms - 1, _TIME)
-    return 0 if found < 0 else int(_TIME.unpack_from(times, found * TIME_SIZE)[1])
+    """The relative offset from which to scan for the first record at or after `timestamp_ms`."""
+    slot = _last(times, TIME_SIZE, timestamp_ms - 1, _TIME)
+    return 0 if slot < 0 else int(_TIME.unpack_from(times, slot * TIME_SIZE)[1])
 
 
 def positions(index: bytes) -> list[int]:
-    """All positions that the index names, in order."""
+    """All indexed positions, in order."""
     return [position for _, position in _OFFSET.iter_unpack(index)]
 
 
 def last_timestamp(times: bytes) -> int:
-    """The largest timestamp that the index names; -1 when it is empty."""
+    """The largest indexed timestamp, or -1 if the index is empty."""
     return int(_TIME.unpack_from(times, len(times) - TIME_SIZE)[0]) if times else -1
 
 
 def is_plausible(index: bytes, times: bytes, log_size: int) -> bool:
-    """Whether the two can be indexes of a `.log` file of this size. When not, they are rebuilt."""
+    """Whether both indexes are consistent with a `.log` file of this size. If not, they are rebuilt."""
     if len(index) % OFFSET_SIZE or len(times) % TIME_SIZE or (log_size and not times):
         return False
     return not index or positions(index)[-1] < log_size
 
 
-def _last(index: bytes, size: int, wanted: int, entry: struct.Struct) -> int:
-    """The number of the last entry whose first field is at most `wanted`; -1 when there is none."""
+def _last(index: bytes, size: int, target: int, entry: struct.Struct) -> int:
+    """Binary search for the last entry whose first field is at most `target`. Return its number, or -1."""
     low, high = 0, len(index) // size
     while low < high:
         middle = (low + high) // 2
-        if int(entry.unpack_from(index, middle * size)[0]) <= wanted:
+        if int(entry.unpack_from(index, middle * size)[0]) <= target:
             low = middle + 1
         else:
             high = middle

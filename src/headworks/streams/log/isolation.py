@@ -17,7 +17,7 @@ UNCOMMITTED, COMMITTED = 0, 1
 
 
 class Fetched(NamedTuple):
-    """Whole batches, and what a reader must know about them."""
+    """Complete batches, with the metadata of a fetch response."""
 
     records: bytes
     high_watermark: int
@@ -28,9 +28,9 @@ class Fetched(NamedTuple):
 
 def visible_records(data: Buffer, offset: int, aborted: list[tuple[int, int]]) -> tuple[list[Record], int]:
     """The records from `offset` on, and the offset after the last batch. `aborted`: (producer id, first offset)."""
-    view, position, following = memoryview(data), 0, offset
-    out: list[Record] = []
-    coming = sorted(aborted, key=lambda pair: pair[1])
+    view, position, next_offset = memoryview(data), 0, offset
+    records: list[Record] = []
+    pending = sorted(aborted, key=lambda pair: pair[1])
     skipped: set[int] = set()
     while header := read_header(view, position):
         batch = view[position : position + header.size]
@@ -38,13 +38,13 @@ def visible_records(data: Buffer, offset: int, aborted: list[tuple[int, int]]) -
         if reason:
             raise Corrupt(f"cannot read the batch at offset {header.base_offset}: {reason}", offset=header.base_offset)
         position += header.size
-        following = header.last_offset + 1
-        while coming and coming[0][1] <= header.last_offset:
-            skipped.add(coming.pop(0)[0])
+        next_offset = header.last_offset + 1
+        while pending and pending[0][1] <= header.last_offset:
+            skipped.add(pending.pop(0)[0])
         if header.attributes & CONTROL:
-            ended = read_end_marker(batch)
-            if ended and not ended[0]:
+            marker = read_end_marker(batch)
+            if marker and not marker[0]:
                 skipped.discard(header.producer_id)
         elif not (header.attributes & TRANSACTIONAL and header.producer_id in skipped):
-            out += [record for record in unpack(batch) if record.offset >= offset]
-    return out, following
+            records += [record for record in unpack(batch) if record.offset >= offset]
+    return records, next_offset

@@ -1,10 +1,10 @@
-"""Writes of several producers to one partition are joined into one call. Pure.
+"""Coalesces the writes of several producers to one partition into one system call. Pure.
 
-Hundreds of requests may have one record each, and a separate write would cost more than the record. So small batches
-are written in *groups*. A group has at most one request of each producer: which sequence number is next depends on
-whether the previous one was written.
+Hundreds of requests may carry one record each, and a separate write would cost more than the record. Small batches are
+therefore written in *groups*. A group holds at most one request per producer, because the next expected sequence number
+depends on whether the previous write succeeded.
 
-How batches are validated: `validation.py`. Written by `partition.py`.
+Read next: `validation.py`, which validates the batches, and `partition.py`, which writes them.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class ValidatedBatches(NamedTuple):
 
 
 class AppendResult(NamedTuple):
-    """Where batches were written. `append_time_ms` is -1 when records keep their producer's time."""
+    """The offsets of an append. `append_time_ms` is -1 if records keep their producer's timestamps."""
 
     base_offset: int
     last_offset: int
@@ -66,20 +66,20 @@ def group_batches(writes: Sequence[ValidatedBatches], bytes_max: int) -> Iterato
 def assign_offsets(
     group: list[ValidatedBatches], producers: ProducerStates, offset: int, append_time_ms: int, log_start: int
 ) -> NumberedBatches:
-    """Give the batches of a group their offsets, from `offset` on, unless they are repeated or out of order."""
+    """Assign offsets to a group's batches, starting at `offset`. Skip duplicates and out-of-order batches."""
     outcomes: list[AppendResult | Error] = []
     pieces: list[memoryview] = []
     numbered: list[BatchHeader] = []
     for data, headers in group:
         if headers[0].producer_id >= 0:
             try:
-                sent = producers.check(headers[0])
+                duplicate = producers.check(headers[0])
             except Refused as refused:
                 outcomes.append(refused)
                 continue
-            if sent:
-                at_ms = -1 if append_time_ms < 0 else sent.at_ms
-                outcomes.append(AppendResult(sent.first_offset, sent.last_offset, at_ms, log_start, True))
+            if duplicate:
+                at_ms = -1 if append_time_ms < 0 else duplicate.at_ms
+                outcomes.append(AppendResult(duplicate.first_offset, duplicate.last_offset, at_ms, log_start, True))
                 continue
         first, position = offset, 0
         for header in headers:

@@ -1,20 +1,20 @@
-"""A journal: one partition in one folder, with one writer.
+"""A journal: a single partition in one directory, with one writer.
 
     journal = Journal.open(folder)
     offset = journal.append([Record(value=b"...", timestamp_ms=now_ms)])      # on disk when this returns
     records = journal.read(offset)
 
-Promises. `append` writes its records as one batch: after a crash all of them are there or none. With `durable=True`
-they were synced before it returns; threads that append at the same time share one sync. With `durable=False` they
-survive the death of the process but not of the machine. A full disk refuses the append (`Unavailable`), changes
-nothing, and the next one works as soon as there is room. After a failed sync the content of the disk is unknown, so the
-journal takes nothing more until it is opened again. Opening recovers: see `recovery/scan.py`; `journal.truncation`
-tells what was removed. Damage does not prevent opening a journal, or reading past it: the damaged bytes are moved aside
-(`recovery/quarantine.py`).
+`append` writes its records atomically, as one batch. With `durable=True` they are synced before it returns, and
+concurrent appends share one sync. With `durable=False` they survive a process crash but not a power failure. On a full
+disk, the append raises `Unavailable` and changes nothing; appends resume once there is space. After a failed sync the
+state of the disk is unknown, so the journal rejects writes until it is reopened.
 
-`segment.py` writes the format, here as for the broker's `partition.py`. Unlike a partition, a journal has no producers
-and no syncing threads. Calls block on the disk: an asyncio program makes them in a thread. Other processes read the
-folder through `reader.py`. `retain` measures ages on the home's timeline, so a clock step expires nothing.
+Opening runs recovery (`recovery/scan.py`), and `journal.truncation` reports what was removed. Corrupt bytes are
+quarantined (`recovery/quarantine.py`), so they prevent neither opening a journal nor reading past them.
+
+Like the broker's `partition.py`, a journal writes through `segment.py`, but it has no producers and no sync threads.
+Calls block on disk I/O, so asyncio code must make them in a thread. Other processes read the directory through
+`reader.py`. `retain` measures ages on the home's timeline, so a clock step expires nothing.
 """
 
 from __future__ import annotations
@@ -55,13 +55,13 @@ from headworks.timeline import Moment, timeline_above
 
 
 class Keep(Struct, frozen=True):
-    """When a journal begins a new segment, and how much of the old ones it keeps. 0 = no limit."""
+    """The segment and retention limits of a journal. 0 means unlimited."""
 
     segment_bytes_max: int = 64 * 1024 * 1024
     segment_ms_max: int = 7 * 24 * 3600 * 1000
     bytes_max: int = 0
     ms_max: int = 0
-    cut_at_gap: bool = False  # the caller rewrites what a power failure took, with everything after it
+    cut_at_gap: bool = False  # truncate at data lost to a power failure; the caller rewrites from there
 
 
 class Journal:
@@ -76,7 +76,7 @@ class Journal:
         self._read_lock = threading.Lock()
         self._reader = JournalReader(folder)
         self._broken = ""
-        self._new_names = True  # files were made since the folder was synced
+        self._new_names = True  # files were created since the directory was last synced
         self._counts = {"appends": 0, "records": 0, "bytes": 0, "syncs": 0}
         self._point_fd = self._take_folder()
         try:
@@ -90,7 +90,7 @@ class Journal:
 
     @classmethod
     def open(cls, folder: Path, keep: Keep | None = None) -> Journal:
-        """Open or create the journal in `folder`; `Conflict` when another process writes it."""
+        """Open or create the journal in `folder`. Raise `Conflict` if another process is writing to it."""
         try:
             return cls(folder, keep or Keep())
         except OSError as error:
@@ -110,9 +110,9 @@ class Journal:
         return fd
 
     def _open_tail(self) -> ActiveSegment:
-        known = base_offsets(self.folder)
+        bases = base_offsets(self.folder)
         point = decode_point(os.pread(self._point_fd, POINT_SIZE, 0))
-        newest = known[-1] if known else 0
+        newest = bases[-1] if bases else 0
         trusted = point.trusted(newest, boot_id()) if point else 0
         active = ActiveSegment(
             self.folder, newest, trusted if self.keep.cut_at_gap else valid_size(self.folder, newest, trusted)
@@ -123,7 +123,7 @@ class Journal:
                 self.folder, point.promised_end(boot_id()) if point and point.base_offset == newest else -1
             )
             active = ActiveSegment(self.folder, newest, path_of(self.folder, newest).stat().st_size)
-        for base in known[:-1]:
+        for base in bases[:-1]:
             rebuild_indexes(self.folder, base)
         self._synced = min(point.synced, active.size) if point and point.base_offset == newest else 0
         return active
@@ -131,11 +131,11 @@ class Journal:
     # --- writing ----------------------------------------------------------------------------------------------------
 
     def append(self, records: Sequence[Record], *, durable: bool = True) -> int:
-        """Write the records as one batch; the offset of the first."""
+        """Write the records as one batch, and return the offset of the first."""
         return self.append_packed(pack(records), durable=durable)
 
     def append_packed(self, packed: PackedRecords, *, durable: bool = True) -> int:
-        """`append` for records that were packed before."""
+        """Like `append`, for records that are already packed."""
         if len(packed.body) > min(BATCH_BYTES_MAX, self.keep.segment_bytes_max) - 1024:
             raise Refused(
                 f"cannot write a batch of {len(packed.body)} bytes",
@@ -170,7 +170,7 @@ class Journal:
         return offset
 
     def sync(self) -> None:
-        """Return when everything appended so far is on the disk."""
+        """Block until everything appended so far is durable."""
         self._sync_to(self.next_offset)
 
     def _sync_to(self, offset: int) -> None:
@@ -188,7 +188,7 @@ class Journal:
                     self._new_names = False
                     sync_folder(self.folder)
                     sync_folder(self.folder.parent)
-            except Unavailable:  # the folder could not be opened just now
+            except Unavailable:  # the directory temporarily cannot be opened
                 self._new_names = True
                 raise
             except OSError as error:
@@ -203,7 +203,7 @@ class Journal:
             self._counts["syncs"] += 1
 
     def is_removed(self) -> bool:
-        """Whether the file that takes the appends was removed, so that no reader will find them."""
+        """Whether the active segment was unlinked, so that appends are invisible to readers."""
         with self._lock:
             return os.fstat(self._active.fd).st_nlink == 0
 
@@ -220,17 +220,17 @@ class Journal:
         ) from error
 
     def _due(self, packed: PackedRecords) -> bool:
-        """Whether this batch begins a new segment."""
+        """Whether this batch must start a new segment."""
         active = self._active
         if not active.size:
             return False
         span_ms = packed.max_timestamp_ms - active.first_timestamp_ms
-        # After a step back, a segment would otherwise stay open until the clock has caught up, and never expire.
+        # Without abs(), a backward clock step would keep the segment open, and unexpired, until the clock caught up.
         aged = (abs(span_ms) if self.keep.ms_max else span_ms) > self.keep.segment_ms_max > 0
         return aged or active.size + len(packed.body) + 1024 > self.keep.segment_bytes_max
 
     def _roll(self) -> None:
-        """Finish the newest segment, then begin the next. An OSError leaves the old one in use."""
+        """Finish the active segment and start the next. After an OSError, the old one remains in use."""
         old = self._active
         try:
             old.finish()
@@ -247,7 +247,7 @@ class Journal:
         try:
             os.pwrite(self._point_fd, point.encode(), 0)
         except OSError:
-            return  # an old point only makes the next recovery longer
+            return  # a stale recovery point only slows the next recovery
 
     # --- reading ----------------------------------------------------------------------------------------------------
 
@@ -261,36 +261,35 @@ class Journal:
 
     @property
     def synced_offset(self) -> int:
-        """Everything below it is on the disk."""
+        """All records below this offset are durable."""
         return self._synced_offset
 
     def read(self, offset: int, bytes_max: int = CHUNK_BYTES) -> list[Record]:
-        """As `JournalReader.read`."""
+        """Read about `bytes_max` of records from `offset` on, skipping corrupt ranges."""
         with self._read_lock:
             return self._reader.read(offset, bytes_max)
 
     def last_record(self) -> Record | None:
-        """As `JournalReader.last_record`."""
+        """The newest record, or None if the journal is empty."""
         with self._read_lock:
             return self._reader.last_record()
 
     def find(self, timestamp_ms: int) -> int:
-        """As `JournalReader.find`."""
+        """The offset of the first record at or after `timestamp_ms`."""
         with self._read_lock:
             return self._reader.find(timestamp_ms)
 
-    # --- maintenance
-    # -------------------------------------------------------------------------------------------------------
+    # --- maintenance ------------------------------------------------------------------------------------------------
 
     def retain(self, now: Moment | None = None) -> int:
-        """Remove the oldest segments beyond the limits of `keep`; how many. The newest with records always stays."""
+        """Delete the oldest segments beyond the limits, except the newest non-empty one. Return their number."""
         with self._lock:
-            known = base_offsets(self.folder)
+            bases = base_offsets(self.folder)
             if not self._active.size:
-                known = known[:-1]
-            sizes = {base: path_of(self.folder, base).stat().st_size for base in known}
+                bases = bases[:-1]
+            sizes = {base: path_of(self.folder, base).stat().st_size for base in bases}
             total, removed = sum(sizes.values()), 0
-            for base in known[:-1]:
+            for base in bases[:-1]:
                 if not 0 < self.keep.bytes_max < total and not self._has_expired(base, now):
                     break
                 remove_segment(self.folder, base)
@@ -307,7 +306,7 @@ class Journal:
         return (now or timeline_above(self.folder).now()).age_s(newest) > self.keep.ms_max / 1000
 
     def statistics(self) -> dict[str, int]:
-        """Counts since opening, and what there is."""
+        """Counters since the journal was opened, and its current size."""
         return {
             **self._counts,
             "segments": len(base_offsets(self.folder)),
@@ -317,7 +316,7 @@ class Journal:
         }
 
     def close(self, *, durable: bool = True) -> None:
-        """Sync and give the folder back. A journal that is not closed (kill -9) is recovered at the next open."""
+        """Sync and release the lock. A journal that is never closed (kill -9) is recovered when next opened."""
         try:
             if durable and not self._broken:
                 self.sync()

@@ -1,8 +1,8 @@
-"""A journal partition: a journal that another process writes, seen as a topic that can only be read.
+"""Presents a journal that another process writes as a read-only topic partition.
 
-So the requests of runtime processes, events and logs are topics without being copied, and their writers never wait for
-it. New records are not announced: `refresh` looks, cheaply, and `Log.refresh` does so for all that have readers.
-It has the reading half of `Partition`'s API. How a foreign journal is read while it grows: `reader.py`.
+This exposes requests, events and logs as topics without copying them, and without blocking their writers. Writers send
+no notifications: `refresh` polls cheaply, and `Log.refresh` calls it for each journal that has readers. The class
+implements the read half of `Partition`'s API. Read next: `reader.py`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from headworks.streams.log.waiting_calls import Call, WaitingCalls
 
 
 class JournalPartition:
-    """Use `Log.partition`."""
+    """A journal with the read API of a partition. Obtain it from `Log.partition`."""
 
     read_only = True
     internal = True
@@ -39,7 +39,7 @@ class JournalPartition:
         self._reader = JournalReader(folder)
         self._waiting = WaitingCalls()
         self._seen: tuple[int, int] = (-1, -1)
-        self.high_watermark = 0  # until the first `refresh`, which `Log.partition` makes
+        self.high_watermark = 0  # until `Log.partition` first calls `refresh`
 
     @property
     def log_start(self) -> int:
@@ -58,7 +58,7 @@ class JournalPartition:
         return size_of(self.folder)
 
     def count(self) -> int:
-        """How many records there are."""
+        """The number of retained records."""
         return self.high_watermark - self.log_start
 
     @property
@@ -73,11 +73,11 @@ class JournalPartition:
 
     @exhaustion_reported("inspect a journal")
     def refresh(self) -> None:
-        """Look whether the journal has grown, and run the callbacks that wait for it."""
+        """Check whether the journal has grown, and run the waiting callbacks."""
         newest = max(base_offsets(self.folder), default=-1)
         try:
             seen = (newest, path_of(self.folder, newest).stat().st_size if newest >= 0 else 0)
-        except FileNotFoundError:  # removed at this moment
+        except FileNotFoundError:  # removed concurrently
             return
         if seen == self._seen:
             return
@@ -94,19 +94,19 @@ class JournalPartition:
         self._waiting.changed()
 
     def when(self, offset: int, call: Call) -> None:
-        """As `Partition.when`."""
+        """Run `call` once the high watermark reaches `offset`."""
         if offset <= self.high_watermark:
             call()
         else:
             self._waiting.at(offset, call)
 
     def on_advance(self, call: Call) -> Call:
-        """As `Partition.on_advance`."""
+        """Run `call` at the next advance. Return a function that cancels it."""
         return self._waiting.on_change(call)
 
     @exhaustion_reported("read a journal")
     def read(self, offset: int, bytes_max: int, *, isolation: int = UNCOMMITTED) -> Fetched:
-        """As `Partition.read`."""
+        """Fetch complete batches from `offset` on, or raise `NotFound` if it is out of range."""
         first = self.log_start
         if not first <= offset <= self.high_watermark:
             raise NotFound(
@@ -117,24 +117,24 @@ class JournalPartition:
             )
         data = b""
         if offset < self.high_watermark:
-            found = self._reader.batches(offset, bytes_max)
-            data = b"".join([batch.data for batch in found if batch.header.base_offset < self.high_watermark])
+            batches = self._reader.batches(offset, bytes_max)
+            data = b"".join([batch.data for batch in batches if batch.header.base_offset < self.high_watermark])
         return Fetched(data, self.high_watermark, self.high_watermark, first, [])
 
     def records(self, offset: int, bytes_max: int = 1 << 20, *, isolation: int = COMMITTED) -> list[Record]:
-        """As `Partition.records`."""
+        """Like `read`, but decode the records."""
         return visible_records(self.read(offset, bytes_max).records, offset, [])[0]
 
     @exhaustion_reported("read a journal")
     def offset_at(self, timestamp_ms: int, *, isolation: int = UNCOMMITTED) -> tuple[int, int] | None:
-        """As `Partition.offset_at`."""
+        """The timestamp and offset of the first record at or after `timestamp_ms`."""
         offset = self._reader.find(timestamp_ms)
-        found = self._reader.read(offset, 1)
-        return (found[0].timestamp_ms, found[0].offset) if found else None
+        records = self._reader.read(offset, 1)
+        return (records[0].timestamp_ms, records[0].offset) if records else None
 
     @exhaustion_reported("read a journal")
     def newest(self) -> tuple[int, int] | None:
-        """As `Partition.newest`, but among the last batch only: journals grow in the order of time."""
+        """Like `Partition.newest`, but searches only the last batch, because journals are in time order."""
         last = self._reader.last_batch()
         if last is None:
             return None
@@ -142,34 +142,34 @@ class JournalPartition:
         return newest.timestamp_ms, newest.offset
 
     def transactions(self) -> list[OpenTransaction]:
-        """None: journals have no transactions."""
+        """Always empty, because journals have no transactions."""
         return []
 
     def append(self, batches: object, *, now_ms: int) -> AppendResult:
-        """Refused."""
+        """Raise `Refused`: the topic is read-only."""
         self._refuse()
 
     def validate(self, batches: object, *, now_ms: int) -> ValidatedBatches:
-        """Refused."""
+        """Raise `Refused`: the topic is read-only."""
         self._refuse()
 
     def write(self, records: object, *, now_ms: int, coordinator: bool = False) -> AppendResult:
-        """Refused."""
+        """Raise `Refused`: the topic is read-only."""
         self._refuse()
 
     def end_transaction(
         self, producer_id: int, epoch: int, *, commit: bool, now_ms: int, coordinator_epoch: int = 0
     ) -> AppendResult:
-        """Refused."""
+        """Raise `Refused`: the topic is read-only."""
         self._refuse()
 
     def delete_records(self, before: int) -> int:
-        """Refused."""
+        """Raise `Refused`: the topic is read-only."""
         self._refuse()
 
     def _refuse(self) -> NoReturn:
         raise Refused("cannot write to this topic: only the platform may write to it", code="read_only")
 
     def close(self) -> None:
-        """Let go of the open file."""
+        """Close the open file."""
         self._reader.close()

@@ -1,8 +1,8 @@
-"""A reader of journals: like `reader.py`, but it skips only damaged records.
+"""Reads journals like `reader.py`, but skips corrupt records instead of failing.
 
-Journals are copies, and their readers want all intact records. So each damaged stretch is replaced by a batch that has
-its offsets and no records (`recovery/quarantine.py`): `read` skips it, `batches` and `backward` return it, so a caller
-can report the number of missing records.
+Journals hold copies, and their readers want every intact record. Each corrupt range is therefore replaced by an empty
+batch that spans its offsets (`recovery/quarantine.py`). `read` skips that batch; `batches` and `backward` return it, so
+that a caller can report the number of missing records.
 """
 
 from __future__ import annotations
@@ -25,21 +25,21 @@ class JournalReader(Reader):
     """Reads a journal, and continues after damage."""
 
     def read(self, offset: int, bytes_max: int = CHUNK_BYTES) -> list[Record]:
-        """As `Reader.read`."""
+        """Like `Reader.read`, but skips the empty batches that replace corrupt ranges."""
         while batches := self.batches(offset, bytes_max):
-            if records := [record for found in batches for record in unpack(found.data) if record.offset >= offset]:
+            if records := [record for batch in batches for record in unpack(batch.data) if record.offset >= offset]:
                 return records
             offset = batches[-1].header.last_offset + 1
         return []
 
     def next_offset(self) -> int:
-        """As `Reader.next_offset`."""
+        """The offset after the last batch, including corrupt ranges."""
         newest = next((block[-1] for block in self.backward() if block), None)
         return newest.header.last_offset + 1 if newest else max(base_offsets(self.folder), default=0)
 
     def last_batch(self) -> ScannedBatch | None:
         """The newest batch that has records."""
-        return next((found for block in self.backward() for found in reversed(block) if found.header.records), None)
+        return next((batch for block in self.backward() for batch in reversed(block) if batch.header.records), None)
 
     def last_record(self) -> Record | None:
         """The newest record."""
@@ -53,34 +53,34 @@ class JournalReader(Reader):
 
     def _take(self, base: int, position: int, offset: int, bytes_max: int) -> tuple[list[ScannedBatch], int]:
         try:
-            found, behind = super()._take(base, position, offset, bytes_max)
+            batches, next_position = super()._take(base, position, offset, bytes_max)
         except Corrupt:
             return self._take_carefully(base, offset)
         expected = offset
-        for place, batch in enumerate(found):
+        for index, batch in enumerate(batches):
             if batch.header.base_offset > expected:  # journals have no gaps: this batch is damaged
-                return (found[:place], batch.position) if place else self._take_carefully(base, offset)
+                return (batches[:index], batch.position) if index else self._take_carefully(base, offset)
             expected = batch.header.last_offset + 1
-        return found, behind
+        return batches, next_position
 
     def _take_carefully(self, base: int, offset: int) -> tuple[list[ScannedBatch], int]:
-        """The batch that has `offset`, or its replacement, and the position after it."""
+        """Return the batch that contains `offset`, or its placeholder, and the position after it."""
         fd = self._file(base)
         for piece in self._walk(fd, base):
-            found = piece.batch() if isinstance(piece, DamagedRange) else piece
-            if found.header.last_offset >= offset:
-                end = piece.end if isinstance(piece, DamagedRange) else found.position + found.header.size
-                return [found], os.fstat(fd).st_size if end == TO_THE_END else end
+            batch = piece.batch() if isinstance(piece, DamagedRange) else piece
+            if batch.header.last_offset >= offset:
+                end = piece.end if isinstance(piece, DamagedRange) else batch.position + batch.header.size
+                return [batch], os.fstat(fd).st_size if end == TO_THE_END else end
         return [], os.fstat(fd).st_size
 
     # --- backward
 
     def _blocks(self, fd: int, base: int, newest: bool) -> Iterator[list[ScannedBatch]]:
-        end, _, promised = self._ends(base)  # the first: the offset after the next block, once that is certain
+        end, _, promised = self._ends(base)  # `end` is the offset after the next block, or -1 while unknown
         try:
             for block in super()._blocks(fd, base, newest):
-                behind = block[-1].header.last_offset + 1 if block else base
-                if not _unbroken(block, end) or (end < 0 and behind < promised):
+                block_end = block[-1].header.last_offset + 1 if block else base
+                if not _is_contiguous(block, end) or (end < 0 and block_end < promised):
                     break
                 yield block
                 end = block[0].header.base_offset if block else end
@@ -92,8 +92,9 @@ class JournalReader(Reader):
         yield [piece for piece in pieces if piece.header.base_offset < end or end < 0]
 
     def _ends(self, base: int) -> tuple[int, int, int]:
-        """Of a segment: the first offset of the next one, the bytes that were promised, and the offset after the last
-        record that was. -1 and 0 when there is none, or when it is not known.
+        """Return a segment's bounds: the next segment's base offset, its guaranteed size and its guaranteed end offset.
+
+        An absent or unknown offset is -1, and an unknown size is 0.
         """
         following = next((other for other in base_offsets(self.folder) if other > base), -1)
         if following >= 0:
@@ -107,7 +108,7 @@ class JournalReader(Reader):
         return -1, point.trusted(base, boot_id()), point.promised_end(boot_id())
 
     def _walk(self, fd: int, base: int) -> Iterator[ScannedBatch | DamagedRange]:
-        """Everything in a segment, except an unfinished write at its end."""
+        """Yield the batches and corrupt ranges of a segment, except a torn write at its end."""
         following, promised, end = self._ends(base)
         for piece in scan_journal(reading(fd), base, end):
             unfinished = isinstance(piece, DamagedRange) and piece.end == TO_THE_END and following < 0
@@ -115,7 +116,7 @@ class JournalReader(Reader):
                 yield piece
 
 
-def _unbroken(block: list[ScannedBatch], end: int) -> bool:
+def _is_contiguous(block: list[ScannedBatch], end: int) -> bool:
     """Whether no offset is missing within a block, or between it and `end`."""
-    whole = all(one.header.last_offset + 1 == other.header.base_offset for one, other in pairwise(block))
-    return whole and (end < 0 or not block or block[-1].header.last_offset + 1 == end)
+    contiguous = all(left.header.last_offset + 1 == right.header.base_offset for left, right in pairwise(block))
+    return contiguous and (end < 0 or not block or block[-1].header.last_offset + 1 == end)

@@ -1,4 +1,4 @@
-"""JournalWriter: writes items to a journal a moment later, so that callers do not wait for the disk.
+"""A write-behind queue for journals, so that callers do not wait for the disk.
 
 Used by the journals of the system process, the reports of units and the copy of the values.
 """
@@ -25,10 +25,10 @@ def _nothing(_: Any) -> None:
 
 
 class JournalWriter(Generic[T]):
-    """A queue and its only writer, which works in a thread.
+    """A queue with a single writer, which runs in a thread.
 
-    `write` gets what waits, in order. If it raises `Unavailable`, as on a full disk, it has written nothing, and gets
-    the same again. The event loop calls `then` with what was written. `log` gets error messages.
+    `write` receives the queued items in order. If it raises `Unavailable`, as on a full disk, it must have written
+    nothing, and is retried. The event loop calls `then` with the written items. `log` receives error messages.
     """
 
     def __init__(
@@ -42,19 +42,19 @@ class JournalWriter(Generic[T]):
     ) -> None:
         self._write, self._late_s, self._waiting_max, self._then, self._log = write, late_s, waiting_max, then, log
         self._waiting: deque[T] = deque()
-        self._put = self._written = 0  # items, since this process began
+        self._put = self._written = 0  # cumulative item counts
         self._wake = asyncio.Event()
-        self._tried = asyncio.Event()  # a new one after each attempt
-        self.trouble = False  # nothing can be written now
+        self._tried = asyncio.Event()  # replaced after each attempt
+        self.trouble = False  # writes are currently failing
         self.executor: Executor | None = None  # None: the shared pool, where each write wakes several threads
-        self.writing = threading.Lock()  # a cancelled write may still be under way when the last one begins
+        self.writing = threading.Lock()  # a cancelled write may still be running when the final flush starts
 
     def __len__(self) -> int:
-        """How many wait."""
+        """The number of queued items."""
         return len(self._waiting)
 
     def put(self, *items: T) -> bool:
-        """Have these written soon. They are lost if too many wait already: then the answer is False."""
+        """Queue the items. If the queue is full, drop them and return False."""
         if has_room := len(self._waiting) < self._waiting_max:
             self._waiting.extend(items)
         self._put += len(items)
@@ -62,13 +62,13 @@ class JournalWriter(Generic[T]):
         return has_room
 
     async def written(self, *, or_trouble: bool = False) -> None:
-        """Return when all that was put so far is written; with `or_trouble` also when that is not possible now."""
+        """Wait until everything queued so far is written or, with `or_trouble`, until writes are failing."""
         put = self._put
         while self._written < put and not (or_trouble and self.trouble):
             await self._tried.wait()
 
     async def run(self) -> None:
-        """Write what comes; ends by being cancelled."""
+        """Write queued items until cancelled."""
         try:
             while True:
                 await self._wake.wait()
@@ -102,25 +102,25 @@ class JournalWriter(Generic[T]):
         self._tried = asyncio.Event()
 
     def flush(self) -> list[T]:
-        """Write what waits now, in any thread."""
+        """Write the queued items now. May be called from any thread."""
         written: list[T] = []
         self._flush_into(written)
         return written
 
     def _flush_into(self, written: list[T]) -> None:
         with self.writing:
-            # By index: an iterator of a deque fails when the event loop puts an item meanwhile.
+            # Use indexes, because a deque iterator fails if the event loop appends concurrently.
             while items := [self._waiting[at] for at in range(min(len(self._waiting), TOGETHER_MAX))]:
                 try:
                     self._write(items)
                 except Refused as error:
-                    self._log(f"{error}; the entries were dropped")  # and always would be
+                    self._log(f"{error}; the entries were dropped")  # a retry would be refused too
                 for _ in items:
                     self._waiting.popleft()
                 written += items
 
     def close(self) -> None:
-        """Write what is left."""
+        """Flush the remaining items, and log a failure."""
         try:
             self.flush()
         except Unavailable as error:

@@ -1,24 +1,22 @@
-"""The log: all topics of one home, kept in Kafka's own files. No sockets, no asyncio, no clock.
+"""The log: all topics of one home, stored in Kafka's file formats. No sockets, no asyncio, no clock.
 
     log = Log.open(home, wake=lambda: loop.call_soon_threadsafe(log.advance))
     topic = log.create("orders", partitions=3, configs={"retention.ms": "3600000"})
     partition = log.partition("orders", 0)
-    done = partition.append(batches, now_ms=now_ms)          # written, not yet synced
-    partition.when(done.last_offset + 1, answer_the_client)  # called when the high watermark is there
-    got = partition.read(offset, bytes_max=1 << 20, isolation=COMMITTED)
+    result = partition.append(batches, now_ms=now_ms)        # written, not yet synced
+    partition.when(result.last_offset + 1, send_response)    # called once the high watermark reaches it
+    fetched = partition.read(offset, bytes_max=1 << 20, isolation=COMMITTED)
 
-**One thread owns a log** and makes all calls. Thin threads of its own only sync files; they call `wake`, and
-the owner then calls `advance()`, which raises high watermarks and runs waiting callbacks. Without an event loop,
-`log.flush()` waits for the disk and does the same.
+**One thread owns a log** and makes all calls. The log's own threads only sync files. They call `wake`, and the owner
+then calls `advance()`, which raises high watermarks and runs waiting callbacks. Without an event loop, `log.flush()`
+waits for the disk and does the same.
 
-Times are milliseconds since 1970. Errors have codes that `protocol/error_codes.py` translates for clients. After
-`Unavailable` with the code "disk" later appends work; with "broken" the content of the disk is unknown, and the broker
-must stop.
+Times are milliseconds since the epoch. `protocol/error_codes.py` translates error codes for clients. `Unavailable` with
+the code "disk" is recoverable; with "broken", the state of the disk is unknown and the broker must stop.
 
-One partition: `partition.py`; a journal of another process as one: `journal_partition.py`. Read-only, in other
-processes and without the broker: `committed_reader.py`. Settings and their Kafka names: `topic_settings.py`.
-Idempotence and transactions: `producer_state.py` (pure). The syncing threads: `sync_threads.py`. Small
-appends share one sync: `redo_log.py`.
+Read next: `partition.py`, `journal_partition.py` (another process's journal as a partition), `committed_reader.py`
+(reading without the broker), `topic_settings.py`, `producer_state.py` (idempotence and transactions), `sync_threads.py`
+and `redo_log.py` (one sync for many small appends).
 """
 
 from __future__ import annotations
@@ -56,15 +54,15 @@ from headworks.streams.log.topic_settings import SEGMENT_BYTES_MIN, TopicSetting
 from headworks.timeline import Moment
 
 Call = Callable[[], None]
-Guard = Callable[[str, bool], bool]  # whether a topic may be used, by name, and whether the platform writes it itself
+Guard = Callable[[str, bool], bool]  # (topic name, written by the platform) -> whether access is allowed
 IDS_NAME = "producer-ids"
-CARED_AT_ONCE = 50  # partitions
+CARED_AT_ONCE = 50  # partitions per call of `maintain`
 SEGMENTS_PER_LOW_SPACE = 4  # with the default retention, so that a small disk can be trimmed in time
-PRODUCER_IDS = 1000  # reserved at once
+PRODUCER_IDS = 1000  # reserved per block
 
 
 class Log:
-    """Use `Log.open`."""
+    """The topics and partitions of a home. Create it with `Log.open`."""
 
     def __init__(self, home: Path, lock_fd: int, wake: Call, soon: Callable[[Call], None] | None) -> None:
         self.home = home
@@ -72,26 +70,24 @@ class Log:
         self._lock_fd = lock_fd
         self._topics, damaged = topic_metadata.load(self._metadata)
         self.undescribed = {name: error for name, error in damaged.items() if not name.startswith("__")}
-        self._names: dict[UUID, str] = {}  # by id, made from `_names_of`
+        self._names: dict[UUID, str] = {}  # by id, derived from `_names_of`
         self._names_of: Mapping[str, Topic] = {}
         self._partitions: dict[tuple[str, int], Partition] = {}
         self._mounted: dict[str, list[JournalPartition]] = {}
         self.files = OpenFiles(own_shares().files)
         self._due: list[tuple[str, int]] = []
-        self._damaged: dict[
-            tuple[str, int], Corrupt
-        ] = {}  # not opened again for every request, but in each round of maintenance
-        self.problems: dict[tuple[str, int], str] = {}  # partitions with damage, or whose maintenance failed, and why
-        self.shortage = ""  # the resource that was missing at the last check
-        self.partitions_default = 1  # of a topic that is made without saying how many
+        self._damaged: dict[tuple[str, int], Corrupt] = {}  # reopened once per maintenance round, not on every request
+        self.problems: dict[tuple[str, int], str] = {}  # errors of corrupt partitions and of failed maintenance
+        self.shortage = ""  # the resource that was exhausted at the last check
+        self.partitions_default = 1  # for topics created without a partition count
         self.guard: Guard | None = None  # the permissions of the current client
         self.readers = NO_READERS
-        self.on_roll: Call = lambda: None  # a segment is full and synced
+        self.on_roll: Call = lambda: None  # called when a full segment has been synced
         self._low_bytes = disk_space(self._data).low_bytes
-        self._producer_ids = range(0)  # reserved and not given yet
+        self._producer_ids = range(0)  # reserved but not yet assigned
         self._broken = ""
         for name, note in topic_metadata.unfinished_deletions(self._metadata).items():
-            self._remove_folders(name, note)
+            self._remove_directories(name, note)
         self._adopt()
         self.redo = RedoLog(home)
         self._sync_threads = SyncThreads(wake, self.redo)
@@ -100,8 +96,9 @@ class Log:
 
     @classmethod
     def open(cls, home: Path, *, wake: Call | None = None, soon: Callable[[Call], None] | None = None) -> Log:
-        """Open or create the log of a home; `Conflict` when another process has it. `soon` calls something at the end
-        of the owner's turn: syncs begin there.
+        """Open or create the log of a home. Raise `Conflict` if another process has locked it.
+
+        `soon` defers a call to the end of the owner's turn, where syncs are started.
         """
         for name in (Layout.TOPICS, Layout.TOPIC_SETTINGS):
             (home / name).mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -119,7 +116,7 @@ class Log:
     # --- the disk ---------------------------------------------------------------------------------------------------
 
     def _request_sync(self, partition: Partition) -> None:
-        """It has something to sync: at once, or with `soon` after all that has arrived together."""
+        """Request a sync. With `soon`, defer it so that writes that arrived together share it."""
         if self._soon is None:
             self._sync_threads.request_sync([partition])
             return
@@ -133,27 +130,27 @@ class Log:
             self.advance()
 
     def advance(self) -> None:
-        """Take the results of syncs: raise high watermarks, run callbacks. `Unavailable` "broken" when one failed."""
+        """Apply finished syncs: raise high watermarks and run callbacks. Raise `Unavailable` if a sync failed."""
         for partition, written, error in self._sync_threads.take():
             if error:
                 self._break(error)
             elif partition and written and not partition.broken:
-                self._raise(partition, written)
+                self._advance_partition(partition, written)
 
-    def _raise(self, partition: Partition, written: LogEnd) -> None:
+    def _advance_partition(self, partition: Partition, written: LogEnd) -> None:
         partition.advance(written)
         if partition.rolled:  # a fast producer would leave thousands of segments until the next maintenance
             partition.rolled = False
-            with suppress(OSError, Unavailable):  # the next maintenance repeats it
+            with suppress(OSError, Unavailable):  # the next maintenance retries
                 apply_size_limit(partition, self.readers)
             self.on_roll()
 
     def flush(self) -> None:
-        """Wait until everything written is on the disk, also what the callbacks write then."""
-        while waiting := [one for one in self._partitions.values() if one.high_watermark < one.end and not one.broken]:
+        """Wait until all writes are durable, including those that the callbacks make."""
+        while waiting := [p for p in self._partitions.values() if p.high_watermark < p.end and not p.broken]:
             for partition in waiting:
                 try:
-                    self._raise(partition, partition.sync())
+                    self._advance_partition(partition, partition.sync())
                 except OSError as error:
                     self._break(error)
         self.advance()
@@ -167,7 +164,7 @@ class Log:
         ) from error
 
     def close(self) -> None:
-        """Sync, let go. A log that is not closed (kill -9) is recovered when it is opened."""
+        """Sync and release the lock. A log that is never closed (kill -9) is recovered when next opened."""
         self._sync_threads.close()
         try:
             for partition in self._partitions.values():
@@ -207,7 +204,7 @@ class Log:
             raise Denied(f"cannot use topic {name!r}: it belongs to another user", hint=hint, code="not_shared")
 
     def topic(self, name: str) -> Topic:
-        """One topic."""
+        """Look up a topic. Raise if it is forbidden, unknown or has corrupt metadata."""
         topic = self._topics.get(name)
         self.check_shared(name)
         if name in self.undescribed:
@@ -236,7 +233,7 @@ class Log:
 
     @property
     def partition_count(self) -> int:
-        """Of all topics that the broker writes."""
+        """The total number of partitions, excluding read-only topics."""
         return sum(topic.partitions for topic in self._topics.values() if not topic.read_only)
 
     def _check_room(self, more: int) -> None:
@@ -251,7 +248,7 @@ class Log:
         internal: bool = False,
         now_ms: int = 0,
     ) -> Topic:
-        """Make a new topic; it lasts when this returns."""
+        """Create a topic durably."""
         self.check_new(name, partitions, configs)
         configs = dict(configs or {})
         topic = Topic(name, uuid4(), partitions, configs, settings_of(configs), internal, created_ms=now_ms)
@@ -259,7 +256,7 @@ class Log:
         return topic
 
     def _save(self, topic: Topic, new: Iterable[int] = ()) -> None:
-        """`new`: partitions whose folders are made now. One that is missing later was removed from outside."""
+        """Save the metadata, and create the `new` partitions' directories so that a later removal is detected."""
         try:
             for number in new:
                 self._folder(topic.name, number).mkdir(exist_ok=True)
@@ -273,21 +270,21 @@ class Log:
         self._topics = dict(sorted({**self._topics, topic.name: topic}.items()))
 
     def delete(self, name: str) -> None:
-        """Remove a topic with everything in it."""
+        """Delete a topic and its records."""
         topic = self._writable(name)
-        note = topic_metadata.mark_deleted(self._metadata, name)
-        self._damaged = {place: error for place, error in self._damaged.items() if place[0] != name}
-        self.problems = {place: trouble for place, trouble in self.problems.items() if place[0] != name}
+        marker = topic_metadata.mark_deleted(self._metadata, name)
+        self._damaged = {key: error for key, error in self._damaged.items() if key[0] != name}
+        self.problems = {key: problem for key, problem in self.problems.items() if key[0] != name}
         self._topics = {other: kept for other, kept in self._topics.items() if other != name}
         for number in range(topic.partitions):
             partition = self._partitions.pop((name, number), None)
             if partition:
                 self.files.forget(partition)
                 partition.abandon()
-        self._remove_folders(name, note)
+        self._remove_directories(name, marker)
 
     def grow(self, name: str, partitions: int) -> Topic:
-        """Add partitions, so that there are `partitions` of them."""
+        """Increase the number of partitions to `partitions`."""
         topic = self._writable(name)
         if partitions <= topic.partitions:
             raise Refused(
@@ -301,7 +298,7 @@ class Log:
         return self._topics[name]
 
     def configure(self, name: str, changes: Mapping[str, str | None]) -> Topic:
-        """Change settings; None goes back to the default."""
+        """Change settings. None restores the default."""
         topic = self._writable(name)
         merged = {**topic.configs, **changes}
         configs = {key: value for key, value in merged.items() if value is not None}
@@ -325,7 +322,7 @@ class Log:
         return topic
 
     def mount(self, name: str, *folders: Path) -> Topic:
-        """Show journals of other processes as a read-only topic. Not remembered: mount them at each start."""
+        """Expose other processes' journals as a read-only topic. Mounts are not persistent."""
         topic_metadata.check(name, len(folders), {})
         if name in self._topics and name not in self._mounted:
             raise Conflict(
@@ -340,7 +337,7 @@ class Log:
         return topic
 
     def unmount(self, name: str) -> None:
-        """Show it no longer."""
+        """Remove a mounted topic, leaving its journals intact."""
         for mounted in self._mounted.pop(name, []):
             self._close(mounted)
         self._topics = {other: kept for other, kept in self._topics.items() if other != name}
@@ -350,7 +347,7 @@ class Log:
         mounted.close()
 
     def refresh(self) -> None:
-        """Look whether mounted topics that clients wait for have grown."""
+        """Poll the mounted topics that have waiting clients."""
         for partitions in self._mounted.values():
             for mounted in partitions:
                 if mounted.watched:
@@ -360,14 +357,14 @@ class Log:
     # --- partitions -------------------------------------------------------------------------------------------------
 
     def partition(self, name: str, number: int = 0) -> Partition | JournalPartition:
-        """One partition; opened, and if need be recovered, at the first use. Those of mounted topics are read-only."""
+        """Return a partition, opening and recovering it on first use. Partitions of mounted topics are read-only."""
         if self.guard is not None:
             self.check_shared(name)
-        found = self._partitions.get((name, number))
-        if found is not None:
-            if not found.closed:
-                return found
-            self.files.forget(found)
+        cached = self._partitions.get((name, number))
+        if cached is not None:
+            if not cached.closed:
+                return cached
+            self.files.forget(cached)
         topic = self.topic(name)
         if not 0 <= number < topic.partitions:
             raise NotFound(f"cannot find partition {number} of {name!r}", code="unknown_topic", topic=name)
@@ -386,12 +383,12 @@ class Log:
         except OSError as error:
             self._sync_threads.report(error)
             self._break(error)
-        gone = None if folder.exists() else topic_metadata.folder_removed(folder)
+        removal_error = None if folder.exists() else topic_metadata.folder_removed(folder)
         try:
-            if gone and not topic.internal:
-                raise gone  # with an empty one, offsets would be given a second time
+            if removal_error and not topic.internal:
+                raise removal_error  # an empty replacement would reuse offsets
             partition = Partition(folder, self._settings(topic), self._request_sync, internal=topic.internal)
-            partition.damage |= {-1: gone} if gone else {}
+            partition.damage |= {-1: removal_error} if removal_error else {}
         except OSError as error:
             if is_exhausted(error):
                 raise exhausted(f"open {name}-{number}", error) from error
@@ -405,14 +402,12 @@ class Log:
         return partition
 
     def open_partitions(self) -> list[Partition]:
-        """Those that are in use. After a round of `maintain`, these are all that have records."""
+        """The open partitions. After a round of `maintain`, they include all that have records."""
         return [partition for partition in self._partitions.values() if not partition.closed]
 
     def open_transactions(self) -> list[tuple[tuple[str, int], OpenTransaction]]:
-        """Those without a marker, with their partitions, as far as these are in use: `maintain` takes them all into
-        use.
-        """
-        return [(place, one) for place, opened in self._partitions.items() for one in opened.transactions()]
+        """The open transactions of all open partitions, with their (topic, partition). `maintain` opens the rest."""
+        return [(key, transaction) for key, opened in self._partitions.items() for transaction in opened.transactions()]
 
     @property
     def round_complete(self) -> bool:
@@ -420,8 +415,10 @@ class Log:
         return not self._due
 
     def maintain(self, now_ms: int, now: Moment | None = None) -> list[MaintenanceJob]:
-        """Retention at once, due compactions as jobs: `run` in any thread, then `finish` in the owner's, also when
-        `run` has raised. Call it every second: it takes the partitions in turn. `now`: with the clock's history.
+        """Apply retention to the next few partitions, and return their due jobs. Call it every second.
+
+        Call each job's `run` in any thread, then `finish` in the owner's, even if `run` raised. `now` adds the history
+        of the clock to `now_ms`.
         """
         now = now or Moment.at(now_ms / 1000)
         if not self._due:
@@ -431,20 +428,20 @@ class Log:
             self._refresh_redo()
         turn, self._due = self._due[:CARED_AT_ONCE], self._due[CARED_AT_ONCE:]
         jobs: list[MaintenanceJob] = []
-        for place in turn:
-            self._damaged.pop(place, None)  # it may have been mended
+        for key in turn:
+            self._damaged.pop(key, None)  # it may have been repaired
             try:
-                job = self._care_for(*place, now_ms, now)
-                damage = self._partitions[place].damage if place in self._partitions else {}
-                self.problems[place] = "; ".join(error.message for error in damage.values())
+                job = self._maintain_partition(*key, now_ms, now)
+                damage = self._partitions[key].damage if key in self._partitions else {}
+                self.problems[key] = "; ".join(error.message for error in damage.values())
                 if not damage:
-                    del self.problems[place]
+                    del self.problems[key]
                 jobs += [job] if job else []
             except (Error, OSError) as error:  # the other partitions still need maintenance
                 if is_exhausted(error):
                     self.shortage = str(error)
                 else:
-                    self.problems[place] = error.message if isinstance(error, Error) else str(error)
+                    self.problems[key] = error.message if isinstance(error, Error) else str(error)
         return jobs
 
     def _refresh_redo(self) -> None:
@@ -455,31 +452,31 @@ class Log:
         except OSError as error:
             self._sync_threads.report(error)
 
-    def _care_for(self, name: str, number: int, now_ms: int, now: Moment) -> MaintenanceJob | None:
-        folder = self._folder(name, number)
-        unused = folder.exists() and not any(folder.iterdir())
+    def _maintain_partition(self, name: str, number: int, now_ms: int, now: Moment) -> MaintenanceJob | None:
+        directory = self._folder(name, number)
+        unused = directory.exists() and not any(directory.iterdir())
         if name not in self._topics or unused:
             return None
         partition = self.partition(name, number)
         assert isinstance(partition, Partition)
         partition.check_files()
         if partition.closed:
-            return self._care_for(name, number, now_ms, now)
+            return self._maintain_partition(name, number, now_ms, now)
         partition.request_late_sync()
-        if not partition.cleaning and (folder / REQUEST_NAME).exists():
+        if not partition.cleaning and (directory / REQUEST_NAME).exists():
             return RepairJob(partition, now_ms)
         apply_retention(partition, now_ms, now, self.readers)
         return due_compaction(partition, now_ms, now)
 
     def verify(self) -> list[Corrupt]:
-        """Read every byte of every topic; one error for each damaged segment, with file and position."""
+        """Read every topic in full. Return one error per corrupt segment, with file and position."""
         damaged: list[Corrupt] = []
         for topic in self._topics.values():
             if not topic.read_only:
                 for number in range(topic.partitions):
                     partition = self._partitions.get((topic.name, number))
                     if partition:
-                        partition.sync()  # what is not synced counts as a write in progress
+                        partition.sync()  # unsynced data would count as a write in progress
                     with Reader(self._folder(topic.name, number)) as reader:
                         damaged += reader.verify(gaps=topic.settings.compact)
         return damaged
@@ -487,21 +484,26 @@ class Log:
     def _folder(self, name: str, number: int) -> Path:
         return self._data / f"{name}-{number}"
 
-    def _remove_folders(self, name: str, note: Path) -> None:
-        """The end of a deletion."""
-        for folder in topic_metadata.folders_of(self._data, name):
-            shutil.rmtree(folder, ignore_errors=True)
-        note.unlink(missing_ok=True)
+    def _remove_directories(self, name: str, marker: Path) -> None:
+        """Complete the deletion of a topic."""
+        for directory in topic_metadata.folders_of(self._data, name):
+            shutil.rmtree(directory, ignore_errors=True)
+        marker.unlink(missing_ok=True)
 
     def _adopt(self) -> None:
-        """Describe topics whose description was lost."""
-        for folder in self._data.iterdir():
-            name, _, number = folder.name.rpartition("-")
-            if number.isdigit() and name not in self._topics and name not in self.undescribed and base_offsets(folder):
+        """Recreate the metadata of topics that have segments but lost their metadata file."""
+        for directory in self._data.iterdir():
+            name, _, number = directory.name.rpartition("-")
+            if (
+                number.isdigit()
+                and name not in self._topics
+                and name not in self.undescribed
+                and base_offsets(directory)
+            ):
                 self._save(topic_metadata.recreated(name, topic_metadata.folders_of(self._data, name)))
 
     def new_producer_id(self) -> int:
-        """A number that was never given before, also not before kill -9: a file has an upper bound of those given."""
+        """Return an id that was never assigned before, even across kill -9. A file stores the upper bound."""
         if not self._producer_ids:
             try:
                 self._producer_ids = self._reserve_producer_ids()
@@ -514,8 +516,8 @@ class Log:
         path = self._metadata / IDS_NAME
         try:
             start = int(path.read_text())
-        except (FileNotFoundError, ValueError):  # new, or lost: records with a used id would look like repeated ones
-            used = any(base_offsets(folder) for folder in self._data.iterdir())
+        except (FileNotFoundError, ValueError):  # new or lost; a reused id would make records look like duplicates
+            used = any(base_offsets(directory) for directory in self._data.iterdir())
             start = 1 << 40 | uuid4().int >> 88 if used else 0
         files.replace(path, str(start + PRODUCER_IDS).encode(), durable=True)
         return range(start, start + PRODUCER_IDS)

@@ -1,11 +1,11 @@
-"""The log cleaner: carries out a compaction on the files of a partition, while others read and write it.
+"""The log cleaner, which compacts the files of a partition while it is being read and written.
 
-`LogCleaner.run` only reads finished segments and writes new files beside them (`*.merged`), so it may run in any
-thread. Small neighbours become one segment. `replace_segments` then puts the new files in place: the plan is written
-first, so a replacement that a crash interrupts is completed at the next start (`finish_replacement`), and readers never
-see half of it.
+`LogCleaner.run` only reads finished segments and writes new files next to them (`*.merged`), so it may run in any
+thread. Small adjacent segments are merged. `replace_segments` then installs the new files. It writes a plan first, so a
+replacement interrupted by a crash is completed at the next start (`finish_replacement`), and readers never see a
+partial result.
 
-Which records stay: `compaction.py`.
+Read next: `compaction.py`, which decides which records to keep.
 """
 
 from __future__ import annotations
@@ -29,29 +29,29 @@ from headworks.streams.log.recovery.inventory import MERGED, PLAN_NAME, STATE_NA
 from headworks.streams.log.recovery.scan import DamagedBatch, damage_error, scan
 from headworks.streams.log.segment import INDEX, LOG, TIMES, path_of, reading, remove_segment, sync_folder
 
-KEYS_MAX = 2_000_000  # remembered at once; what does not fit waits for the next cleaning
-SMALL_BYTES = 2 << 20  # busy stages write less to the log of transactions between two compactions
+KEYS_MAX = 2_000_000  # size of the offset map; the remaining segments wait for the next compaction
+SMALL_BYTES = 2 << 20  # more than busy stages write to the transaction log between two compactions
 WORK_S, REST_S = 0.0002, 0.002
 _OFFSETS_MAX = 2**31 - 1
 
 
 class CleanableSegment(NamedTuple):
-    """A finished segment that takes part."""
+    """A finished segment that is eligible for compaction."""
 
     base: int
     size: int
-    end: int  # the base of the next
+    end: int  # the base offset of the next segment
 
 
 class MergedSegments(NamedTuple):
-    """What became of neighbouring segments: one file with the name of the first."""
+    """Adjacent segments that were merged into one file, named after the first."""
 
     bases: tuple[int, ...]
     records: int
 
 
 class LogCleaner(Struct):
-    """One compaction. `cleaned_to`: up to where an earlier one came; `segment_bytes`: the size of new files."""
+    """One compaction. `cleaned_to` is where the previous one ended, and `segment_bytes` limits the new files."""
 
     folder: Path
     parts: list[CleanableSegment]
@@ -65,8 +65,9 @@ class LogCleaner(Struct):
     rests: bool = False
 
     def run(self, *, gently: bool = False) -> None:
-        """Read everything, write what is left beside it. Slow; changes nothing that readers see. `gently`: a small
-        compaction leaves the interpreter to other threads most of the time. A large one has to catch up.
+        """Write compacted copies of the segments. Slow, and invisible to readers.
+
+        With `gently`, a small compaction sleeps most of the time to yield the GIL. A large one must catch up instead.
         """
         self.rests = gently and sum(part.size for part in self.parts) <= SMALL_BYTES
         self._learn()
@@ -78,19 +79,19 @@ class LogCleaner(Struct):
         self.done = True
 
     def _batches(self, part: CleanableSegment) -> Iterator[tuple[BatchHeader, bytes]]:
-        """Those of one segment. Raises Corrupt."""
+        """Yield the batches of a segment. Raises `Corrupt`."""
         rest_at = time.perf_counter() + WORK_S
         with path_of(self.folder, part.base).open("rb", buffering=0) as file:
-            for found in scan(reading(file.fileno()), 0, part.base):
-                if isinstance(found, DamagedBatch):
-                    raise damage_error(path_of(self.folder, part.base), found)
-                yield found.header, found.data
+            for batch in scan(reading(file.fileno()), 0, part.base):
+                if isinstance(batch, DamagedBatch):
+                    raise damage_error(path_of(self.folder, part.base), batch)
+                yield batch.header, batch.data
                 if self.rests and time.perf_counter() > rest_at:
                     time.sleep(REST_S)
                     rest_at = time.perf_counter() + WORK_S
 
     def _learn(self) -> None:
-        """The newest offset of each key; parts after the one that filled the memory are left for the next time."""
+        """Build the offset map. Once it is full, leave the remaining segments for the next compaction."""
         for number, part in enumerate(self.parts):
             if part.base < self.cleaned_to:
                 continue
@@ -102,7 +103,7 @@ class LogCleaner(Struct):
                 return
 
     def _groups(self) -> list[list[CleanableSegment]]:
-        """Neighbours that fit into one segment even if nothing goes."""
+        """Group adjacent segments that fit into one even if no record is removed."""
         groups: list[list[CleanableSegment]] = []
         size = 0
         for part in self.parts:
@@ -118,7 +119,7 @@ class LogCleaner(Struct):
     def _rewrite(self, group: list[CleanableSegment], cleaner: BatchCleaner) -> None:
         changed = len(group) > 1
 
-        def left() -> Iterator[bytes]:
+        def cleaned_batches() -> Iterator[bytes]:
             nonlocal changed
             for part in group:
                 for header, data in self._batches(part):
@@ -127,8 +128,8 @@ class LogCleaner(Struct):
                     yield cleaned
 
         written_ns = max(path_of(self.folder, part.base).stat().st_mtime_ns for part in group)
-        size, records = write_replacement(self.folder, group[0].base, left())
-        os.utime(_fresh(self.folder, group[0].base, LOG), ns=(written_ns, written_ns))  # retention goes by that
+        size, records = write_replacement(self.folder, group[0].base, cleaned_batches())
+        os.utime(_fresh(self.folder, group[0].base, LOG), ns=(written_ns, written_ns))  # retention uses the mtime
         if not changed:
             for suffix in (LOG, INDEX, TIMES):
                 _fresh(self.folder, group[0].base, suffix).unlink()
@@ -137,7 +138,7 @@ class LogCleaner(Struct):
         self.merged.append(MergedSegments(tuple(part.base for part in group), records))
 
     def put_in_place(self) -> None:
-        """Make the new files the segments."""
+        """Replace the segments with the new files."""
         replace_segments(self.folder, [merged.bases for merged in self.merged])
 
     def discard(self) -> None:
@@ -147,7 +148,7 @@ class LogCleaner(Struct):
 
 
 def write_replacement(folder: Path, base: int, batches: Iterable[bytes]) -> tuple[int, int]:
-    """Write a new version of a segment beside the old one; its size, and the records in it without markers."""
+    """Write a segment's replacement next to it. Return its size and its record count, excluding markers."""
     indexer, entries, times = index.Indexer(base), bytearray(), bytearray()
     position = records = 0
     with _new_file(_fresh(folder, base, LOG)) as out:
@@ -170,12 +171,12 @@ def write_replacement(folder: Path, base: int, batches: Iterable[bytes]) -> tupl
 
 
 def _new_file(path: Path) -> IO[bytes]:
-    """Other users may not read records, here as in other segments."""
+    """Create a file that, like any segment, is not world-readable."""
     return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640), "wb")
 
 
 def replace_segments(folder: Path, groups: Sequence[Sequence[int]]) -> None:
-    """Make files that were written beside segments the segments. Of each group only the first is left."""
+    """Install the replacement files. Each group of segments is replaced by one with the first base offset."""
     replace(folder / PLAN_NAME, json.dumps(groups).encode(), durable=True)
     finish_replacement(folder)
 
@@ -190,21 +191,21 @@ def _sync(file: IO[bytes]) -> None:
 
 
 def finish_replacement(folder: Path) -> None:
-    """Carry a merge to its end, from wherever it stopped; without a plan, remove what an unfinished one left."""
+    """Complete a planned replacement from wherever it stopped. Without a plan, remove leftover files."""
     plan = folder / PLAN_NAME
     if plan.exists():
         try:
             groups = [[int(base) for base in group] for group in json.loads(plan.read_text())]
         except (ValueError, TypeError) as error:
             raise Refused(f"cannot read {plan}: {error}", hint="restore it from a backup", file=str(plan)) from error
-        (folder / STATE_NAME).unlink(missing_ok=True)  # it speaks of segments and markers that are going now
+        (folder / STATE_NAME).unlink(missing_ok=True)  # it describes segments and markers that are being removed
         for base, *_ in groups:
             for suffix in (INDEX, TIMES, LOG):
                 if _fresh(folder, base, suffix).exists():
                     _fresh(folder, base, suffix).replace(path_of(folder, base, suffix))
         sync_folder(folder)
-        for _, *gone in groups:
-            for base in gone:
+        for _, *obsolete in groups:
+            for base in obsolete:
                 remove_segment(folder, base)
         plan.unlink()
     for path in folder.glob(f"*{MERGED}"):

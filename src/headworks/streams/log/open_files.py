@@ -1,13 +1,12 @@
-"""Open files: limits for open files and connections, and the handling of their exhaustion.
+"""Budgets for open files and connections, and the handling of descriptor exhaustion.
 
-The system limits the descriptors of each process (`ulimit -n`). Two fifths are for the files of partitions, at most
-FILES_MAX; nearly all others are for connections. A partition in use has four files open, and more while old records are
-read. Above that share, the least used partitions close their files and reopen them on demand. So the number of
-partitions does not depend on the limit.
+The kernel limits the descriptors of each process (`ulimit -n`). Two fifths, at most FILES_MAX, are for partition files,
+and nearly all others for connections. An active partition has four files open, and more while old records are read.
+Over budget, the least recently used partitions close their files and reopen them on demand, so the limit does not
+restrict the number of partitions.
 
-Exhaustion is temporary, not damage or a broken disk. Functions that open files here raise `Unavailable` with the code
-"exhausted", and the caller retries later. A failed sync is different, whatever error the system reports: the content of
-the disk is unknown then.
+Exhaustion is transient. Functions that open files here raise `Unavailable` with the code "exhausted", and the caller
+retries later. A failed sync is never transient, whatever its errno, because it leaves the disk in an unknown state.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ class Shares(NamedTuple):
 
 
 def shares(limit: int) -> Shares:
-    """The shares of a process with this limit; -1 is no limit."""
+    """Divide a descriptor limit between files and connections. -1 means unlimited."""
     free = (limit if limit >= 0 else 2**31) - RESERVED
     files = min(FILES_MAX, max(FILES_MIN, free * 2 // 5))
     return Shares(files, min(CONNECTIONS_MAX, max(1, free - files)))
@@ -58,7 +57,7 @@ def is_exhausted(error: BaseException | None) -> bool:
 
 
 def exhausted(what: str, error: OSError) -> Unavailable:
-    """The error for a caller that cannot be served because of exhaustion."""
+    """Build the error for an operation that failed because of exhaustion."""
     reason = error.strerror or "system resources are exhausted"
     if error.errno == errno.EMFILE:
         reason = f"this process has reached its limit of {resource.getrlimit(resource.RLIMIT_NOFILE)[0]} open files"
@@ -77,13 +76,13 @@ def exhaustion_reported(what: str) -> Iterator[None]:
 
 
 def open_file(path: Path, flags: int = os.O_RDONLY) -> int:
-    """A descriptor for this file. Its owner and the group may read records."""
+    """Open a descriptor. A new file is readable only by its owner and group."""
     with exhaustion_reported(f"open {path}"):
         return os.open(path, flags | os.O_CLOEXEC, 0o640)
 
 
 class SpareDescriptors:
-    """A few reserved descriptors for reporting exhaustion: they are free inside `with`."""
+    """A few reserved descriptors, released inside `with` so that exhaustion can be reported."""
 
     def __init__(self) -> None:
         self._fds: list[int] = []
@@ -103,7 +102,7 @@ class SpareDescriptors:
 
 
 class FileHolder(Protocol):
-    """An object with open files that it can close for a while."""
+    """An object that can close its files and reopen them on demand."""
 
     in_use: bool  # set whenever it is used
 
@@ -112,7 +111,7 @@ class FileHolder(Protocol):
         """The number of its open files."""
 
     def release(self) -> bool:
-        """Close them; False while that is impossible."""
+        """Close the files. Return False if that is currently impossible."""
 
 
 class OpenFiles:
@@ -133,7 +132,7 @@ class OpenFiles:
             self._make_room(holder)
 
     def forget(self, holder: FileHolder) -> None:
-        """Report that this holder is closed for good."""
+        """Report that this holder is permanently closed."""
         self._total -= self._known.pop(holder, 0)
 
     def _make_room(self, newest: FileHolder) -> None:

@@ -1,14 +1,13 @@
-"""A partition: one ordered stretch of records, written by one thread and read by many clients.
+"""A partition: an ordered sequence of records, written by one thread and read by many clients.
 
-Appends go to the page cache at once; the *high watermark* follows when they are durable (but see `commit_decided`),
-and clients see nothing above it. `durability = group` lets all appends that wait share the next sync; `each` syncs
-inside of `append`; `none` does not wait at all. After kill -9 everything that was acknowledged is there; after a power
-cut too, except with `none`.
+Appends go straight to the page cache. The *high watermark* follows once they are durable (but see `commit_decided`),
+and clients see nothing above it. With `durability = group`, all pending appends share the next sync; `each` syncs
+inside `append`; `none` does not wait. Acknowledged records survive kill -9 and, except with `none`, a power failure.
 
-The owner thread calls everything here except `sync`, which the syncing thread calls: see `partition_sync.py`.
+Only the owner thread calls into this module, except that the sync thread calls `sync`; see `partition_sync.py`.
 
-Where bytes lie: `segments.py`. What may be written: `validation.py`, `producer_state.py`; what is written together:
-`joined_writes.py`. Many partitions: `log.py`.
+Read next: `segments.py` (storage), `validation.py` and `producer_state.py` (write checks), `joined_writes.py` (write
+coalescing) and `log.py` (all partitions).
 """
 
 from __future__ import annotations
@@ -41,12 +40,12 @@ from headworks.streams.log.transaction_marker import end_marker
 from headworks.streams.log.validation import LEADER_EPOCH, set_offset, validate
 from headworks.streams.log.waiting_calls import Call, WaitingCalls
 
-COORDINATOR_EPOCH = 0  # there is one coordinator of transactions for ever
+COORDINATOR_EPOCH = 0  # the transaction coordinator never moves
 CHANGED = {errno.ENOENT, errno.ESTALE}  # another program changed the files while they were closed
 
 
 class Partition:
-    """Use `Log.partition`."""
+    """A writable partition. Obtain it from `Log.partition`."""
 
     read_only = False
 
@@ -58,9 +57,9 @@ class Partition:
         self.broken = ""
         self.refusal = ""  # why producers must wait: see `broker/disk_pressure.py`
         self.closed = False
-        self.cleaning = False  # a compaction runs: see `compaction_jobs.py`
-        self.sync_requested = False  # the syncing thread has it on its list
-        self.rolled = False  # a segment was begun since `Log.advance` has looked
+        self.cleaning = False  # a compaction is running; see `compaction_jobs.py`
+        self.sync_requested = False  # queued for the sync thread
+        self.rolled = False  # a segment was rolled since the last `Log.advance`
         self.in_use = True  # see `open_files.py`
         self._request_sync = request_sync
         self._waiting, self._waiting_for_disk = WaitingCalls(), WaitingCalls()
@@ -81,30 +80,30 @@ class Partition:
 
     def _begin(self, inventory: Inventory) -> None:
         """Load the existing segments."""
-        folder, point = self.folder, inventory.point
+        directory, point = self.folder, inventory.point
         self.disk.point_base = point.base_offset if point else self.segments.bases[0]
         self.truncation: Truncation | None = self.segments.truncation
-        self.damage = damaged_segments(self.segments, inventory)  # what is known to be wrong, by segment
-        self._seen_ns = 0  # when the folder had changed last
-        self.began_ms = self.segments.active.first_timestamp_ms  # about when the newest segment got its first record
+        self.damage = damaged_segments(self.segments, inventory)  # known corruption, by segment
+        self._seen_ns = 0  # the directory's mtime at the last check
+        self.began_ms = self.segments.active.first_timestamp_ms  # approximate time of the active segment's first record
         self._written = LogEnd(self.segments.active.next_offset, self.segments.end_place, self.segments.active)
         self._flushed = self._written
-        self.state = PartitionState.load(folder, self.segments, inventory)
+        self.state = PartitionState.load(directory, self.segments, inventory)
         self.log_start = max(self.state.log_start, self.segments.bases[0])
         self._hw = self._stable = (0, LogPosition(-1, 0))
-        place = self.segments.end_place
-        known = point and (point.base_offset, point.synced) == place
-        if (known or place == (0, 0)) and not self.truncation:  # an empty partition has nothing to sync yet
+        end_position = self.segments.end_place
+        is_synced = point and (point.base_offset, point.synced) == end_position
+        if (is_synced or end_position == (0, 0)) and not self.truncation:  # an empty partition has nothing to sync yet
             self.disk.synced = self.disk.durable = self._written
         else:
             self.sync()
         self._show(self._written)
-        if self.state.replayed:  # so that these headers may go before the next snapshot
+        if self.state.replayed:  # so that the replayed batches may be deleted before the next snapshot
             self.snapshot()
             self.state.save(self.end)
 
     def snapshot(self) -> None:
-        """Remember what is known now, once it is on the disk."""
+        """Take a state snapshot, to be saved once the log is synced that far."""
         self.state.snapshot(self.segments, self.damage)
 
     def save_state(self) -> None:
@@ -121,22 +120,22 @@ class Partition:
 
     @property
     def end(self) -> int:
-        """The offset that the next record will get."""
+        """The log end offset, which the next record will get."""
         return self._written.end
 
     @property
     def high_watermark(self) -> int:
-        """Records below it are safe and may be read."""
+        """The offset below which records are visible to clients."""
         return self._hw[0]
 
     @property
     def synced_end(self) -> int:
-        """Records below it are on the disk, in their segment or in the redo log."""
+        """The offset below which records are durable, in their segment or in the redo log."""
         return self.disk.durable.end if self.disk.durable else 0
 
     @property
     def segments_end(self) -> int:
-        """Records below it are synced in their segments. Only those may be described by `state.json`."""
+        """The offset below which the segments themselves are synced. `state.json` must not describe later records."""
         return self.disk.synced.end if self.disk.synced else 0
 
     @property
@@ -147,12 +146,12 @@ class Partition:
 
     @property
     def last_stable_offset(self) -> int:
-        """Records below it belong to no open transaction."""
+        """The offset below which no record belongs to an open transaction."""
         return self._stable[0]
 
     @property
     def safe_base(self) -> int:
-        """Segments before this one are on the disk, and no open transaction began in them."""
+        """Segments before this base offset are durable and contain no open transaction."""
         return self._stable[1].base
 
     @property
@@ -160,13 +159,13 @@ class Partition:
         return sum(self.segments.size_of(base) for base in self.segments.bases)
 
     def count(self) -> int:
-        """How many records there are, without markers."""
+        """The number of records, excluding markers."""
         return self.state.count(self.segments, self.log_start)
 
     # --- writing ----------------------------------------------------------------------------------------------------
 
     def append(self, batches: Buffer, *, now_ms: int) -> AppendResult:
-        """Write whole record batches as a producer sent them; a writable buffer is patched in place."""
+        """Append a producer's record batches. A writable buffer is patched in place."""
         return self._append_one(self.validate(batches, now_ms=now_ms), now_ms, sync=True)
 
     def _append_one(
@@ -178,7 +177,7 @@ class Partition:
         return outcome
 
     def validate(self, batches: Buffer, *, now_ms: int) -> ValidatedBatches:
-        """What `append_all` takes; `Refused` when these batches may not be written."""
+        """Prepare batches for `append_all`. Raise `Refused` if they may not be written."""
         if self.internal:
             raise Refused(f"cannot write to {self.folder.name}: it is an internal topic", code="read_only")
         if self.refusal:
@@ -202,11 +201,11 @@ class Partition:
             outcomes, data, headers = assign_offsets(group, self.state.producers, self.end, time_ms, self.log_start)
             if headers:
                 self._make_room(len(data), now_ms)
-                place = self.segments.end_place
+                position = self.segments.end_place
                 self._write(data, headers, after)
                 for header in headers:
-                    self.state.add(header, place, now_ms)
-                    place = LogPosition(place.base, place.position + header.size)
+                    self.state.add(header, position, now_ms)
+                    position = LogPosition(position.base, position.position + header.size)
                 if sync:
                     self.request_sync()
         except Unavailable as error:
@@ -222,9 +221,11 @@ class Partition:
         sync: bool = True,
         after: Sequence[Partition] = (),
     ) -> AppendResult:
-        """Write records as one batch. `coordinator`: the broker itself writes, as only it may in internal topics. Only
-        the size is checked then, and without `sync` they wait for the next write, or for `request_sync`. The batch
-        survives a power cut only together with the present records of the partitions in `after`.
+        """Write records as one batch.
+
+        `coordinator` marks the broker's own writes, which alone may go to internal topics. Only their size is checked,
+        and without `sync` they become durable with the next write or `request_sync`. The batch survives a power failure
+        only if the current records of the partitions in `after` do.
         """
         data = memoryview(bytearray(seal(pack(records), 0)))
         if not coordinator:
@@ -236,14 +237,15 @@ class Partition:
     def end_transaction(
         self, producer_id: int, epoch: int, *, commit: bool, now_ms: int, coordinator_epoch: int = COORDINATOR_EPOCH
     ) -> AppendResult:
-        """Write the marker that ends a transaction. A second one does no harm."""
+        """Write the marker that ends a transaction. A duplicate is harmless."""
         offset = self._write_marker((producer_id, epoch), commit, coordinator_epoch, now_ms)
         self.request_sync()
         return AppendResult(offset, offset, -1, self.log_start, False)
 
     def commit_decided(self, producer_id: int, epoch: int, *, now_ms: int) -> None:
-        """As `end_transaction`, for a marker that the broker writes again when it starts. Directly behind what is
-        shown it would get the same offset again, so it is shown without a sync.
+        """Like `end_transaction`, for a commit marker that the broker would rewrite at startup.
+
+        A marker at the high watermark would get the same offset again, so it is exposed without a sync.
         """
         if self._write_marker((producer_id, epoch), True, COORDINATOR_EPOCH, now_ms) == self.high_watermark:
             self._show(self._written)
@@ -267,7 +269,7 @@ class Partition:
             raise Unavailable(f"cannot write to {self.folder.name}: {self.broken}", hint="restart the broker")
 
     def _make_room(self, size: int, now_ms: int) -> None:
-        """Begin a new segment when the newest is full or old."""
+        """Roll the active segment if it is full or too old."""
         if self.segments.active.size + size > self.settings.segment_bytes or self.is_old(now_ms):
             self.roll()
         if not self.segments.active.size:
@@ -275,14 +277,15 @@ class Partition:
             self.state.allocate_start()
 
     def is_old(self, now_ms: int) -> bool:
-        """Whether the newest segment should end because of its age. The times of its records do not count: a client
-        that writes those of last year would begin a segment with each of them.
+        """Whether the active segment is due to roll because of its age.
+
+        Record timestamps are ignored; otherwise a client that backfills old data would start a segment with each write.
         """
         self.began_ms = min(self.began_ms, now_ms)  # the clock may have been set back
         return self.segments.active.size > 0 and now_ms - self.began_ms > self.settings.segment_ms
 
     def roll(self) -> None:
-        """Begin a new segment now, unless the newest is empty."""
+        """Start a new segment, unless the active one is empty."""
         if not self.segments.active.size:
             return
         if self.disk.conditional:  # readers would report an invalid batch in a finished segment as corrupt
@@ -310,20 +313,20 @@ class Partition:
             self.disk.conditional.append(ConditionalBatch(self.segments.active, self._written.place, prerequisites))
         self._written = LogEnd(headers[-1].last_offset + 1, self.segments.end_place, self.segments.active)
 
-    def _disk(self, error: OSError, what: str = "write to") -> Unavailable:
+    def _disk(self, error: OSError, action: str = "write to") -> Unavailable:
         if is_exhausted(error):
-            return exhausted(f"{what} {self.folder.name}", error)
+            return exhausted(f"{action} {self.folder.name}", error)
         if error.errno in CHANGED:
             self.abandon()
         return Unavailable(
-            f"cannot {what} {self.folder}: {error.strerror}",
+            f"cannot {action} {self.folder}: {error.strerror}",
             hint="check the free disk space",
             code="disk",
             file=str(self.folder),
         )
 
     def request_sync(self) -> None:
-        """Make what was written durable, as the topic's `durability` says."""
+        """Make the written records durable, according to the topic's `durability`."""
         durability = self.settings.durability
         if durability == "group":
             if not self.sync_requested:
@@ -335,7 +338,7 @@ class Partition:
             self._show(self._written)
 
     def flush(self) -> None:
-        """Bring everything to the disk now."""
+        """Sync now, and advance the high watermark."""
         self.advance(self._sync_or_break())
 
     def _sync_or_break(self) -> LogEnd:
@@ -346,7 +349,7 @@ class Partition:
             raise Unavailable(f"cannot sync {self.folder}: {error.strerror}", code="broken") from error
 
     def request_late_sync(self) -> None:
-        """With `durability = none` writers request no syncs, so this does in each round of maintenance."""
+        """Request the sync of each maintenance round that replaces per-write syncs under `durability = none`."""
         if self.settings.durability == "none" and self._written != self._flushed and not self.sync_requested:
             self._flushed = self._written
             self.sync_requested = True
@@ -356,11 +359,11 @@ class Partition:
 
     @property
     def is_calm(self) -> bool:
-        """Whether only a client or two wait for the disk, and no sync runs."""
+        """Whether at most two clients are waiting and no sync is running."""
         return len(self._waiting) <= 2 and not self.disk.lock.locked()
 
     def sync(self) -> LogEnd:
-        """Bring everything written so far to the disk; in any thread. OSError: the content of the disk is unknown."""
+        """Sync all writes so far, from any thread. After an OSError, the state of the disk is unknown."""
         return self.disk.sync()
 
     @property
@@ -369,7 +372,7 @@ class Partition:
         return self.segments.descriptors
 
     def release(self) -> bool:
-        """Close all files until they are needed; False while they are synced."""
+        """Close all files until they are needed. Return False during a sync."""
         if not self.disk.lock.acquire(blocking=False):
             return False
         try:
@@ -380,7 +383,7 @@ class Partition:
         return True
 
     def advance(self, written: LogEnd) -> None:
-        """A sync has ended."""
+        """Apply the result of a finished sync."""
         if (written.end, written.place) > self._hw:
             self._show(written)
         self.state.save(self.segments_end)
@@ -405,14 +408,14 @@ class Partition:
             self._stable = self._hw
 
     def when(self, offset: int, call: Call) -> None:
-        """Call once, as soon as the high watermark reaches `offset`."""
+        """Run `call` once the high watermark reaches `offset`."""
         if offset <= self._hw[0]:
             call()
         else:
             self._waiting.at(offset, call)
 
     def when_synced(self, call: Call) -> None:
-        """Call once, as soon as all that is written by now is as durable as the topic wants it."""
+        """Run `call` once all writes so far are as durable as the topic requires."""
         if self.closed or self.synced_end == self.end or self.settings.durability == "none":
             call()
         else:
@@ -420,14 +423,15 @@ class Partition:
             self.request_sync()
 
     def on_advance(self, call: Call) -> Call:
-        """Call once at the next rise of the high watermark or last stable offset; the result cancels that."""
+        """Run `call` when the high watermark or last stable offset next rises. Return a function that cancels it."""
         return self._waiting.on_change(call)
 
     # --- reading ----------------------------------------------------------------------------------------------------
 
     def read(self, offset: int, bytes_max: int, *, isolation: int = UNCOMMITTED) -> Fetched:
-        """Whole batches from the one that holds `offset` on; the first may have more than `bytes_max`. None between the
-        high watermark and the end.
+        """Fetch complete batches, starting with the one that contains `offset`.
+
+        The first batch may exceed `bytes_max`. The result is empty between the high watermark and the log end.
         """
         end, limit = self._stable if isolation else self._hw
         if not self.log_start <= offset <= self._written.end:
@@ -445,18 +449,18 @@ class Partition:
         return Fetched(data, self._hw[0], self._stable[0], self.log_start, aborted)
 
     def records(self, offset: int, bytes_max: int = 1 << 20, *, isolation: int = COMMITTED) -> list[Record]:
-        """Records from `offset` on, checked and unpacked; empty only when there is nothing to read yet."""
+        """Verify and decode records from `offset` on. The result is empty only if there is nothing to read yet."""
         while True:
             fetched = self.read(offset, bytes_max, isolation=isolation)
             if not fetched.records:
                 return []
             try:
-                found, following = visible_records(fetched.records, offset, fetched.aborted if isolation else [])
+                records, next_offset = visible_records(fetched.records, offset, fetched.aborted if isolation else [])
             except Corrupt as error:
                 raise Corrupt(f"{error.message}, in {self.folder}", **error.detail) from error
-            if found:
-                return found
-            offset = following
+            if records:
+                return records
+            offset = next_offset
 
     def _out_of_range(self, offset: int) -> NotFound:
         return NotFound(
@@ -467,7 +471,7 @@ class Partition:
         )
 
     def offset_at(self, timestamp_ms: int, *, isolation: int = UNCOMMITTED) -> tuple[int, int] | None:
-        """(timestamp, offset) of the first record that is not older."""
+        """The timestamp and offset of the first record at or after `timestamp_ms`."""
         end, limit = self._stable if isolation else self._hw
         return self.segments.first_not_older(timestamp_ms, range(self.log_start, end), limit)
 
@@ -482,8 +486,9 @@ class Partition:
     # --- maintenance ------------------------------------------------------------------------------------------------
 
     def delete_records(self, before: int) -> int:
-        """Forget the records below `before` (-1 = the last stable offset); the new start of the log. Needs no free
-        space. Whole segments are removed before this returns; after an error, another call completes the deletion.
+        """Delete the records below `before` (-1 for the last stable offset), and return the new log start offset.
+
+        Needs no free space. Whole segments are removed before this returns; after an error, a retry completes the job.
         """
         before = self.last_stable_offset if before == -1 else before
         if not 0 <= before <= self.last_stable_offset:
@@ -494,7 +499,7 @@ class Partition:
                 self.log_start = before
             self.drop_unused_segments()  # first, in case the next segment needs their inodes
             if self.log_start == self.end and self.size_bytes:
-                self.roll()  # so that none of their bytes stay on the disk
+                self.roll()  # so that no deleted bytes remain on disk
                 self.flush()  # a segment is removed only after its successor is durable
                 self.drop_unused_segments()
         except OSError as error:
@@ -504,7 +509,7 @@ class Partition:
     def drop_unused_segments(self) -> None:
         """Remove segments that lie before the start of the log."""
         bases = self.segments.bases
-        self.save_state()  # what it knows cannot be read again
+        self.save_state()  # the state cannot be replayed from deleted segments
         self.state.start_at(self.log_start)  # first, or they would be reported as lost
         while len(bases) > 1 and bases[1] <= self.log_start and bases[0] < self.safe_base:
             self.state.counts.pop(bases[0], None)
@@ -512,7 +517,7 @@ class Partition:
             self.segments.drop(bases[0])
 
     def check_files(self) -> None:
-        """Detect removed files. If they cannot be written again, close the partition."""
+        """Detect removed files, and close the partition if they cannot be rewritten."""
         self.folder.mkdir(exist_ok=True)
         changed_ns = self.folder.stat().st_mtime_ns
         if changed_ns != self._seen_ns:
@@ -521,11 +526,11 @@ class Partition:
             except OSError as error:
                 if error.errno not in CHANGED:
                     raise
-                self.abandon()  # when opened again, it reports what is missing
+                self.abandon()  # reopening reports what is missing
             self._seen_ns = changed_ns
 
     def transactions(self) -> list[OpenTransaction]:
-        """Those without a marker, oldest first."""
+        """The open transactions, oldest first."""
         return self.state.producers.transactions()
 
     def close(self) -> None:
@@ -539,7 +544,7 @@ class Partition:
             self.abandon()
 
     def abandon(self) -> None:
-        """Close without a sync: the topic was deleted. Waiting callbacks run, and find `closed` set."""
+        """Close without syncing, as when the topic is deleted. Waiting callbacks run and find `closed` set."""
         with self.disk.lock:
             if self.closed:
                 return

@@ -1,13 +1,13 @@
-"""Partition state: what a partition knows about its content: producers, transactions, counts, its start.
+"""The state of a partition: its producers, transactions, record counts and log start offset.
 
-Everything but the start is a view that follows from the headers in the log. `state.json` only saves the time to read
-them all: it holds the view at one offset, and the rest is replayed. It is written when the log is on the disk up to
-that offset, never earlier, because a view of records that a power failure took away would be wrong. Without it, or when
-it is damaged, all headers are read. It also lists the segments, so that a missing one is noticed:
-`recovery/inventory.py`. A checkpoint every few thousand batches keeps the replay short, however old the segment is.
+Everything but the log start can be derived from the batch headers. `state.json` is only a snapshot at one offset, from
+which the rest is replayed. It is never written before the log is synced up to that offset, because it must not describe
+records that a power failure could lose. If it is missing or corrupt, all headers are read. It also lists the segments,
+so that `recovery/inventory.py` can detect a missing one. A checkpoint every few thousand batches keeps the replay
+short.
 
-The start of the log moves when a client deletes records, or when retention does. It cannot be derived, so it is written
-to `log-start` before files are removed. That file is allocated with the first record, so that deletion needs no space.
+The log start moves when a client or retention deletes records. It cannot be derived, so it is written to `log-start`
+before files are removed. That file is allocated with the first record, so that deletion needs no free space.
 """
 
 from __future__ import annotations
@@ -33,34 +33,34 @@ BATCHES_PER_ENTRY = 4  # a state with many producers, aborted transactions or se
 
 
 class PartitionState:
-    """Updated after each batch that is written."""
+    """The state of one partition, updated after each written batch."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.producers = ProducerStates()
         self.counts: dict[int, int] = {}  # records of each segment, without markers
         self.log_start = 0
-        self.cleaned_to = 0  # up to where compaction has come; 0 after a replay, which only means more work
-        self.replayed = False  # the last snapshot did not know everything
+        self.cleaned_to = 0  # the end of the compacted range; a full replay resets it, which only costs extra work
+        self.replayed = False  # the log extended beyond the last snapshot
         self._snapshot: tuple[int, dict[str, Any]] | None = None  # not yet saved
-        self._checkpoint: tuple[int, dict[str, Any]] | None = None  # likewise, and newer than that
+        self._checkpoint: tuple[int, dict[str, Any]] | None = None  # also unsaved, and newer than the snapshot
         self._batches = 0  # since either was taken
 
     @classmethod
     def load(cls, folder: Path, segments: LogSegments, inventory: Inventory) -> PartitionState:
-        """What the last snapshot says, and what came after it."""
+        """Restore the last snapshot and replay the batches after it."""
         self = cls(folder)
         self.log_start = inventory.log_start
         offset = self._restore(segments, inventory.state)
         self.replayed = offset < segments.active.next_offset
         if self.replayed:
-            for place, header in segments.headers(segments.locate(offset, ANY)):
-                if place not in segments.bad:
-                    self._replay(segments, place, header)
+            for position, header in segments.headers(segments.locate(offset, ANY)):
+                if position not in segments.bad:
+                    self._replay(segments, position, header)
         return self
 
     def _restore(self, segments: LogSegments, data: dict[str, Any] | None) -> int:
-        """Take the snapshot if it can be true; the offset from which to replay."""
+        """Restore the snapshot if it is consistent with the log. Return the offset from which to replay."""
         try:
             if data is not None and data["offset"] <= segments.active.next_offset:
                 self.producers = ProducerStates.decode(data)
@@ -75,30 +75,30 @@ class PartitionState:
         self.producers, self.counts = ProducerStates(), {}
         return segments.bases[0]
 
-    def _replay(self, segments: LogSegments, place: LogPosition, header: BatchHeader) -> None:
+    def _replay(self, segments: LogSegments, location: LogPosition, header: BatchHeader) -> None:
         if not header.attributes & CONTROL:
-            self.add(header, place, header.max_timestamp_ms)
+            self.add(header, location, header.max_timestamp_ms)
             return
-        ended = read_end_marker(
-            segments.read(place, LogPosition(place.base, place.position + header.size), header.size).data
+        marker = read_end_marker(
+            segments.read(location, LogPosition(location.base, location.position + header.size), header.size).data
         )
-        if ended:
-            self.end(header, commit=ended[0], coordinator_epoch=ended[1], now_ms=header.max_timestamp_ms)
+        if marker:
+            self.end(header, commit=marker[0], coordinator_epoch=marker[1], now_ms=header.max_timestamp_ms)
 
     def add(self, header: BatchHeader, place: LogPosition, now_ms: int) -> None:
-        """A batch of records was written at `place`."""
+        """Account for a record batch written at `place`."""
         self._batches += 1
         self.counts[place.base] = self.counts.get(place.base, 0) + header.records
         if header.producer_id >= 0:
             self.producers.add(header, place, now_ms)
 
     def end(self, header: BatchHeader, *, commit: bool, coordinator_epoch: int, now_ms: int) -> None:
-        """A marker was written."""
+        """Account for a transaction marker."""
         self._batches += 1
         self.producers.end(header, commit=commit, coordinator_epoch=coordinator_epoch, now_ms=now_ms)
 
     def count(self, segments: LogSegments, log_start: int) -> int:
-        """The records from `log_start` on."""
+        """The number of records from `log_start` on."""
         hidden = 0
         if log_start > segments.bases[0]:
             for _, header in segments.headers(LogPosition(segments.bases[0], 0)):
@@ -110,16 +110,18 @@ class PartitionState:
 
     @property
     def is_unsaved(self) -> bool:
-        """Whether a view waits for a sync of the segments."""
+        """Whether a snapshot is waiting for the segments to be synced."""
         return self._snapshot is not None or self._checkpoint is not None
 
     def snapshot(self, segments: LogSegments, damaged: Iterable[int] = ()) -> None:
-        """Keep the view at the end of the log until `save` may write it."""
+        """Capture the state at the log end, to be written by `save`."""
         self._snapshot, self._checkpoint = self._view(segments, damaged), None
 
     def checkpoint(self, segments: LogSegments, damaged: Iterable[int], synced: int) -> None:
-        """Save the view periodically. Unlike in `save`, `synced` must come from a sync: the high watermark can be
-        ahead of the disk, and after a power cut the file would list records that do not exist.
+        """Save a snapshot periodically.
+
+        Unlike in `save`, `synced` must come from a real sync. The high watermark can be ahead of the disk, and after a
+        power failure the file would list records that do not exist.
         """
         entries = len(self.producers.known) + len(self.producers.aborted) + len(self.counts)
         if self._checkpoint is None and self._batches >= max(CHECKPOINT_BATCHES, BATCHES_PER_ENTRY * entries):
@@ -144,7 +146,7 @@ class PartitionState:
         return offset, {**facts, **self.producers.encode()}
 
     def save(self, synced: int) -> None:
-        """Write the snapshot if the log is on the disk up to there."""
+        """Write the snapshot if the log is synced up to its offset."""
         if self._snapshot and self._snapshot[0] <= synced:
             data, self._snapshot = json.dumps(self._snapshot[1]).encode(), None
             try:
@@ -153,7 +155,7 @@ class PartitionState:
                 return  # the next start will read more headers
 
     def start_at(self, offset: int) -> None:
-        """Records below `offset` are deleted, durably. OSError leaves the start as it was."""
+        """Durably move the log start to `offset`. After an OSError, it is unchanged."""
         if offset == self.log_start:
             return
         path, data = self.folder / START_NAME, str(offset).encode()

@@ -1,12 +1,12 @@
 """Syncs the files of one partition to the disk, in any thread.
 
-A sync runs beside the thread that owns the partition, which keeps writing. They share the tuple `written()`, which is
-replaced and never changed, and `_rolled`, the old segments, from which only a sync removes entries. The lock keeps
-files open during a sync. Files that were closed because too many are open (`open_files.py`) are reopened briefly.
+A sync runs concurrently with the owner thread, which keeps writing. They share the immutable tuple `written()`, and
+`_rolled`, the queue of old segments, which only a sync drains. The lock keeps files open during a sync. Files that were
+closed to save descriptors (`open_files.py`) are reopened briefly.
 
-A small tail can become durable through the redo log instead (`redo_log.py`). So there are two ends: `durable`, up to
-which records survive a power cut, and `synced`, up to which the segments alone hold them. The recovery point records
-both: `recovery/scan.py`.
+A small tail can become durable through the redo log instead (`redo_log.py`). There are thus two ends: `durable`, up to
+which records survive a power failure, and `synced`, up to which the segments alone hold them. The recovery point stores
+both; see `recovery/scan.py`.
 
 A *conditional batch* must not survive a power cut without certain records of other partitions. The kernel may write it
 back at any time, so its magic byte stays invalid until those are durable. Recovery truncates it like a torn write.
@@ -56,8 +56,8 @@ class PartitionSync:
         self.folder, self.name = folder, folder.name
         self.lock = threading.Lock()
         self.closed = False
-        self.new_names = not base_offsets(folder)  # files were made since the folder was synced
-        self.point_base = -1  # the segment that the recovery point names: neither it nor later ones may be rewritten
+        self.new_names = not base_offsets(folder)  # files were created since the directory was last synced
+        self.point_base = -1  # the segment of the recovery point; neither it nor later ones may be rewritten
         self.written = written
         self.synced: LogEnd | None = None
         self.durable: LogEnd | None = None
@@ -71,13 +71,14 @@ class PartitionSync:
         return open_file(self.folder / POINT_NAME, os.O_RDWR | os.O_CREAT)
 
     def rolled(self, active: ActiveSegment) -> None:
-        """This segment has a successor. To be called before `written()` names that."""
+        """Queue a rolled segment for syncing. Must be called before `written()` returns its successor."""
         self._rolled.append(active)
         self.new_names = True
 
     def sync(self) -> LogEnd:
-        """Sync everything written so far. OSError: the content of the disk is unknown. `Unavailable`: files could not
-        be opened, so nothing was done.
+        """Sync everything written so far.
+
+        After an OSError, the state of the disk is unknown. `Unavailable` means that a file could not be opened.
         """
         with self.lock:
             if self._failure:
@@ -151,7 +152,7 @@ class PartitionSync:
             return Extent(self.name, base, start, written.end, bytes(data))
 
     def logged(self, written: LogEnd) -> None:
-        """The redo log has made the records up to `written` durable. Call it for their prerequisites first."""
+        """Record that the redo log holds the records up to `written`. Call it on their prerequisites first."""
         with self.lock:
             if not self.closed and self.synced and self.durable and self.durable.place < written.place:
                 self._validate_conditional(written)
@@ -167,7 +168,7 @@ class PartitionSync:
     # --- the recovery point -------------------------------------------------------------------------------------------
 
     def _write_point(self, written: LogEnd, synced: LogEnd, *, durable: bool) -> None:
-        """`durable`: sync it, so that after a power failure it names one of the last segments."""
+        """Write the recovery point. `durable` syncs it, so that it refers to a recent segment after a power failure."""
         base, position = written.place
         point = RecoveryPoint(base, position, synced.place.position, boot_id(), written.end)
         try:
@@ -180,7 +181,7 @@ class PartitionSync:
             if written.active.is_released:
                 self._close_point()
         except (OSError, Unavailable):
-            pass  # an old point only makes the next recovery longer
+            pass  # a stale recovery point only slows the next recovery
 
     def _close_point(self) -> None:
         if self._point_fd >= 0:
@@ -194,7 +195,7 @@ class PartitionSync:
             active.release()
 
     def close(self) -> None:
-        """Close for good. The caller holds the lock."""
+        """Close permanently. The caller holds the lock."""
         self.closed = True
         for active in self._rolled:
             active.close()

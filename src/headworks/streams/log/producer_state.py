@@ -1,16 +1,15 @@
-"""Producer state: what a partition remembers of its producers, so that no record is written twice and no transaction
-half. Pure.
+"""The per-partition producer state that provides idempotence and transactions. Pure.
 
-An idempotent producer numbers its records per partition. The last five batches of each producer reveal a repeated
-batch, which is answered again and not written again, and a gap, which is refused. A producer that was forgotten may
-begin with any number. A new epoch begins at 0 and fences all older ones.
+An idempotent producer numbers its records per partition. Its last five batches are kept to detect duplicates, which are
+acknowledged but not rewritten, and gaps, which are rejected. An expired producer may start at any sequence number. A
+new epoch starts at 0 and fences all older ones.
 
-A transaction begins with its first batch and ends with a *marker*, a batch of its own that says commit or abort.
-Readers of committed records stop before the oldest transaction whose marker is missing or not yet synced (the last
-stable offset), and learn which ranges were aborted.
+A transaction begins with its first batch and ends with a *marker*, a control batch that commits or aborts it.
+`read_committed` readers stop at the last stable offset, before the oldest transaction whose marker is missing or
+unsynced, and receive the aborted ranges.
 
-All of this is a view: replaying the headers of the log gives the same state, and a snapshot (`encode`) only makes that
-shorter. Called by `partition.py`.
+All this state can be rebuilt by replaying the batch headers; a snapshot (`encode`) only shortens the replay. Called by
+`partition.py`.
 """
 
 from __future__ import annotations
@@ -31,14 +30,14 @@ _SEQUENCES = 2**31
 
 
 class LogPosition(NamedTuple):
-    """A byte in a partition: the segment by its base offset, then the position in its file. Places compare."""
+    """A byte position in a partition: a segment's base offset and a position in its file. Ordered."""
 
     base: int
     position: int
 
 
 class WrittenBatch(NamedTuple):
-    """A batch that was written."""
+    """The sequence numbers and offsets of a written batch, for detecting duplicates."""
 
     first_sequence: int
     last_sequence: int
@@ -48,7 +47,7 @@ class WrittenBatch(NamedTuple):
 
 
 class OpenTransaction(NamedTuple):
-    """A transaction without a marker. `place` is where its first batch lies."""
+    """A transaction without a marker. `place` is the position of its first batch."""
 
     producer_id: int
     producer_epoch: int
@@ -58,7 +57,7 @@ class OpenTransaction(NamedTuple):
 
 
 class AbortedTransaction(NamedTuple):
-    """A transaction that does not count. In the order of `last_offset`, that of its marker."""
+    """The offset range of an aborted transaction. Sorts by `last_offset`, the offset of its marker."""
 
     last_offset: int
     first_offset: int
@@ -66,13 +65,13 @@ class AbortedTransaction(NamedTuple):
 
 
 class ProducerState:
-    """What is known of one producer id."""
+    """The state of one producer id."""
 
     __slots__ = ("batches", "coordinator_epoch", "epoch", "open", "seen_ms")
 
     def __init__(self, epoch: int) -> None:
         self.epoch = epoch
-        self.batches: list[WrittenBatch] = []  # no deque: it takes twice the memory, and there may be many producers
+        self.batches: list[WrittenBatch] = []  # a deque would take twice the memory, for each of many producers
         self.open: OpenTransaction | None = None
         self.coordinator_epoch = -1
         self.seen_ms = 0
@@ -92,7 +91,7 @@ class ProducerStates:
     # --- before writing ---------------------------------------------------------------------------------------------
 
     def check(self, header: BatchHeader) -> WrittenBatch | None:
-        """None when the batch may be written; the earlier one when it is a repetition; else `Refused`."""
+        """Return None if the batch may be written, or the original if it is a duplicate. Otherwise raise `Refused`."""
         producer = self.known.get(header.producer_id)
         if producer is None:
             return None
@@ -119,7 +118,7 @@ class ProducerStates:
         return None
 
     def check_end(self, producer_id: int, producer_epoch: int, coordinator_epoch: int) -> None:
-        """Whether this coordinator may end a transaction of this producer."""
+        """Raise `Refused` unless this coordinator may end this producer's transaction."""
         producer = self.known.get(producer_id)
         if producer is None:
             return
@@ -149,7 +148,7 @@ class ProducerStates:
     # --- after writing, and when replaying --------------------------------------------------------------------------
 
     def add(self, header: BatchHeader, place: LogPosition, now_ms: int) -> None:
-        """A batch of records was written. Only for those with a producer id."""
+        """Account for a written record batch, which must have a producer id."""
         producer = self._producer(header.producer_id, header.producer_epoch, now_ms)
         if header.base_sequence >= 0:
             last = (header.base_sequence + header.last_offset_delta) % _SEQUENCES
@@ -166,7 +165,7 @@ class ProducerStates:
             self._open[header.producer_id] = producer.open
 
     def end(self, header: BatchHeader, *, commit: bool, coordinator_epoch: int, now_ms: int) -> None:
-        """A marker was written."""
+        """Account for a written transaction marker."""
         producer = self._producer(header.producer_id, header.producer_epoch, now_ms)
         producer.coordinator_epoch = coordinator_epoch
         ended = self._open.pop(header.producer_id, None)
@@ -202,23 +201,26 @@ class ProducerStates:
         return oldest
 
     def open_of(self, producer_id: int) -> OpenTransaction | None:
-        """That of one producer."""
+        """The open transaction of a producer, if any."""
         return self._open.get(producer_id)
 
     def transactions(self) -> list[OpenTransaction]:
-        """The open ones, oldest first."""
+        """The open transactions, oldest first."""
         return list(self._open.values())
 
     def aborted_in(self, first: int, end: int) -> list[tuple[int, int]]:
-        """(producer id, first offset) of what was aborted and touches the offsets from `first` up to `end`."""
-        found = [aborted for aborted in self.aborted if aborted.last_offset >= first and aborted.first_offset < end]
-        return sorted(((aborted.producer_id, aborted.first_offset) for aborted in found), key=lambda pair: pair[1])
+        """The (producer id, first offset) of each aborted transaction that overlaps `first` up to `end`."""
+        overlapping = [
+            aborted for aborted in self.aborted if aborted.last_offset >= first and aborted.first_offset < end
+        ]
+        return sorted(
+            ((aborted.producer_id, aborted.first_offset) for aborted in overlapping), key=lambda pair: pair[1]
+        )
 
-    # --- maintenance
-    # -------------------------------------------------------------------------------------------------------
+    # --- maintenance ------------------------------------------------------------------------------------------------
 
     def forget(self, *, log_start: int, now_ms: int, now: Moment | None = None) -> None:
-        """Forget what lies before the log's start, and producers that were silent for long."""
+        """Drop aborted transactions before the log start, and expire idle producers."""
         now = now or Moment.at(now_ms / 1000)
         self.aborted = [aborted for aborted in self.aborted if aborted.last_offset >= log_start]
         for producer_id in [
@@ -233,12 +235,12 @@ class ProducerStates:
         return frozenset(producer.batches[-1].last_offset for producer in self.known.values() if producer.batches)
 
     def forget_markers(self, offsets: Collection[int]) -> None:
-        """Compaction has removed these markers together with all that was aborted by them."""
+        """Drop the aborted transactions whose markers and records compaction has removed."""
         if offsets:
             self.aborted = [aborted for aborted in self.aborted if aborted.last_offset not in offsets]
 
     def encode(self) -> dict[str, Any]:
-        """For a snapshot."""
+        """Serialise the state for a JSON snapshot."""
         return {
             "producers": [
                 [producer_id, producer.epoch, producer.coordinator_epoch, producer.seen_ms, list(producer.batches)]
@@ -250,15 +252,15 @@ class ProducerStates:
 
     @classmethod
     def decode(cls, data: dict[str, Any]) -> ProducerStates:
-        """What `encode` gave, after a trip through JSON."""
+        """Restore the output of `encode` after a JSON round trip."""
         self = cls()
         for producer_id, epoch, coordinator_epoch, seen_ms, batches in data["producers"]:
             producer = self.known[producer_id] = ProducerState(epoch)
             producer.coordinator_epoch, producer.seen_ms = coordinator_epoch, seen_ms
-            producer.batches.extend(WrittenBatch(*sent) for sent in batches)
-        for producer_id, epoch, first_offset, started_ms, place in data["open"]:
-            opened = OpenTransaction(producer_id, epoch, first_offset, started_ms, LogPosition(*place))
-            self._open[opened.producer_id] = self.known[opened.producer_id].open = opened
+            producer.batches.extend(WrittenBatch(*batch) for batch in batches)
+        for producer_id, epoch, first_offset, started_ms, position in data["open"]:
+            transaction = OpenTransaction(producer_id, epoch, first_offset, started_ms, LogPosition(*position))
+            self._open[transaction.producer_id] = self.known[transaction.producer_id].open = transaction
         self.aborted = [AbortedTransaction(*aborted) for aborted in data["aborted"]]
         return self
 

@@ -1,11 +1,11 @@
-"""A reader of a journal's folder, in any process, while another one writes it.
+"""Reads a journal's directory from any process, while another process writes it.
 
-It takes no lock and keeps no place on disk: the caller remembers the next offset. Each batch is checked before it is
-handed out; a damaged one raises `Corrupt` with file and byte, except behind the recovery point of the newest segment,
-where it is a write in progress (or one that its writer did not live to finish) and simply not there yet. Readers do not
-skip a segment that is missing, either (`recovery/inventory.py`).
+A reader takes no lock and stores no position: the caller tracks the next offset. Each batch is verified before it is
+returned. A corrupt one raises `Corrupt` with the file and position, except beyond the recovery point of the newest
+segment, where it is treated as an unfinished write and ignored. A missing segment is also an error
+(`recovery/inventory.py`).
 
-The writer, which uses the same code for its own reads, is `journal.py`.
+Read next: `journal.py`, the writer, which uses this code for its own reads.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from headworks.streams.log.recovery.scan import (
 )
 from headworks.streams.log.segment import INDEX, TIMES, base_offsets, boot_id, path_of, reading
 
-BLOCK_BYTES = 64 * 1024  # how much is read at once when going backwards
+BLOCK_BYTES = 64 * 1024  # the read size when scanning backward
 
 
 class Reader:
-    """Reads one partition. Not thread-safe; cheap to make."""
+    """Reads one partition. Cheap to create, and not thread-safe."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -49,18 +49,18 @@ class Reader:
         self.close()
 
     def close(self) -> None:
-        """Give the open file back; the reader may be used again."""
+        """Close the open file. The reader remains usable."""
         if self._fd >= 0:
             os.close(self._fd)
         self._fd = self._fd_base = -1
 
     def first_offset(self) -> int:
-        """The oldest offset still kept; 0 for an empty or missing folder."""
+        """The oldest retained offset, or 0 for an empty or missing directory."""
         return next(iter(base_offsets(self.folder)), 0)
 
     @property
     def segment(self) -> int:
-        """The base offset of the segment that was read last; -1 before."""
+        """The base offset of the segment that was read last, or -1 before the first read."""
         return self._next[1] if self._next else -1
 
     def next_offset(self) -> int:
@@ -73,11 +73,11 @@ class Reader:
         return next((block[-1] for block in self.backward() if block), None)
 
     def read(self, offset: int, bytes_max: int = CHUNK_BYTES) -> list[Record]:
-        """Records from `offset` on, about `bytes_max` of them but at least one batch; empty at the end.
+        """Read about `bytes_max`, but at least one batch, from `offset` on. The result is empty at the end.
 
-        An offset that retention has removed raises `NotFound` with `first`, the oldest that is left.
+        If retention has deleted `offset`, raises `NotFound` with the oldest retained offset as `first`.
         """
-        records = [record for found in self.batches(offset, bytes_max) for record in unpack(found.data)]
+        records = [record for batch in self.batches(offset, bytes_max) for record in unpack(batch.data)]
         return (
             records
             if not records or records[0].offset >= offset
@@ -89,84 +89,84 @@ class Reader:
         while True:
             try:
                 return self._batches(offset, bytes_max)
-            except FileNotFoundError:  # retention was faster: look again
+            except FileNotFoundError:  # raced with retention; retry
                 self.close()
                 self._next = None
 
     def find(self, timestamp_ms: int) -> int:
-        """The offset of the first record not older than `timestamp_ms`; the next offset when there is none."""
+        """The offset of the first record at or after `timestamp_ms`, or the next offset if there is none."""
         while True:
             try:
                 return self._find(timestamp_ms)
-            except NotFound:  # retention was faster: look again
+            except NotFound:  # raced with retention; retry
                 continue
 
     def _find(self, timestamp_ms: int) -> int:
-        known = base_offsets(self.folder)
-        for base in known:
+        bases = base_offsets(self.folder)
+        for base in bases:
             times = self._side(base, TIMES)
-            if base != known[-1] and times and index.last_timestamp(times) < timestamp_ms:
+            if base != bases[-1] and times and index.last_timestamp(times) < timestamp_ms:
                 continue
             offset = base + index.offset_before(times, timestamp_ms)
-            while found := self.batches(offset):
-                for batch in found:
+            while batches := self.batches(offset):
+                for batch in batches:
                     if batch.header.max_timestamp_ms >= timestamp_ms:
                         newer = (record.offset for record in unpack(batch.data) if record.timestamp_ms >= timestamp_ms)
                         return next(newer, batch.header.last_offset + 1)
-                offset = found[-1].header.last_offset + 1
+                offset = batches[-1].header.last_offset + 1
             return offset
         return self.next_offset()
 
     def verify(self, *, gaps: bool = False) -> list[Corrupt]:
-        """Read every byte; one error for each damaged segment, with file and position.
+        """Read every byte. Return one error per corrupt segment, with file and position.
 
-        Offset and leader epoch of a batch have no checksum, but we know what they must be; only compaction (`gaps`)
-        leaves offsets out.
+        No checksum covers a batch's offset and leader epoch, but their values are predictable: only compaction (`gaps`)
+        skips offsets.
         """
         damaged = [self.check_segment(base, gaps=gaps)[1] for base in base_offsets(self.folder)]
-        gone = [lost.error(self.folder) for lost in lost_segments(self.folder).values() if lost.found < 0]
-        return gone + [error for error in damaged if error is not None]
+        missing = [lost.error(self.folder) for lost in lost_segments(self.folder).values() if lost.found < 0]
+        return missing + [error for error in damaged if error is not None]
 
     def check_segment(
         self, base: int, *, gaps: bool = False, enough: Callable[[], bool] = lambda: False
     ) -> tuple[int, Corrupt | None]:
-        """Read one segment, until that is `enough`: how many bytes that were, and the first that is damaged."""
+        """Verify one segment, stopping early if `enough()`. Return the bytes read and the first corruption."""
         seen: tuple[object, ...] = ()
         try:
             while True:
-                self.close()  # a compaction may have put another file in its place
+                self.close()  # a compaction may have replaced the file
                 following = self._following(base)
                 size, bad, lost = self._check_segment(base, following, gaps, enough)
                 if bad is None:
                     return size, None
                 before, seen = seen, (os.fstat(self._file(base)).st_ino, following, bad.position)
-                if seen == before:  # else it was written or replaced meanwhile
+                if seen == before:  # otherwise it was written or replaced meanwhile
                     return size, damage_error(path_of(self.folder, base), bad, lost)
-        except FileNotFoundError:  # retention was faster
+        except FileNotFoundError:  # raced with retention
             return 0, None
 
     def _following(self, base: int) -> int | None:
-        """The first offset of the next segment that is there or should be; None behind the newest."""
-        known = {*current_segments(self.folder), *Inventory(self.folder).expected()}
-        return min((other for other in known if other > base), default=None)
+        """The base offset of the next existing or expected segment, or None after the newest."""
+        bases = {*current_segments(self.folder), *Inventory(self.folder).expected()}
+        return min((other for other in bases if other > base), default=None)
 
     def _check_segment(
         self, base: int, following: int | None, gaps: bool, enough: Callable[[], bool]
     ) -> tuple[int, DamagedBatch | None, range | None]:
-        there = Inventory(self.folder)
-        segments = there.expected()
+        inventory = Inventory(self.folder)
+        segments = inventory.expected()
         promised = segments[base].size if base in segments else 0
-        end = there.end_offset if following is None else following
+        end = inventory.end_offset if following is None else following
         expected, position = base, 0
         batches = scan_past_damage(reading(self._file(base)), 0, base, end if end > base else -1)
-        for found in batches:
-            if isinstance(found, DamagedBatch):
-                if following is None and found.position >= promised:
-                    return found.position, None, None
-                behind = next(batches, None)
-                until = behind.header.base_offset if isinstance(behind, ScannedBatch) else end
-                return found.position, found, range(expected, until)
-            header = found.header
+        for batch in batches:
+            if isinstance(batch, DamagedBatch):
+                if following is None and batch.position >= promised:
+                    return batch.position, None, None
+                next_batch = next(batches, None)
+                until = next_batch.header.base_offset if isinstance(next_batch, ScannedBatch) else end
+                return batch.position, batch, range(expected, until)
+            header = batch.header
             if header.base_offset != expected and not gaps:
                 return (
                     position,
@@ -179,7 +179,7 @@ class Reader:
                 return position, None, None
         if position < promised:
             return position, DamagedBatch(position, f"truncated from {promised} bytes"), range(expected, end)
-        if following is not None and expected != following and not gaps and expected != there.end_offset:
+        if following is not None and expected != following and not gaps and expected != inventory.end_offset:
             return (
                 position,
                 DamagedBatch(position, f"the next segment starts at offset {following}"),
@@ -188,7 +188,7 @@ class Reader:
         return position, None, None
 
     def backward(self) -> Iterator[list[ScannedBatch]]:
-        """All batches, the newest block first; in a block they stand in their order."""
+        """Yield all batches in blocks, newest block first. Within a block, batches are in offset order."""
         newest = True
         for base in reversed(base_offsets(self.folder)):
             try:
@@ -202,14 +202,14 @@ class Reader:
             newest = False
 
     def _blocks(self, fd: int, base: int, newest: bool) -> Iterator[list[ScannedBatch]]:
-        """Those of one segment."""
+        """Yield the blocks of one segment, newest first."""
         end = os.fstat(fd).st_size
         for start in self._starts(fd, base, end):
             yield self._block(fd, base, start, end, newest)
             end = start
 
     def _starts(self, fd: int, base: int, end: int) -> list[int]:
-        """Where blocks begin, from the last to 0."""
+        """The start positions of the blocks, in descending order down to 0."""
         starts: list[int] = []
         for position in reversed([0, *index.positions(self._index(fd, base))]):
             if position < end and (position == 0 or end - position >= BLOCK_BYTES):
@@ -218,112 +218,112 @@ class Reader:
         return starts
 
     def _block(self, fd: int, base: int, start: int, end: int, newest: bool) -> list[ScannedBatch]:
-        out: list[ScannedBatch] = []
-        for found in scan(lambda position, size: os.pread(fd, min(size, end - position), position), start, base):
-            if isinstance(found, DamagedBatch):
-                if not newest or not self._is_being_written(base, found):
-                    self._look_again(fd, base, found)  # whole by now, it is newer than this look
+        batches: list[ScannedBatch] = []
+        for batch in scan(lambda position, size: os.pread(fd, min(size, end - position), position), start, base):
+            if isinstance(batch, DamagedBatch):
+                if not newest or not self._is_being_written(base, batch):
+                    self._look_again(fd, base, batch)  # if valid now, it was written after this scan began
                 break
-            out.append(found)
-        return out
+            batches.append(batch)
+        return batches
 
     def _batches(self, offset: int, bytes_max: int) -> list[ScannedBatch]:
         base, position = self._locate(offset)
         if base < 0:
             return []
         while True:
-            found, position = self._take(base, position, offset, bytes_max)
-            if found:
-                if found[0].header.base_offset > offset:
-                    self._check_gap(offset, found[0].header.base_offset)
-                self._next = (found[-1].header.last_offset + 1, base, position)
-                return found
+            batches, position = self._take(base, position, offset, bytes_max)
+            if batches:
+                if batches[0].header.base_offset > offset:
+                    self._check_gap(offset, batches[0].header.base_offset)
+                self._next = (batches[-1].header.last_offset + 1, base, position)
+                return batches
             following = next((other for other in base_offsets(self.folder) if other > base), None)
             if following is None:
                 return []
-            if not self._is_there(self._file(base), base):  # compacted, perhaps together with those that followed
+            if not self._is_current(self._file(base), base):  # compacted, perhaps together with those that followed
                 self.close()
                 return self._batches(offset, bytes_max)
             if (
                 position >= os.fstat(self._file(base)).st_size
-            ):  # looked at after the successor: this segment is finished
+            ):  # checked after seeing the successor, so this segment is finished
                 base, position = following, 0
 
     def _locate(self, offset: int) -> tuple[int, int]:
-        """Segment and byte from where to look for `offset`; -1 when there is no segment."""
-        if self._next and self._next[:2] == (offset, self._fd_base) and self._is_there(self._fd, self._fd_base):
+        """The segment and position from which to scan for `offset`. The segment is -1 if there is none."""
+        if self._next and self._next[:2] == (offset, self._fd_base) and self._is_current(self._fd, self._fd_base):
             return self._next[1], self._next[2]
         self.close()
-        known = base_offsets(self.folder)
-        if not known:
+        bases = base_offsets(self.folder)
+        if not bases:
             return -1, 0
-        if offset < known[0]:
-            self._check_gap(offset, known[0])
+        if offset < bases[0]:
+            self._check_gap(offset, bases[0])
             raise NotFound(
                 f"cannot read offset {offset} of {self.folder.name}: the record was deleted",
                 code="offset_gone",
-                first=known[0],
+                first=bases[0],
                 hint="resume from the earliest offset",
             )
-        base = max(base for base in known if base <= offset)
+        base = max(base for base in bases if base <= offset)
         return base, index.position_of(self._index(self._file(base), base), offset - base)
 
     def _check_gap(self, first: int, end: int) -> None:
-        """Offsets may be missing because of retention and compaction, but not because a file is."""
+        """Raise if a lost segment explains this gap. Gaps from retention and compaction are legitimate."""
         for lost in lost_segments(self.folder).values():
             if lost.base < end and lost.end_offset > first:
                 raise lost.error(self.folder)
 
     def _take(self, base: int, position: int, offset: int, bytes_max: int) -> tuple[list[ScannedBatch], int]:
-        """Batches of one segment from `position` on that reach `offset`, and the byte after them."""
-        out: list[ScannedBatch] = []
+        """Scan a segment from `position` for batches at or past `offset`. Return them and the next position."""
+        batches: list[ScannedBatch] = []
         size = 0
-        for found in scan(reading(self._file(base)), position, base):
-            if isinstance(found, DamagedBatch):
-                if out or (base == base_offsets(self.folder)[-1] and self._is_being_written(base, found)):
+        for batch in scan(reading(self._file(base)), position, base):
+            if isinstance(batch, DamagedBatch):
+                if batches or (base == base_offsets(self.folder)[-1] and self._is_being_written(base, batch)):
                     break
-                self._look_again(self._file(base), base, found)
-                return self._take(base, found.position, offset, bytes_max)
-            position = found.position + found.header.size
-            if found.header.last_offset >= offset:
-                out.append(found)
-                size += found.header.size
+                self._look_again(self._file(base), base, batch)
+                return self._take(base, batch.position, offset, bytes_max)
+            position = batch.position + batch.header.size
+            if batch.header.last_offset >= offset:
+                batches.append(batch)
+                size += batch.header.size
                 if size >= bytes_max:
                     break
-        return out, position
+        return batches, position
 
     def _look_again(self, fd: int, base: int, bad: DamagedBatch) -> None:
-        """Raises `Corrupt` unless the batch is good now: then it was being written when it was read."""
-        found = next(scan(reading(fd), bad.position, base), bad)
-        if isinstance(found, DamagedBatch):
-            raise damage_error(path_of(self.folder, base), found)
+        """Reread a bad batch and raise `Corrupt`, unless it is now valid because its write has completed."""
+        batch = next(scan(reading(fd), bad.position, base), bad)
+        if isinstance(batch, DamagedBatch):
+            raise damage_error(path_of(self.folder, base), batch)
 
     def _is_being_written(self, base: int, bad: DamagedBatch) -> bool:
-        """Whether a bad batch in the newest segment lies behind what its writer promised."""
+        """Whether a bad batch in the newest segment lies beyond the recovery point."""
         return bad.position >= self._promised(base)
 
     def _promised(self, base: int) -> int:
-        """How many bytes of a segment its writer has promised; 0 when the recovery point names another one."""
+        """The size of a segment according to the recovery point, or 0 if that refers to another segment."""
         try:
             point = decode_point((self.folder / POINT_NAME).read_bytes())
         except FileNotFoundError:
             return 0
         return point.trusted(base, boot_id()) if point else 0
 
-    def _is_there(self, fd: int, base: int) -> bool:
-        """Whether this open file is the segment still: a compaction puts another one in its place."""
+    def _is_current(self, fd: int, base: int) -> bool:
+        """Whether this descriptor still refers to the segment, which compaction may have replaced."""
         try:
             return os.path.samestat(os.fstat(fd), path_of(self.folder, base).stat())
         except FileNotFoundError:
             return False
 
     def _index(self, fd: int, base: int) -> bytes:
-        """The index of this open file; nothing when it may belong to the file before or after a compaction."""
+        """The offset index of this open file, or empty bytes if a compaction may have made them inconsistent."""
         data = self._side(base, INDEX)
-        return b"" if (self.folder / PLAN_NAME).exists() or not self._is_there(fd, base) else data
+        return b"" if (self.folder / PLAN_NAME).exists() or not self._is_current(fd, base) else data
 
     def _side(self, base: int, suffix: str) -> bytes:
-        """An index file; one that is missing only makes the search longer."""
+        """Read an index file. A missing one only slows the search."""
         try:
             data = path_of(self.folder, base, suffix).read_bytes()
         except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""Record batches: the bytes that Kafka calls "magic 2". Pure.
+"""Encoding and decoding of Kafka record batches (magic 2). Pure.
 
 A batch is a header of 61 bytes and its records, all numbers big-endian:
 
@@ -6,12 +6,12 @@ A batch is a header of 61 bytes and its records, all numbers big-endian:
     · last offset delta 4 · base timestamp 8 · max timestamp 8 · producer id 8 · producer epoch 2 · base sequence 4 ·
     count 4
 
-Base offset and leader epoch lie outside the CRC, so a writer gives a finished batch its offset without touching the
-rest. A record is `length · attributes 1 · timestamp delta · offset delta · key · value · headers`, its numbers zigzag
-varints, where a length of -1 means null. We read and write all codecs.
+The CRC excludes the base offset and leader epoch, so a writer can assign a finished batch its offset without touching
+the rest. A record is `length · attributes 1 · timestamp delta · offset delta · key · value · headers`. Its numbers are
+zigzag varints, and a length of -1 means null. All codecs are supported.
 
-A batch is made in two steps, so that the slow one needs no lock: `pack` turns records into a body, `seal` gives it an
-offset. How batches are found in a file: `index.py`. Written by `journal.py`.
+A batch is built in two steps, so that the slow one needs no lock: `pack` encodes records into a body, and `seal` adds
+the header and offset. Read next: `index.py`, which locates batches in a file, and `journal.py`.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _BEFORE_CRC = struct.Struct(">qiibI")
 _LENGTH_FROM = 12  # the length counts what follows it
 _CODEC = 0x07
 _LOG_APPEND_TIME = 0x08
-NO_TEXT = "surrogateescape"  # some clients name headers in bytes that are no UTF-8, and get them back
+NO_TEXT = "surrogateescape"  # round-trips the header names of clients that do not use UTF-8
 
 Headers = tuple[tuple[str, bytes | None], ...]
 Buffer = bytes | bytearray | memoryview
@@ -47,7 +47,7 @@ T = TypeVar("T")
 
 
 class Record(NamedTuple):
-    """One record. `offset` is given by the journal; what a caller puts there is ignored on append."""
+    """One record. The journal assigns `offset`, and ignores the caller's value on append."""
 
     key: bytes | None = None
     value: bytes | None = None
@@ -63,12 +63,12 @@ def header_text(record: Record, name: str) -> str:
     )
 
 
-Fields = tuple[bytes | None, bytes | None, Headers, int, int]  # those of a `Record`
-_new_record: Callable[[Fields], Record] = partial(tuple.__new__, Record)  # in half the time of `Record(…)`
+Fields = tuple[bytes | None, bytes | None, Headers, int, int]  # the fields of a `Record`
+_new_record: Callable[[Fields], Record] = partial(tuple.__new__, Record)  # twice as fast as `Record(…)`
 
 
 class BatchHeader(NamedTuple):
-    """A batch's header, fields in the order of the bytes."""
+    """A batch header, with its fields in wire order."""
 
     base_offset: int
     length: int
@@ -86,7 +86,7 @@ class BatchHeader(NamedTuple):
 
     @property
     def size(self) -> int:
-        """Bytes of the whole batch."""
+        """The size of the whole batch in bytes."""
         return self.length + _LENGTH_FROM
 
     @property
@@ -95,7 +95,7 @@ class BatchHeader(NamedTuple):
 
 
 class PackedRecords(NamedTuple):
-    """The records of one batch, ready but for their offset."""
+    """The encoded records of a batch that has no offset yet."""
 
     body: bytes
     records: int
@@ -118,7 +118,7 @@ def _varint_slow(number: int) -> bytes:
 
 
 class _Varints(dict[int, bytes]):
-    """Remembers those of one and two bytes, which are nearly all."""
+    """Caches one- and two-byte varints, which are nearly all of them."""
 
     def __missing__(self, number: int) -> bytes:
         encoded = _varint_slow(number)
@@ -158,7 +158,7 @@ def pack(records: Sequence[Record]) -> PackedRecords:
     encoded_headers = _headers(previous)
     for delta, (key, value, headers, at_ms, _) in enumerate(records):
         max_ms = max(max_ms, at_ms)
-        if headers != previous:  # neighbours usually have the same
+        if headers != previous:  # adjacent records usually have the same headers
             previous, encoded_headers = headers, _headers(headers)
         record = join((
             b"\x00", numbers[at_ms - base_ms], numbers[delta],
@@ -172,7 +172,7 @@ def pack(records: Sequence[Record]) -> PackedRecords:
 
 
 def pack_at(records: Sequence[Record], base_offset: int, base_ms: int) -> bytes:
-    """The body of a batch whose records keep their offsets and times: for batches that are written again."""
+    """Encode the body of a rewritten batch, preserving the records' offsets and timestamps."""
     parts: list[bytes] = []
     for key, value, headers, at_ms, offset in records:
         start = (b"\x00", varint(at_ms - base_ms), varint(offset - base_offset))
@@ -182,11 +182,11 @@ def pack_at(records: Sequence[Record], base_offset: int, base_ms: int) -> bytes:
 
 
 def pack_alike(values: Sequence[bytes], like: Record, last: Record) -> PackedRecords:
-    """The body of a batch whose records differ in their values only, but for the last one: twice as fast as `pack`.
+    """Encode a batch whose records, except the last, differ only in value. Twice as fast as `pack`.
 
-    Key, headers and time come from `like`; `last` follows after all values and must have the same time.
+    Key, headers and timestamp come from `like`. `last` follows the values and must have the same timestamp.
     """
-    start = b"\x00\x00"  # attributes, and no difference in time
+    start = b"\x00\x00"  # attributes, and a timestamp delta of 0
     key = _field(like.key)
     end = _headers(like.headers)
     fixed = len(start) + len(key) + len(end)
@@ -194,8 +194,8 @@ def pack_alike(values: Sequence[bytes], like: Record, last: Record) -> PackedRec
     parts: list[bytes] = []
     for delta, value in enumerate(values):
         size = len(value)
-        length, place = numbers[size], numbers[delta]
-        parts += (numbers[fixed + len(place) + len(length) + size], start, place, key, length, value, end)
+        length, offset_delta = numbers[size], numbers[delta]
+        parts += (numbers[fixed + len(offset_delta) + len(length) + size], start, offset_delta, key, length, value, end)
     count = len(values)
     final = b"".join((start, varint(count), _field(last.key), _field(last.value), _headers(last.headers)))
     parts += (varint(len(final)), final)
@@ -205,7 +205,7 @@ def pack_alike(values: Sequence[bytes], like: Record, last: Record) -> PackedRec
 def seal(
     packed: PackedRecords, base_offset: int, producer: tuple[int, int, int] = (-1, -1, -1), attributes: int = 0
 ) -> bytes:
-    """The whole batch, whose first record gets `base_offset`. `producer`: its id, epoch and sequence."""
+    """Build the complete batch, starting at `base_offset`. `producer` is (id, epoch, sequence)."""
     attributes |= packed.codec
     after = _AFTER_CRC.pack(
         attributes, packed.records - 1, packed.base_timestamp_ms, packed.max_timestamp_ms, *producer, packed.records
@@ -219,14 +219,14 @@ def seal(
 
 
 def read_header(buffer: Buffer, position: int = 0) -> BatchHeader | None:
-    """The header at `position`; None when fewer bytes than a header are left. The batch may still be cut short."""
+    """Parse the header at `position`, or return None if it is incomplete. The batch may still be truncated."""
     if len(buffer) - position < HEADER_SIZE:
         return None
     return BatchHeader._make(_HEADER.unpack_from(buffer, position))
 
 
 def fault(header: BatchHeader, batch: Buffer) -> str:
-    """Why `batch` (its whole bytes) is not what was written; empty when it is."""
+    """Describe how the complete `batch` is corrupt, or return an empty string if it is valid."""
     if header.magic != 2:
         return f"magic byte {header.magic} instead of 2"
     if header.length < HEADER_SIZE - _LENGTH_FROM or len(batch) != header.size:
@@ -236,9 +236,10 @@ def fault(header: BatchHeader, batch: Buffer) -> str:
 
 
 def valid_bytes(data: bytes, following: int, end_offset: int) -> tuple[int, int]:
-    """How many bytes of `data`, from its start on, are batches as they were written, and the offset after them. Fast:
-    every Fetch goes through here. Offsets have no CRC, but they grow, from `following` on, and stay below `end_offset`;
-    where one does not, the batch before it may be the wrong one as well.
+    """Return the length of the valid prefix of `data`, and the offset after it. Every fetch runs through here.
+
+    The CRC does not cover offsets, but they must increase from `following` and stay below `end_offset`. Where they
+    decrease, the preceding batch may be the corrupt one, so it is excluded too.
     """
     at, size, view = 0, len(data), memoryview(data)
     before = at, following
@@ -260,12 +261,12 @@ def valid_bytes(data: bytes, following: int, end_offset: int) -> tuple[int, int]
 
 
 def unpack(batch: Buffer) -> list[Record]:
-    """The records of one whole batch. Its CRC is the caller's business (`fault`)."""
+    """Decode the records of a complete batch. The caller checks its CRC with `fault`."""
     return unpack_into(_new_record, batch)
 
 
 def unpack_into(make: Callable[[Fields], T], batch: Buffer) -> list[T]:
-    """What `make` gives for the fields of each record: it is called very often."""
+    """Like `unpack`, but build each result by calling `make` on the record's fields. `make` should be fast."""
     header = read_header(batch)
     if header is None:
         raise Corrupt("cannot read a record batch shorter than its header")
@@ -277,8 +278,9 @@ def unpack_into(make: Callable[[Fields], T], batch: Buffer) -> list[T]:
 
 
 def unpack_alike(batch: Buffer) -> tuple[list[bytes], Record] | None:
-    """The values of a batch of `pack_alike`, and its last record whole: several times as fast as `unpack`. None for a
-    batch whose other records differ in more than their values, have headers, or are long.
+    """Decode a batch from `pack_alike` into its values and its last record, several times as fast as `unpack`.
+
+    Returns None if the other records differ in more than their values, have headers, or are long.
     """
     header = read_header(batch)
     if header is None or header.records < 3 or header.attributes & _LOG_APPEND_TIME:
@@ -293,15 +295,15 @@ def unpack_alike(batch: Buffer) -> tuple[list[bytes], Record] | None:
             size, start = body[at], at + 1
             if size > 0x7F:
                 size, start = size & 0x7F | body[start] << 7, at + 2
-            place, end = start + (3 if number < 64 else 4), start + (size >> 1) - 1  # behind the numbers; the headers
-            begin = place + len(key)
-            if size > 0x3FFF or number > 0x1FFF or body[place:begin] != key or body[start + 1] or body[end]:
+            key_start, end = start + (3 if number < 64 else 4), start + (size >> 1) - 1  # `end`: the headers
+            begin = key_start + len(key)
+            if size > 0x3FFF or number > 0x1FFF or body[key_start:begin] != key or body[start + 1] or body[end]:
                 return None
             values.append(body[begin + (1 if end - begin < 65 else 2) : end])
             at = end + 1
         (last,) = _records(header._replace(records=1), body[at:], _new_record)
     except (IndexError, UnicodeDecodeError):
-        return None  # `unpack` says what is wrong
+        return None  # `unpack` reports the error
     return (values, last) if last.offset == header.base_offset + len(values) else None
 
 
@@ -339,7 +341,7 @@ def _number(body: bytes, at: int) -> tuple[int, int]:
 
 
 def _bytes(body: bytes, at: int) -> tuple[bytes | None, int]:
-    """The field at `at` (its length first) and the position after it."""
+    """The length-prefixed field at `at`, and the position after it."""
     size, at = _number(body, at)
     if size < 0:
         return None, at
@@ -398,19 +400,18 @@ def _records(header: BatchHeader, body: bytes, make: Callable[[Fields], T]) -> l
 
 def _read_headers(body: bytes, at: int) -> tuple[Headers, int]:
     count, at = _number(body, at)
-    found: list[tuple[str, bytes | None]] = []
+    headers: list[tuple[str, bytes | None]] = []
     for _ in range(count):
         name, at = _bytes(body, at)
         value, at = _bytes(body, at)
-        found.append(((name or b"").decode("utf-8", NO_TEXT), value))
-    return tuple(found), at
+        headers.append(((name or b"").decode("utf-8", NO_TEXT), value))
+    return tuple(headers), at
 
 
 # --- compressed batches -----------------------------------------------------------------------------------------------
 
-# Kafka numbers its codecs: 1 gzip, 2 snappy, 3 lz4 (frames), 4 zstd. Java producers wrap snappy in blocks of their own
-# ("xerial": 16 bytes of header, then blocks with their length); others send it plain. The package `cramjam` knows all
-# but gzip and is imported when the first such batch is read.
+# Java producers wrap snappy in "xerial" framing (a 16-byte header, then length-prefixed blocks); others send it raw.
+# `cramjam` handles all codecs but gzip, and is imported on first use.
 CODECS = {1: "gzip", 2: "snappy", 3: "lz4", 4: "zstd"}
 GZIP, SNAPPY, LZ4, ZSTD = CODECS
 _XERIAL = b"\x82SNAPPY\x00"
@@ -421,7 +422,7 @@ def compressed(packed: PackedRecords, name: str) -> PackedRecords:
     """The records compressed with a codec, or unchanged if that saves nothing or the name is `none`."""
     if name == "none":
         return packed
-    codec = next(number for number, known in CODECS.items() if known == name)
+    codec = next(number for number, codec_name in CODECS.items() if codec_name == name)
     body = _compress(codec, packed.body)
     return packed._replace(body=body, codec=codec) if len(body) < len(packed.body) else packed
 
@@ -439,7 +440,7 @@ def _compress(codec: int, body: bytes) -> bytes:
 
 
 def decompress(codec: int, body: bytes, size_bytes_max: int) -> bytes:
-    """The plain bytes; `Refused` when they are too many or the codec is missing, `Corrupt` when they are damaged."""
+    """Decompress a body. Raise `Refused` if it is too large or the codec is missing, `Corrupt` if it is invalid."""
     if codec == GZIP:
         plain = _gunzip(body, size_bytes_max)
     elif codec in CODECS:

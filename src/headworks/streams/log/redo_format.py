@@ -1,4 +1,4 @@
-"""The bytes of the redo log: a header, then one frame per sync. Pure.
+"""The file format of the redo log: a header, then one frame per sync. Pure.
 
 Each checkpoint starts a new generation with a random id. Frames begin with that id, so neither the frames of an earlier
 generation nor the records inside a frame can be mistaken for one. Specification: docs/contributors/formats/topics.md.

@@ -33,7 +33,7 @@ BLOCK_BYTES = 4096
 
 
 class RedoLog:
-    """Opening it replays it, so the caller must hold the lock of the log."""
+    """The redo log of a home. Opening it replays it, so the caller must hold the lock of the log."""
 
     def __init__(self, home: Path) -> None:
         self._home, self._path = home, home / Layout.REDO_LOG
@@ -102,7 +102,7 @@ class RedoLog:
         self._position = FRAMES_START
 
     def commit(self, disks: Iterable[PartitionSync]) -> dict[PartitionSync, LogEnd]:
-        """Make these partitions durable, and return up to where. Raises like `PartitionSync.sync`."""
+        """Make these partitions durable, and return the end of each. Raises like `PartitionSync.sync`."""
         with self.lock:
             requested = {disk: disk.written() for disk in disks}
             ends = dict(requested)

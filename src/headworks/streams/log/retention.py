@@ -1,8 +1,7 @@
-"""Retention: removes whole old segments of a partition, beyond its limits of time and size.
+"""Retention, which deletes the oldest segments of a partition once they exceed its time or size limit.
 
-The active segment is never removed, so it ends when it is due: otherwise old records would stay for as long as no
-client writes. Ages ignore clock steps (`timeline.py`). Called by `log.py`. The other way in which records go:
-`compaction_jobs.py`.
+The active segment is never deleted, so it is rolled when it is due; otherwise an idle partition would keep old records
+indefinitely. Ages ignore clock steps (`timeline.py`). Called by `log.py`. Read next: `compaction_jobs.py`.
 """
 
 from __future__ import annotations
@@ -21,21 +20,21 @@ COUNTED_BATCHES_MAX = 10_000  # beyond these, every offset counts as a record
 
 
 class Readers:
-    """What retention asks about the readers of a partition. This base class has none."""
+    """The hooks by which retention consults a partition's readers. This base class represents no readers."""
 
     def needed_from(self, partition: Partition) -> int | None:
         """The first offset that must outlive the time limit; None if there is no such offset."""
         return None
 
     def before_deletion(self, partition: Partition, start: int) -> None:
-        """The records before `start` are about to be deleted."""
+        """Called before the records below `start` are deleted."""
 
 
 NO_READERS = Readers()
 
 
 def apply_retention(partition: Partition, now_ms: int, now: Moment | None = None, readers: Readers = NO_READERS) -> int:
-    """Remove old segments beyond the limits of time and size; how many. `now`: with the history of the clock."""
+    """Delete segments beyond the time and size limits, and return their number. `now` adds the clock's history."""
     segments, settings, now = partition.segments, partition.settings, now or Moment.at(now_ms / 1000)
     partition.state.producers.forget(log_start=partition.log_start, now_ms=now_ms, now=now)
     if partition.cleaning:
@@ -75,20 +74,21 @@ def apply_retention(partition: Partition, now_ms: int, now: Moment | None = None
 
 
 def segment_age_ms(partition: Partition, base: int, now: Moment) -> float:
-    """The age of a segment's newest record. Timestamps from the future or from an unset clock count from the last write
-    to the segment.
+    """The age of a segment's newest record.
+
+    If its timestamp lies in the future or comes from an unset clock, the segment's last write counts instead.
     """
     newest_s, written_s = partition.segments.newest_ms(base) / 1000, partition.segments.written_ms(base) / 1000
     return now.age_s(newest_s if CLOCK_UNSET_BEFORE <= newest_s < written_s else written_s) * 1000
 
 
 def apply_size_limit(partition: Partition, readers: Readers = NO_READERS) -> int:
-    """Remove the oldest segments of a partition that is larger than it may be; how many."""
-    segments, most = partition.segments, partition.settings.retention_bytes
-    if most < 0 or not partition.settings.delete or partition.cleaning:
+    """Delete the oldest segments of a partition that exceeds its size limit, and return their number."""
+    segments, limit = partition.segments, partition.settings.retention_bytes
+    if limit < 0 or not partition.settings.delete or partition.cleaning:
         return 0
     removed, total = 0, partition.size_bytes
-    while segments.oldest < partition.safe_base and total - segments.size_of(segments.oldest) >= most:
+    while segments.oldest < partition.safe_base and total - segments.size_of(segments.oldest) >= limit:
         total -= segments.size_of(segments.bases[0])
         _drop_first(partition, readers)
         removed += 1
@@ -105,13 +105,13 @@ def _drop_first(partition: Partition, readers: Readers) -> None:
 def count_records(partition: Partition, first: int, end: int, batches_max: int = COUNTED_BATCHES_MAX) -> int:
     """The records in a range of offsets, without transaction markers and aborted records."""
     segments, count = partition.segments, 0
-    aborted = [one for one in partition.state.producers.aborted if one.last_offset >= first and one.first_offset < end]
+    aborted = [txn for txn in partition.state.producers.aborted if txn.last_offset >= first and txn.first_offset < end]
     for _, header in islice(segments.headers(segments.locate(first, ANY)), batches_max) if first < end else ():
         if header.base_offset >= end:
             return count
         is_aborted = header.attributes & TRANSACTIONAL and any(
-            one.producer_id == header.producer_id and one.first_offset <= header.base_offset <= one.last_offset
-            for one in aborted
+            txn.producer_id == header.producer_id and txn.first_offset <= header.base_offset <= txn.last_offset
+            for txn in aborted
         )
         if not header.attributes & CONTROL and not is_aborted:
             count += min(header.records, header.last_offset + 1 - first)

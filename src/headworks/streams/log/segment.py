@@ -1,10 +1,9 @@
-"""Segments: three files that hold one stretch of a partition, named by the 20 digits of their first offset.
+"""Segments: three files that hold one range of a partition, named after its first offset in 20 digits.
 
-`.log` has the record batches, `.index` and `.timeindex` say from where to look (`index.py`). Only the newest segment
-of a folder is written: that is a `ActiveSegment`. All others were synced before their successor came into being, so at
-the next start only the tail is examined, and of the tail mostly what lies behind the recovery point
-(`recovery/scan.py`). Indexes are a view: a missing or impossible one is built again from the records that are whole.
-Segments are rolled and removed by `journal.py` and `segments.py`.
+`.log` holds the record batches, and `.index` and `.timeindex` are its sparse indexes (`index.py`). Only the newest
+segment, the `ActiveSegment`, is written. All others were synced before their successor was created, so recovery
+examines only the tail, mostly beyond the recovery point (`recovery/scan.py`). A missing or implausible index is rebuilt
+from the intact records. Segments are rolled and removed by `journal.py` and `segments.py`.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from headworks.streams.log.recovery.scan import DamagedBatch, Read, ScannedBatch
 
 LOG, INDEX, TIMES = ".log", ".index", ".timeindex"
 _DIGITS = 20
-_SYNC_FILE_RANGE_WRITE = 2  # the flags that wait would take errors away from the next sync
+_SYNC_FILE_RANGE_WRITE = 2  # the waiting flags would consume errors that the next sync must see
 Result = TypeVar("Result")
 
 
@@ -35,13 +34,13 @@ def path_of(folder: Path, base_offset: int, suffix: str = LOG) -> Path:
 
 
 def remove_segment(folder: Path, base_offset: int) -> None:
-    """Its log and its indexes, as far as they exist."""
+    """Delete whichever of a segment's three files exist."""
     for suffix in (LOG, INDEX, TIMES):
         path_of(folder, base_offset, suffix).unlink(missing_ok=True)
 
 
 def begin_segment(folder: Path, base_offset: int) -> ActiveSegment:
-    """A new segment. An OSError leaves none of its three files: that would look like a successor."""
+    """Create a segment. After an OSError none of its files remain, since they would look like a successor."""
     try:
         return ActiveSegment(folder, base_offset)
     except OSError:
@@ -63,7 +62,7 @@ def base_offsets(folder: Path) -> list[int]:
 
 
 def size_of(folder: Path) -> int:
-    """Bytes of records in `folder`. Its writer may remove old segments while we look."""
+    """The total size of the `.log` files in `folder`. Tolerates concurrent deletion by the writer."""
     size = 0
     for base in base_offsets(folder):
         with suppress(FileNotFoundError):
@@ -73,7 +72,7 @@ def size_of(folder: Path) -> int:
 
 @cache
 def boot_id() -> bytes:
-    """Which start of the machine this is: 16 bytes."""
+    """The kernel's boot ID, as 16 bytes."""
     return bytes.fromhex(procfs.boot_id().replace("-", ""))
 
 
@@ -90,7 +89,7 @@ def write_all(fd: int, data: Buffer, position: int) -> None:
 
 
 def sync_folder(folder: Path) -> None:
-    """New names in a folder are on the disk only after this. `Unavailable` when it cannot be opened just now."""
+    """Sync a directory, making its new entries durable. Raise `Unavailable` if descriptors are exhausted."""
     fd = open_file(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(fd)
@@ -102,13 +101,13 @@ def sync_folder(folder: Path) -> None:
 def _sync_file_range() -> Callable[[int, int, int, int], int]:
     import ctypes  # Python lacks this call, and only a busy broker needs it
 
-    call: Any = getattr(ctypes.CDLL(None), "sync_file_range", lambda *_: 0)  # not each C library has it
+    call: Any = getattr(ctypes.CDLL(None), "sync_file_range", lambda *_: 0)  # not every C library has it
     call.argtypes = [ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint]
     return cast("Callable[[int, int, int, int], int]", call)
 
 
 class Truncation(NamedTuple):
-    """What recovery took away from the end of a segment, and why."""
+    """The bytes that recovery cut from the end of a segment, and the reason."""
 
     file: str
     position: int
@@ -123,8 +122,10 @@ class ActiveSegment:
     """
 
     def __init__(self, folder: Path, base_offset: int, trusted_bytes: int = 0, end_offset: int = -1) -> None:
-        """`trusted_bytes` of it were promised, with offsets below `end_offset` if that is known. Where these are not
-        what was written, `bad` says so; then nothing may be appended.
+        """Open and recover the segment.
+
+        The first `trusted_bytes` must be intact, with offsets below `end_offset` if that is known. Corruption there is
+        listed in `bad`, and then nothing may be appended.
         """
         self.folder, self.base_offset = folder, base_offset
         self.size = 0
@@ -133,7 +134,7 @@ class ActiveSegment:
         self.truncation: Truncation | None = None
         self.bad: list[DamagedBatch] = []
         self._indexer = index.Indexer(base_offset)
-        self.on_open: Callable[[], None] = lambda: None  # called when it has opened its files again
+        self.on_open: Callable[[], None] = lambda: None  # called after the files are reopened
         self._closed = False
         self._fd = self._index_fd = self._times_fd = -1
         self._open_all(os.O_CREAT)
@@ -160,18 +161,18 @@ class ActiveSegment:
 
     @property
     def is_released(self) -> bool:
-        """Whether its files are closed for now."""
+        """Whether the files are temporarily closed."""
         return self._fd < 0
 
     @property
     def fd(self) -> int:
-        """The file with the records, open."""
+        """The descriptor of the `.log` file, reopened if necessary."""
         if self._fd < 0:
             self._wake()
         return self._fd
 
     def _wake(self) -> None:
-        """Open the files again; OSError when another program has changed them meanwhile."""
+        """Reopen the files. Raise OSError if another program has changed them meanwhile."""
         if self._closed:
             raise OSError(errno.EBADF, "it is closed")
         self._open_all(0)
@@ -194,44 +195,46 @@ class ActiveSegment:
             self._drop_indexes()
         else:
             start = self._resume(min(trusted_bytes, on_disk), end_offset)
-            for found in scan_past_damage(self._read_to(trusted_bytes), start, self.base_offset, end_offset):
-                self._recall(found, start)
-            behind = max(start, trusted_bytes)
-            for found in scan(self._read_to(on_disk), behind, max(self.next_offset, end_offset)):
-                if isinstance(found, DamagedBatch):
-                    os.ftruncate(self.fd, found.position)
+            for batch in scan_past_damage(self._read_to(trusted_bytes), start, self.base_offset, end_offset):
+                self._recall(batch, start)
+            tail_start = max(start, trusted_bytes)
+            for batch in scan(self._read_to(on_disk), tail_start, max(self.next_offset, end_offset)):
+                if isinstance(batch, DamagedBatch):
+                    os.ftruncate(self.fd, batch.position)
                     path = str(path_of(self.folder, self.base_offset))
-                    self.truncation = Truncation(path, found.position, on_disk - found.position, found.reason)
+                    self.truncation = Truncation(path, batch.position, on_disk - batch.position, batch.reason)
                 else:
-                    self._recall(found, start)
+                    self._recall(batch, start)
         if on_disk < trusted_bytes:
             self.bad.append(DamagedBatch(on_disk, f"truncated from {trusted_bytes} bytes"))
 
     def _read_to(self, end: int) -> Read:
         return lambda position, size: os.pread(self.fd, max(0, min(size, end - position)), position)
 
-    def _recall(self, found: ScannedBatch | DamagedBatch, start: int) -> None:
-        """Take in what a scan from `start` on has found."""
-        if isinstance(found, DamagedBatch):
-            self.bad.append(found)
+    def _recall(self, batch: ScannedBatch | DamagedBatch, start: int) -> None:
+        """Apply one result of the recovery scan that began at `start`."""
+        if isinstance(batch, DamagedBatch):
+            self.bad.append(batch)
             return
-        if found.position == start and start:
-            self._indexer.resume(found.header, os.pread(self._times_fd, self._times_size, 0))
+        if batch.position == start and start:
+            self._indexer.resume(batch.header, os.pread(self._times_fd, self._times_size, 0))
         else:
-            self._add_to_indexes(found.header, found.position)
-        self.size = found.position  # damage may lie before it
-        self._advance(found.header)
+            self._add_to_indexes(batch.header, batch.position)
+        self.size = batch.position  # there may be a corrupt range before it
+        self._advance(batch.header)
 
     def _resume(self, trusted_bytes: int, end_offset: int) -> int:
-        """Where to begin the scan: at the last batch that a believable index names, else at 0 with empty indexes. When
-        something is wrong behind that batch, all others are looked at as well.
+        """Return the position at which to start the recovery scan.
+
+        That is the last indexed batch, if the index is plausible and nothing after that batch is corrupt. Otherwise the
+        indexes are cleared and the scan starts at 0.
         """
         entries, times = os.pread(self._index_fd, self._index_size, 0), os.pread(self._times_fd, self._times_size, 0)
         if entries and times and index.is_plausible(entries, times, trusted_bytes):
             start, read = index.positions(entries)[-1], self._read_to(trusted_bytes)
             first = next(scan(read, 0, self.base_offset))
             last = scan(read, start, self.base_offset, end_offset)
-            if isinstance(first, ScannedBatch) and not any(isinstance(found, DamagedBatch) for found in last):
+            if isinstance(first, ScannedBatch) and not any(isinstance(batch, DamagedBatch) for batch in last):
                 self.first_timestamp_ms = first.header.base_timestamp_ms
                 self.size = start
                 return start
@@ -248,7 +251,7 @@ class ActiveSegment:
         return self._indexer.timestamp_ms_max
 
     def entries(self) -> bytes:
-        """The offset index as it is now."""
+        """The current contents of the offset index."""
         if self._fd < 0:
             self._wake()
         return os.pread(self._index_fd, self._index_size, 0)
@@ -277,7 +280,7 @@ class ActiveSegment:
             self._write_indexes(entry, times)
 
     def _write_indexes(self, entry: bytes, times: bytes) -> None:
-        """A full disk may cost an entry: then readers look from a little earlier."""
+        """Append index entries. A full disk may lose one, which only makes readers scan from an earlier position."""
         try:
             write_all(self._index_fd, entry, self._index_size)
             self._index_size += len(entry)
@@ -287,41 +290,41 @@ class ActiveSegment:
             return
 
     def finish(self) -> None:
-        """The last thing before a successor: complete the time index and sync all three files."""
+        """Complete the time index and sync all three files, before a successor is created."""
         self.complete()
         self.sync()
 
     def complete(self) -> None:
-        """Name the largest timestamp in the time index: nothing more will be written."""
+        """Add the largest timestamp to the time index, after the final append."""
         if self._fd < 0:
             self._wake()
         self._write_indexes(b"", self._indexer.finish())
 
     def sync(self) -> None:
-        """Bring all three files to the disk. `Unavailable` when they are closed and cannot be opened just now."""
+        """Sync all three files. Raise `Unavailable` if they are closed and descriptors are exhausted."""
         self.sync_records()
         self._sync(self._index_fd, INDEX)
         self._sync(self._times_fd, TIMES)
 
     def start_writeback(self) -> None:
-        """Let the disk begin with the records, so that their sync is shorter. Only that sync promises anything."""
+        """Start writeback of the records to shorten the next sync. This guarantees nothing by itself."""
         if self._fd >= 0:
             with suppress(ImportError, OSError):  # ctypes cannot be loaded while all descriptors are in use
                 _sync_file_range()(self._fd, 0, 0, _SYNC_FILE_RANGE_WRITE)
 
     def sync_records(self) -> None:
-        """Bring the records to the disk, as `sync`. Others may open the files meanwhile, but not close them."""
+        """Sync only the `.log` file. Other threads may open the files meanwhile, but must not close them."""
         self._sync(self._fd, LOG)
 
     def _sync(self, fd: int, suffix: str) -> None:
         self._with_file(fd, suffix, os.fdatasync)
 
     def read_back(self, position: int, size: int) -> bytes:
-        """Bytes that were written; in any thread, as `sync_records`."""
+        """Read written bytes. Like `sync_records`, it may run in any thread."""
         return self._with_file(self._fd, LOG, lambda fd: os.pread(fd, size, position))
 
     def overwrite(self, position: int, data: bytes) -> None:
-        """Change bytes that were written; in any thread, as `sync_records`."""
+        """Overwrite written bytes. Like `sync_records`, it may run in any thread."""
         self._with_file(self._fd, LOG, lambda fd: os.pwrite(fd, data, position))
 
     def _with_file(self, fd: int, suffix: str, use: Callable[[int], Result]) -> Result:
@@ -334,7 +337,7 @@ class ActiveSegment:
             os.close(fd)
 
     def restore(self) -> None:
-        """The file was removed, but it is still open here: write it again. Indexes are built at the next start."""
+        """Recreate an unlinked `.log` file from its open descriptor. The indexes are rebuilt at the next start."""
         path, position = path_of(self.folder, self.base_offset), 0
         with replacing(path, durable=True, mode=0o640) as fresh:
             while position < self.size:
@@ -344,13 +347,13 @@ class ActiveSegment:
         os.close(fd)
 
     def close(self) -> None:
-        """For good."""
+        """Close the files permanently."""
         self._closed = True
         self.release()
 
 
 def rebuild_indexes(folder: Path, base_offset: int) -> bool:
-    """Build the indexes of a finished segment again when they are missing or impossible; whether that was needed."""
+    """Rebuild a finished segment's indexes if they are missing or implausible. Return whether they were."""
     log, entries, times = (path_of(folder, base_offset, suffix) for suffix in (LOG, INDEX, TIMES))
     try:
         if index.is_plausible(entries.read_bytes(), times.read_bytes(), log.stat().st_size):
@@ -360,9 +363,9 @@ def rebuild_indexes(folder: Path, base_offset: int) -> bool:
     indexer = index.Indexer(base_offset)
     built: list[tuple[bytes, bytes]] = []
     with log.open("rb", buffering=0) as file:
-        for found in scan_past_damage(reading(file.fileno()), 0, base_offset):
-            if not isinstance(found, DamagedBatch):  # readers get an error there
-                built.append(indexer.add(found.header, found.position))
+        for batch in scan_past_damage(reading(file.fileno()), 0, base_offset):
+            if not isinstance(batch, DamagedBatch):  # readers get an error there
+                built.append(indexer.add(batch.header, batch.position))
     built.append((b"", indexer.finish()))
     for path, data in ((entries, b"".join(entry for entry, _ in built)), (times, b"".join(time for _, time in built))):
         replace(path, data, durable=False)
@@ -370,5 +373,5 @@ def rebuild_indexes(folder: Path, base_offset: int) -> bool:
 
 
 def reading(fd: int) -> Read:
-    """How `scan` reads an open file."""
+    """Adapt a descriptor to the read function that `scan` takes."""
     return lambda position, size: os.pread(fd, size, position)

@@ -1,15 +1,14 @@
 """The segments of one partition, oldest first; only the last one, the active segment, is written.
 
-A `LogPosition` is a byte in one of them. Offsets become positions through the sparse indexes and a short walk over
-headers; the position where a read ended is remembered for the next one. A new segment begins before the previous one is
-synced (the syncing threads do that), so recovery begins at the segment that the recovery point names and truncates the
-log at the first invalid batch.
+An offset is translated to a `LogPosition` through the sparse index and a short scan of headers; the end of each read is
+cached for the next one. A new segment is started before the sync threads have synced the previous one, so recovery
+begins at the segment of the recovery point and truncates the log at the first invalid batch.
 
-What was promised is never truncated. A segment that is missing, too short or damaged stays in the list with the size
-that it had: reads there raise `Corrupt`, all others work. When it is the newest segment, another one begins after all
-offsets that were ever assigned.
+Acknowledged data is never truncated. A missing, short or corrupt segment stays in the list with its former size: reads
+from it raise `Corrupt`, and all others work. If it is the newest segment, a new one is started after the highest offset
+ever assigned.
 
-Durability is the task of `partition.py`.
+`partition.py` is responsible for durability.
 """
 
 from __future__ import annotations
@@ -57,41 +56,41 @@ class FinishedSegment(NamedTuple):
 
 
 class Piece(NamedTuple):
-    """Whole batches of one segment, and where the next begin."""
+    """Complete batches from one segment, and the position after them."""
 
     data: bytes
     next_place: LogPosition
 
 
 class LogSegments:
-    """Used by the thread that owns the partition only."""
+    """The segment files of a partition. Used only by the partition's owner thread."""
 
     def __init__(self, folder: Path, inventory: Inventory) -> None:
         self.folder = folder
         self.truncation: Truncation | None = None
         self.lost = inventory.lost()
-        self.bad: set[LogPosition] = set()  # batches that are not what was written, as far as we know
-        self._sizes: dict[int, int] = {}  # of finished segments, as they must be
+        self.bad: set[LogPosition] = set()  # batches known to be corrupt
+        self._sizes: dict[int, int] = {}  # the expected sizes of finished segments
         self._sealed: dict[int, FinishedSegment] = {}
         self._places: dict[int, LogPosition] = {}
         for stray in inventory.renamed_files():
             self._set_aside(stray)
         self.bases = sorted({*base_offsets(folder), *self.lost}) or [inventory.end_offset]
-        self.on_open: Callable[[], None] = lambda: None  # called when it has opened files
+        self.on_open: Callable[[], None] = lambda: None  # called after files are opened
         self.active = self._recover(inventory)
         self.active.on_open = self._opened
         self._sizes |= {base: self.must_have(base) for base in self.bases}
 
     def _recover(self, inventory: Inventory) -> ActiveSegment:
-        """Check what was not promised; the newest segment, ready to be written."""
+        """Check the segments from the recovery point on, and return the active one, ready for appends."""
         expected, point = inventory.expected(), inventory.point
         first = min(point.base_offset if point else max(expected, default=0), self.bases[-1])
         for base in self.bases:
             if base < first and not self._is_gone(base):
                 self._need_indexes(base)
-        unsure = [base for base in self.bases if base >= first]
-        for number, base in enumerate(unsure):
-            later = unsure[number + 1 :]
+        unverified = [base for base in self.bases if base >= first]
+        for number, base in enumerate(unverified):
+            later = unverified[number + 1 :]
             promised, end = expected.get(base, (0, -1))
             active = None if self._is_gone(base) else self._examine(base, promised, end)
             following = max(end, active.next_offset if active else base)
@@ -99,12 +98,12 @@ class LogSegments:
                 self._hole(following, later) if point and later else None
             )
             if self.truncation:
-                for uncertain in later:
+                for later_base in later:
                     if self.lost:
-                        self._set_aside(uncertain)
+                        self._set_aside(later_base)
                     else:
-                        remove_segment(self.folder, uncertain)
-                self.bases = [known for known in self.bases if known <= base]
+                        remove_segment(self.folder, later_base)
+                self.bases = [other for other in self.bases if other <= base]
             if self.truncation or not later:
                 break
             if active:
@@ -128,7 +127,7 @@ class LogSegments:
             active.close()
 
     def _hole(self, end_offset: int, later: list[int]) -> Truncation | None:
-        """A power cut may take the end of a segment and leave its successor: what follows the hole must not count."""
+        """Detect a gap before the next segment. A power failure can lose a segment's tail but keep its successor."""
         if end_offset == later[0]:
             return None
         lost = sum(path_of(self.folder, base).stat().st_size for base in later)
@@ -136,7 +135,7 @@ class LogSegments:
         return Truncation(str(path_of(self.folder, later[0])), 0, lost, reason)
 
     def _set_aside(self, base: int) -> None:
-        """This file does not belong here, but it may be one that is missing, with another name."""
+        """Rename an unexpected segment instead of deleting it, because it may be a missing one under another name."""
         path_of(self.folder, base).rename(path_of(self.folder, base, LOG + STRAY))
         remove_segment(self.folder, base)
 
@@ -147,7 +146,7 @@ class LogSegments:
         return LogPosition(self.active.base_offset, self.active.size)
 
     def roll(self) -> ActiveSegment:
-        """Begin a new segment; the old one, complete but not synced. OSError leaves everything as it was."""
+        """Start a new segment and return the old one, complete but unsynced. An OSError changes nothing."""
         old = self.active
         assert old.fd >= 0  # open, before anything changes
         self.active = begin_segment(self.folder, old.next_offset)
@@ -158,7 +157,7 @@ class LogSegments:
         return old
 
     def drop(self, base: int) -> int:
-        """Remove a finished segment; its bytes."""
+        """Delete a finished segment and return its size."""
         size = self.size_of(base)
         self.forget(base)
         self.bases.remove(base)
@@ -166,9 +165,9 @@ class LogSegments:
         return size
 
     def forget(self, base: int) -> None:
-        """The files of this segment are no longer what they were."""
-        self._places = {offset: place for offset, place in self._places.items() if place.base != base}
-        self.bad = {place for place in self.bad if place.base != base}
+        """Drop everything cached about a segment whose files were replaced or removed."""
+        self._places = {offset: position for offset, position in self._places.items() if position.base != base}
+        self.bad = {position for position in self.bad if position.base != base}
         self._sizes.pop(base, None)
         self.lost.pop(base, None)
         sealed = self._sealed.pop(base, None)
@@ -176,12 +175,12 @@ class LogSegments:
             os.close(sealed.fd)
 
     def miss(self, lost: LostSegment) -> None:
-        """The file of this segment is gone."""
+        """Record that a segment's file is missing."""
         self.forget(lost.base)
         self.lost[lost.base] = lost
 
     def close(self) -> None:
-        """For good."""
+        """Close all files permanently."""
         self.release()
         self.active.close()
 
@@ -197,41 +196,42 @@ class LogSegments:
 
     @property
     def descriptors(self) -> int:
-        """How many files it has open, with the recovery point that belongs to them."""
+        """The number of open files, including the recovery point."""
         return len(self._sealed) + (0 if self.active.is_released else 4)
 
     # --- finding ----------------------------------------------------------------------------------------------------
 
     def locate(self, offset: int, passing: int = -1) -> LogPosition:
-        """Where the batch begins that holds `offset`, or else the next one after it. `passing`: see `headers`."""
-        place = self._places.get(offset)
-        if place:
-            return place
+        """The position of the batch that contains `offset`, or of the next batch. For `passing`, see `headers`."""
+        cached = self._places.get(offset)
+        if cached:
+            return cached
         base = self.bases[max(0, bisect_right(self.bases, offset) - 1)]
         start = 0 if self._is_gone(base) else index.position_of(self._entries(base), offset - base)
-        for found, header in self._walk(base, start, max(offset, passing)):
+        for position, header in self._walk(base, start, max(offset, passing)):
             if header.last_offset >= offset:
-                return found
+                return position
         following = self._after(base)
         return self.end_place if following is None else LogPosition(following, 0)
 
     def first_not_older(
         self, timestamp_ms: int, offsets: range, limit: LogPosition, *, markers: bool = False
     ) -> tuple[int, int] | None:
-        """(timestamp, offset) of the first record that is not older, among `offsets`, which end at `limit`.
+        """The timestamp and offset of the first record at or after `timestamp_ms`, within `offsets` and `limit`.
+
         Transaction markers carry the commit time, not an event time, so they match only with `markers`.
         """
         for base in self.bases:
             if self.newest_ms(base) < timestamp_ms:
                 continue
             from_offset = base + index.offset_before(self.times(base), timestamp_ms)
-            for place, header in self.headers(self.locate(max(from_offset, offsets.start), ANY)):
-                if place >= limit:
+            for position, header in self.headers(self.locate(max(from_offset, offsets.start), ANY)):
+                if position >= limit:
                     return None
                 if header.attributes & CONTROL and not markers:
                     continue
                 if header.max_timestamp_ms >= timestamp_ms and header.records:
-                    data = self.read(place, limit, 1).data
+                    data = self.read(position, limit, 1).data
                     for record in unpack(data[: header.size]):
                         if record.timestamp_ms >= timestamp_ms and record.offset in offsets:
                             return record.timestamp_ms, record.offset
@@ -239,8 +239,9 @@ class LogSegments:
         return None
 
     def headers(self, place: LogPosition, passing: int = ANY) -> Iterator[tuple[LogPosition, BatchHeader]]:
-        """The headers of all batches from `place` on. Damage is passed over, if that ends at or before the offset
-        `passing`; otherwise it is raised.
+        """Yield the headers of all batches from `place` on.
+
+        A corrupt range is skipped if it ends at or before the offset `passing`, and raises `Corrupt` otherwise.
         """
         base: int | None = place.base
         position = place.position
@@ -260,8 +261,8 @@ class LogSegments:
             if header is None:
                 buffer, start = os.pread(fd, WALK_BYTES, position), position
                 header = read_header(buffer)
-            place = LogPosition(base, position)
-            if header is None or place in self.bad or not _believable(header, expected, end_offset):
+            location = LogPosition(base, position)
+            if header is None or location in self.bad or not _is_plausible(header, expected, end_offset):
                 bad = DamagedBatch(position, "invalid batch header")
                 position = next_valid_batch(reading(fd), position + 1, expected, end_offset)
                 header = read_header(os.pread(fd, HEADER_SIZE, position)) if position >= 0 else None
@@ -269,16 +270,17 @@ class LogSegments:
                     raise damage_error(path_of(self.folder, base), bad)
                 if header is None:
                     return
-                place = LogPosition(base, position)
-            yield place, header
+                location = LogPosition(base, position)
+            yield location, header
             position += header.size
             expected = header.last_offset + 1
 
     # --- reading ----------------------------------------------------------------------------------------------------
 
     def fetch(self, offset: int, limit: LogPosition, end_offset: int, bytes_max: int) -> tuple[bytes, int]:
-        """What `read` gives from the batch on that holds `offset`, and the offset after it. All of it was checked, as
-        many clients do not look at checksums; `Corrupt` when it begins with damage.
+        """Read verified batches, starting with the one that contains `offset`. Also return the offset after them.
+
+        Many clients ignore checksums, so the broker checks them. Raises `Corrupt` if the first batch is invalid.
         """
         first = offset if offset in self._places else -1
         data, (base, position) = self.read(self.locate(offset), limit, bytes_max)
@@ -288,22 +290,22 @@ class LogSegments:
             raise damage_error(
                 path_of(self.folder, base), DamagedBatch(position, "the data changed after it was written")
             )
-        if following > offset:  # its reader will probably ask for that next
+        if following > offset:  # the consumer will probably fetch this offset next
             if len(self._places) >= PLACES_MAX and following not in self._places:
                 del self._places[next(iter(self._places))]
             self._places[following] = LogPosition(base, position)
         return data if size == len(data) else data[:size], following
 
     def read(self, place: LogPosition, limit: LogPosition, bytes_max: int) -> Piece:
-        """Whole batches from `place` on and before `limit`: at least one if there is one, else about `bytes_max`."""
+        """Read about `bytes_max` of complete batches between `place` and `limit`, and at least one if there is any."""
         while place < limit:
             fd, size = self._file(place.base)
             end = limit.position if place.base == limit.base else size
             if place.position < end:
-                wanted = min(end - place.position, max(bytes_max, HEADER_SIZE))
-                if WALK_BYTES < wanted < end - place.position:  # trimming afterwards would copy the data
-                    wanted = self._whole_bytes(fd, place, wanted) or wanted
-                data = os.pread(fd, wanted, place.position)
+                read_size = min(end - place.position, max(bytes_max, HEADER_SIZE))
+                if WALK_BYTES < read_size < end - place.position:  # trimming afterwards would copy the data
+                    read_size = self._whole_bytes(fd, place, read_size) or read_size
+                data = os.pread(fd, read_size, place.position)
                 if len(data) < end - place.position:
                     data = self._trim(fd, data, place, end)
                 return Piece(data, LogPosition(place.base, place.position + len(data)))
@@ -313,10 +315,10 @@ class LogSegments:
             place = LogPosition(following, 0)
         return Piece(b"", place)
 
-    def _whole_bytes(self, fd: int, place: LogPosition, bytes_max: int) -> int:
+    def _whole_bytes(self, fd: int, origin: LogPosition, bytes_max: int) -> int:
         """The size of the whole batches within `bytes_max`, from the headers after the last index entry."""
-        start = max(0, index.batch_before(self._entries(place.base), place.position + bytes_max) - place.position)
-        headers, at = os.pread(fd, 2 * index.INTERVAL_BYTES, place.position + start), 0
+        start = max(0, index.batch_before(self._entries(origin.base), origin.position + bytes_max) - origin.position)
+        headers, at = os.pread(fd, 2 * index.INTERVAL_BYTES, origin.position + start), 0
         while at + 12 <= len(headers):
             length = int(_LENGTH.unpack_from(headers, at + 8)[0]) + 12
             if start + at + length > bytes_max or length < HEADER_SIZE:
@@ -324,10 +326,10 @@ class LogSegments:
             at += length
         return 0
 
-    def _trim(self, fd: int, data: bytes, place: LogPosition, end: int) -> bytes:
-        """Without the last batch when it is not whole; the first one is completed instead."""
+    def _trim(self, fd: int, data: bytes, origin: LogPosition, end: int) -> bytes:
+        """Drop a partial batch from the end. If it is the only batch, read the rest of it instead."""
         size = len(data)
-        at = max(0, index.batch_before(self._entries(place.base), place.position + size) - place.position)
+        at = max(0, index.batch_before(self._entries(origin.base), origin.position + size) - origin.position)
         read = _LENGTH.unpack_from
         while at + 12 <= size:
             length = int(read(data, at + 8)[0]) + 12
@@ -338,8 +340,8 @@ class LogSegments:
             return data[:at]
         length = int(read(data, 8)[0]) + 12 if size >= 12 else 0
         if length < HEADER_SIZE:
-            raise damage_error(path_of(self.folder, place.base), DamagedBatch(place.position, "invalid batch header"))
-        return os.pread(fd, min(length, end - place.position), place.position)
+            raise damage_error(path_of(self.folder, origin.base), DamagedBatch(origin.position, "invalid batch header"))
+        return os.pread(fd, min(length, end - origin.position), origin.position)
 
     def _entries(self, base: int) -> bytes:
         return self.active.entries() if base == self.active.base_offset else self._open(base).entries
@@ -383,7 +385,7 @@ class LogSegments:
         return base in self.lost and self.lost[base].found < 0
 
     def must_have(self, base: int) -> int:
-        """How large this segment is, or was before something happened to its file."""
+        """The expected size of a segment, even if its file was since truncated or removed."""
         if base == self.active.base_offset:
             return self.active.size
         if base in self.lost:
@@ -397,28 +399,26 @@ class LogSegments:
         return 0 if self._is_gone(base) else self.must_have(base)
 
     def times(self, base: int) -> bytes:
-        """The time index of a segment; that of the newest lacks the last entry."""
+        """The time index of a segment. The active segment's lacks its final entry."""
         return b"" if self._is_gone(base) else path_of(self.folder, base, TIMES).read_bytes()
 
     def newest_ms(self, base: int) -> int:
-        """The largest timestamp in this segment; -1 when it is empty or gone."""
+        """The largest timestamp in a segment, or -1 if it is empty or missing."""
         return (
             self.active.timestamp_ms_max if base == self.active.base_offset else index.last_timestamp(self.times(base))
         )
 
     def written_ms(self, base: int) -> int:
-        """When the file of this segment was written last."""
+        """The modification time of a segment's file."""
         return path_of(self.folder, base).stat().st_mtime_ns // 1_000_000
 
     @property
     def oldest(self) -> int:
-        """The first segment that is there. A segment that is gone goes together with it, or its loss would not be
-        reported.
-        """
+        """The first segment that exists. Missing ones before it are dropped only with it, to keep the loss visible."""
         return next(base for base in self.bases if not self._is_gone(base))
 
 
-def _believable(header: BatchHeader, first: int, end: int) -> bool:
-    """Whether a batch with such a header can have these offsets. The CRC does not cover all of it."""
-    known = header.magic == 2 and header.size >= HEADER_SIZE and not header.leader_epoch
-    return known and first <= header.base_offset <= header.last_offset < end
+def _is_plausible(header: BatchHeader, first: int, end: int) -> bool:
+    """Whether a header is valid and its offsets are in range. The CRC does not cover these fields."""
+    is_valid = header.magic == 2 and header.size >= HEADER_SIZE and not header.leader_epoch
+    return is_valid and first <= header.base_offset <= header.last_offset < end

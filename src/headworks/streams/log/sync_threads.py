@@ -1,13 +1,13 @@
-"""The syncing threads: they bring appends to the disk while the owner of the log takes more of them.
+"""The sync threads, which make appends durable while the log's owner accepts more.
 
-Each partition with new records requests a sync once. While its sync runs, all later appends to it gather for the next
-one, so a slow disk means larger groups and not longer queues. A few threads let the disk merge the syncs of several
-partitions. The owner is woken once for all results that it has not taken yet. When few writes wait and the disk is
-quick, the owner syncs them by itself: two changes of threads would take as long as the disk.
+Each partition with new records requests a sync once. Appends that arrive during a sync accumulate for the next one, so
+a slow disk leads to larger groups, not longer queues. Several threads let the disk merge the syncs of different
+partitions. The owner is woken once for all pending results. When few writes are waiting and the disk is fast, the owner
+syncs inline, because two context switches would take as long as the sync.
 
 Partitions with a small tail share one sync of the redo log instead (`redo_log.py`).
 
-A sync that fails ends everything: the content of the disk is unknown then, and a second try may lie.
+A failed sync is fatal: the state of the disk is unknown, and a retry could falsely report success.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from headworks.streams.log.partition_sync import LogEnd
 from headworks.streams.log.redo_log import RedoLog
 
 THREADS = 4
-QUICK_S = 0.002  # for so long all others may wait while the owner syncs
-AGAIN_S = 0.1  # between two tries to open files that are closed
+QUICK_S = 0.002  # the longest that an inline sync may block the owner
+AGAIN_S = 0.1  # between attempts to reopen closed files
 
 
 class SyncResult(NamedTuple):
-    """One partition is on the disk up to `written`, or never will be."""
+    """The outcome of a sync: the partition is durable up to `written`, or the sync failed with `error`."""
 
     partition: Partition | None
     written: LogEnd | None
@@ -39,7 +39,7 @@ class SyncResult(NamedTuple):
 
 
 class SyncThreads:
-    """`wake` is called from its threads."""
+    """A pool of threads that sync partitions and then call `wake`."""
 
     def __init__(self, wake: Callable[[], None], redo: RedoLog) -> None:
         self._wake, self._redo = wake, redo
@@ -47,7 +47,7 @@ class SyncThreads:
         self._is_commit_queued = False
         self._commit_took_s = QUICK_S
         self._woken = False
-        self._took_s = QUICK_S  # the last sync
+        self._took_s = QUICK_S  # the duration of the last sync
         self._ending = threading.Event()
         self._done: deque[SyncResult] = deque()
         self._requested: SimpleQueue[Callable[[], bool] | None] = SimpleQueue()
@@ -56,8 +56,9 @@ class SyncThreads:
             thread.start()
 
     def request_sync(self, partitions: list[Partition], *, may_block: bool = False) -> bool:
-        """Sync these partitions soon; `sync_requested` is set until that begins. With `may_block`, quick syncs run in
-        this thread. Returns whether that has left results to take.
+        """Queue these partitions for syncing. Their `sync_requested` stays set until the sync begins.
+
+        With `may_block`, fast syncs run inline. Returns whether that produced results for `take`.
         """
         small, large = list[Partition](), list[Partition]()
         for partition in partitions:
@@ -105,7 +106,7 @@ class SyncThreads:
         return True
 
     def _sync_quickly(self, partitions: list[Partition]) -> list[Partition]:
-        """Sync in this thread, as long as all will probably be done within `QUICK_S`; those that are left."""
+        """Sync inline as long as all syncs are expected to finish within `QUICK_S`. Return the remaining partitions."""
         until = time.perf_counter() + QUICK_S
         if len(partitions) > 1 and len(partitions) * self._took_s < QUICK_S:  # the disk works on all at once
             for partition in partitions:
@@ -116,13 +117,13 @@ class SyncThreads:
         return []
 
     def report(self, error: OSError) -> None:
-        """Pass on the failure of a sync that ran elsewhere, so that it ends the broker like any other."""
+        """Report a sync that failed elsewhere, so that it stops the broker like any other."""
         self._done.append(SyncResult(None, None, error))
         self._wake()
 
     def take(self) -> list[SyncResult]:
-        """What was finished since the last time."""
-        self._woken = False  # first: what is finished from here on wakes again
+        """Remove and return the pending results."""
+        self._woken = False  # cleared first, so that any later result wakes the owner again
         return [self._done.popleft() for _ in range(len(self._done))]
 
     def _run(self) -> None:
@@ -134,10 +135,11 @@ class SyncThreads:
                 self._wake()
 
     def sync(self, partition: Partition) -> bool:
-        """Sync this partition now, in whatever thread this is. False when its files are closed and cannot be opened:
-        nothing is lost by that, and it is to be tried again.
+        """Sync a partition in the calling thread.
+
+        Returns False if its files could not be reopened. Nothing is lost, and the caller should retry.
         """
-        partition.sync_requested = False  # first: what is appended from here on requests another sync
+        partition.sync_requested = False  # cleared first, so that any later append requests another sync
         began_at = time.perf_counter()
         try:
             self._done.append(SyncResult(partition, partition.sync(), None))
@@ -149,7 +151,7 @@ class SyncThreads:
         return True
 
     def close(self) -> None:
-        """End after what was asked."""
+        """Finish the queued syncs and stop the threads."""
         self._ending.set()
         for _ in self._threads:
             self._requested.put(None)

@@ -1,9 +1,9 @@
-"""Topics as described in `<home>/metadata/`: one JSON file each, replaced whole.
+"""Topic metadata in `<home>/metadata/`: one JSON file per topic, replaced atomically.
 
-What a file says is the truth about a topic, and its folders in `<home>/data/` follow from it. A folder without a
-description is a topic whose description was lost: it gets a new one, because records are worth more than settings; one
-whose description is damaged waits until that is mended or removed. A deletion therefore leaves a note until
-it is complete. Which settings there are: `topic_settings.py`. Used by `log.py`.
+The file is authoritative, and the topic's directories in `<home>/data/` follow from it. A directory without metadata
+gets a new file, because records are worth more than settings. A deletion therefore leaves a marker until it is
+complete. A topic with corrupt metadata is unavailable until the file is repaired or removed. Used by `log.py`. Read
+next: `topic_settings.py`.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ from headworks.streams.log.topic_settings import TopicSettings, settings_of
 
 SCHEMA = "hw.topic/1"
 PARTITIONS_MAX = 10_000
-PARTITION_FILES, PARTITION_BYTES = 7, 8 * 1024  # what a partition in use takes of the disk's files, and of memory
-MEMORY_PART = 4  # all partitions together may take a fourth of the machine's memory
-DELETED = ".gone"  # short: a name may have 249 characters, a file 255
+PARTITION_FILES, PARTITION_BYTES = 7, 8 * 1024  # inodes and memory per active partition
+MEMORY_PART = 4  # partitions may use a quarter of the machine's memory
+DELETED = ".gone"  # short, because a topic name may have 249 characters and a file name 255
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,249}")
 
 
 class Topic(Struct, frozen=True):
-    """A topic. `configs` has what was set, under Kafka's names; `settings` also has the defaults."""
+    """A topic. `configs` holds the explicit settings under Kafka's names; `settings` includes the defaults."""
 
     name: str
     id: UUID
@@ -45,13 +45,13 @@ class Topic(Struct, frozen=True):
 
     @property
     def has_default_retention(self) -> bool:
-        """Whether no limit was chosen, so that the needs of readers and the free disk space decide too."""
+        """Whether no limit was set, so that readers' needs and free disk space also govern retention."""
         is_plain = self.settings.delete and not (self.settings.compact or self.internal)
         return is_plain and "retention.ms" not in self.configs and self.settings.retention_bytes < 0
 
 
 def check(name: str, partitions: int, configs: Mapping[str, str]) -> TopicSettings:
-    """The settings of a topic that may be created like this."""
+    """Validate the definition of a topic, and return its settings."""
     if not _NAME.fullmatch(name) or name in {".", ".."}:
         raise Refused(
             f"cannot use {name!r} as a topic name",
@@ -68,14 +68,14 @@ def check(name: str, partitions: int, configs: Mapping[str, str]) -> TopicSettin
 
 
 def partitions_max() -> int:
-    """For so many the machine has memory."""
+    """The number of partitions that this machine's memory can support."""
     return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // MEMORY_PART // PARTITION_BYTES
 
 
 def check_room(data: Path, there: int, more: int) -> None:
     """Raises Refused when the machine cannot serve `more` partitions in addition to the existing `there`."""
     disk = os.statvfs(data)
-    for room, what in (
+    for room, resource in (
         (partitions_max() - there, "memory"),
         (disk.f_favail // PARTITION_FILES if disk.f_files else more, f"the number of free inodes for {data}"),
     ):
@@ -83,18 +83,18 @@ def check_room(data: Path, there: int, more: int) -> None:
             raise Refused(
                 f"cannot add {more} partitions to the existing {there}: this machine has capacity for {max(0, room)} "
                 "more",
-                hint=f"delete unused topics or create fewer partitions; the limiting factor is {what}",
+                hint=f"delete unused topics or create fewer partitions; the limiting factor is {resource}",
                 code="invalid_partitions",
             )
 
 
 def path_of_topic(folder: Path, name: str) -> Path:
-    """The file that says that a topic exists, and how it is."""
+    """The path of a topic's metadata file."""
     return folder / f"{name}.json"
 
 
 def save(folder: Path, topic: Topic) -> None:
-    """Write the description; durable when this returns."""
+    """Write a topic's metadata durably."""
     data = {
         "schema": SCHEMA,
         "name": topic.name,
@@ -108,27 +108,27 @@ def save(folder: Path, topic: Topic) -> None:
 
 
 def mark_deleted(folder: Path, name: str) -> Path:
-    """From here on the topic does not exist; the file that is left says that its folders are to be removed."""
-    left = folder / f"{name}{DELETED}"
-    path_of_topic(folder, name).replace(left)
+    """Commit a deletion by renaming the metadata file. Return this marker, which stays until the data is removed."""
+    marker = folder / f"{name}{DELETED}"
+    path_of_topic(folder, name).replace(marker)
     sync_folder(folder)
-    return left
+    return marker
 
 
 def unfinished_deletions(folder: Path) -> dict[str, Path]:
-    """Deletions that did not come to their end: names and what `mark_deleted` left."""
-    notes = {path.name.removesuffix(DELETED): path for path in folder.glob(f"*{DELETED}")}
-    return {name: path for name, path in notes.items() if _NAME.fullmatch(name)}  # not the redo log
+    """The markers of interrupted deletions, by topic name."""
+    markers = {path.name.removesuffix(DELETED): path for path in folder.glob(f"*{DELETED}")}
+    return {name: path for name, path in markers.items() if _NAME.fullmatch(name)}  # not the redo log
 
 
 def folders_of(data: Path, name: str) -> list[Path]:
-    """The partitions of a topic, whatever its description says."""
-    found = (folder for folder in data.glob(f"{name}-*") if folder.name[len(name) + 1 :].isdigit())
-    return sorted(found, key=lambda folder: int(folder.name.rpartition("-")[2]))
+    """The existing partition directories of a topic, regardless of its metadata."""
+    directories = (directory for directory in data.glob(f"{name}-*") if directory.name[len(name) + 1 :].isdigit())
+    return sorted(directories, key=lambda directory: int(directory.name.rpartition("-")[2]))
 
 
 def folder_removed(folder: Path) -> Corrupt:
-    """The folder of a partition was removed."""
+    """Build the error for a partition whose directory is missing."""
     return Corrupt(
         f"cannot use {folder.name}: the directory {folder}, which held all its records, is missing",
         hint=f"restore the directory, or start with an empty partition: hw topic mend {folder.name.rpartition('-')[0]}",
@@ -139,16 +139,16 @@ def folder_removed(folder: Path) -> Corrupt:
 
 
 def load(folder: Path) -> tuple[dict[str, Topic], dict[str, Corrupt]]:
-    """All topics by name, and those whose description cannot be read."""
+    """Return all topics by name, and an error for each topic whose metadata is corrupt."""
     topics: dict[str, Topic] = {}
     damaged: dict[str, Corrupt] = {}
     for path in sorted(folder.glob("*.json")):
         try:
             text = path.read_text(errors="replace")
-        except FileNotFoundError:  # deleted just now
+        except FileNotFoundError:  # deleted concurrently
             continue
         if SCHEMA not in text and '"partitions"' not in text:
-            continue  # others keep files here, too
+            continue  # the directory also holds unrelated files
         try:
             topics[path.stem] = _read(path.stem, json.loads(text))
         except (ValueError, KeyError, TypeError, AttributeError, Refused) as error:
@@ -177,7 +177,7 @@ def _read(name: str, data: dict[str, Any]) -> Topic:
 
 
 def recreated(name: str, folders: Sequence[Path]) -> Topic:
-    """A description for a topic that has lost its own: what it keeps is up to people, so it keeps everything."""
+    """Build replacement metadata for a topic. Its former retention is unknown, so it keeps everything."""
     internal = name.startswith("__")
     configs = {"cleanup.policy": "compact"} if internal else {"retention.ms": "-1"}
     partitions = int(folders[-1].name.rpartition("-")[2]) + 1

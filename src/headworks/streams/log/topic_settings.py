@@ -1,16 +1,16 @@
-"""What can be set for a topic, under Kafka's names, with their defaults. Pure.
+"""Topic settings, under Kafka's names, with their defaults. Pure.
 
-`SETTINGS` is the one table: name, field, default, how a text becomes a value, and a sentence for people. Everything
-that lists, describes, checks or documents settings reads it. `durability` is ours:
+`SETTINGS` defines each setting's name, type, parser, formatter and description. All code that lists, validates or
+documents settings reads that table. `durability` is specific to Headworks:
 
-    group   an answer waits for a sync that it shares with others (the default)
-    each    every append is synced by itself before anything else happens
-    none    records survive the death of the broker, but perhaps not of the machine
+    group   a response waits for a sync that is shared with other writes (the default)
+    each    every append is synced individually before the broker continues
+    none    records survive a broker crash, but not necessarily a power failure
 
-Retention removes whole segments, so how large and old these become follows from it (`_with_segments`), unless
-`segment.bytes` or `segment.ms` is set.
+Retention deletes whole segments, so their size and age are derived from it (`_with_segments`), unless `segment.bytes`
+or `segment.ms` is set.
 
-Kept on disk by `topic_metadata.py`.
+`topic_metadata.py` stores the settings.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from headworks.model.record_schema import schema_fault
 DAY_MS = 24 * 3600 * 1000
 INT_MAX, LONG_MAX = 2**31 - 1, 2**63 - 1
 SCHEMA_BYTES_MAX = 30_000  # old clients read settings whose length is a signed 16-bit number
-SEGMENTS = 8  # so many hold what retention keeps; it is exact to one of them
+SEGMENTS = 8  # segments per retention limit, which sets the precision of retention
 SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX = 64 * 1024, 256 * 1024 * 1024
 SEGMENT_MS_MIN, SEGMENT_MS_MAX = 10_000, 7 * DAY_MS
 
 
 class TopicSettings(Struct, frozen=True):
-    """The settings of one topic. -1 = no limit."""
+    """The settings of one topic. -1 means unlimited."""
 
     compact: bool = False
     delete: bool = True
@@ -54,7 +54,7 @@ class TopicSettings(Struct, frozen=True):
 
 
 class SettingInfo(NamedTuple):
-    """One line of the table."""
+    """The definition of one setting."""
 
     name: str
     kind: str  # boolean, string, int, long, list or double
@@ -63,7 +63,7 @@ class SettingInfo(NamedTuple):
     doc: str
 
 
-def _whole(field: str, least: int, most: int) -> Callable[[str], dict[str, Any]]:
+def _integer(field: str, least: int, most: int) -> Callable[[str], dict[str, Any]]:
     def read(text: str) -> dict[str, Any]:
         number = int(text)
         if not least <= number <= most:
@@ -73,10 +73,10 @@ def _whole(field: str, least: int, most: int) -> Callable[[str], dict[str, Any]]
     return read
 
 
-def _word(field: str, *known: str) -> Callable[[str], dict[str, Any]]:
+def _choice(field: str, *choices: str) -> Callable[[str], dict[str, Any]]:
     def read(text: str) -> dict[str, Any]:
-        if text not in known:
-            raise ValueError(f"it must be one of {', '.join(known)}")
+        if text not in choices:
+            raise ValueError(f"it must be one of {', '.join(choices)}")
         return {field: text}
 
     return read
@@ -130,42 +130,42 @@ SETTINGS: dict[str, SettingInfo] = {
         SettingInfo(
             "durability",
             "string",
-            _word("durability", "group", "none", "each"),
+            _choice("durability", "group", "none", "each"),
             lambda settings: settings.durability,
             "when a write is acknowledged: after a batched fsync, without fsync, or after its own fsync",
         ),
         SettingInfo(
             "retention.ms",
             "long",
-            _whole("retention_ms", -1, LONG_MAX),
+            _integer("retention_ms", -1, LONG_MAX),
             lambda settings: str(settings.retention_ms),
             "how long records are retained",
         ),
         SettingInfo(
             "retention.bytes",
             "long",
-            _whole("retention_bytes", -1, LONG_MAX),
+            _integer("retention_bytes", -1, LONG_MAX),
             lambda settings: str(settings.retention_bytes),
             "maximum number of bytes retained per partition",
         ),
         SettingInfo(
             "segment.bytes",
             "int",
-            _whole("segment_bytes", 1024, INT_MAX),
+            _integer("segment_bytes", 1024, INT_MAX),
             lambda settings: str(settings.segment_bytes),
             "size at which a new segment is started (default: one eighth of retention.bytes)",
         ),
         SettingInfo(
             "segment.ms",
             "long",
-            _whole("segment_ms", 1, LONG_MAX),
+            _integer("segment_ms", 1, LONG_MAX),
             lambda settings: str(settings.segment_ms),
             "age at which a new segment is started (default: one eighth of retention.ms)",
         ),
         SettingInfo(
             "max.message.bytes",
             "int",
-            _whole("max_message_bytes", 0, 128 * 1024 * 1024),
+            _integer("max_message_bytes", 0, 128 * 1024 * 1024),
             lambda settings: str(settings.max_message_bytes),
             "maximum size of a record batch",
         ),
@@ -179,28 +179,28 @@ SETTINGS: dict[str, SettingInfo] = {
         SettingInfo(
             "message.timestamp.after.max.ms",
             "long",
-            _whole("timestamp_after_max_ms", 0, LONG_MAX),
+            _integer("timestamp_after_max_ms", 0, LONG_MAX),
             lambda settings: str(settings.timestamp_after_max_ms),
             "how far a record's timestamp may be in the future",
         ),
         SettingInfo(
             "delete.retention.ms",
             "long",
-            _whole("delete_retention_ms", 0, LONG_MAX),
+            _integer("delete_retention_ms", 0, LONG_MAX),
             lambda settings: str(settings.delete_retention_ms),
             "how long compaction keeps tombstones",
         ),
         SettingInfo(
             "min.compaction.lag.ms",
             "long",
-            _whole("compaction_lag_min_ms", 0, LONG_MAX),
+            _integer("compaction_lag_min_ms", 0, LONG_MAX),
             lambda settings: str(settings.compaction_lag_min_ms),
             "minimum age of a record before it can be compacted",
         ),
         SettingInfo(
             "max.compaction.lag.ms",
             "long",
-            _whole("compaction_lag_max_ms", 1, LONG_MAX),
+            _integer("compaction_lag_max_ms", 1, LONG_MAX),
             lambda settings: str(settings.compaction_lag_max_ms),
             "age at which a record is compacted regardless of the dirty ratio",
         ),
@@ -221,8 +221,8 @@ SETTINGS: dict[str, SettingInfo] = {
     )
 }
 
-# Kafka has these too, and clients send them with topics they create. Here only one value has an effect. Some others are
-# kept and shown, so that tools find what they have set: batches stay as their producers compressed them.
+# Clients send these Kafka settings when they create topics, but this broker always behaves as in FIXED. Some other
+# values are stored and reported, so that tools read back what they set; batches are never recompressed.
 KEPT: dict[str, Callable[[str], bool]] = {
     "min.insync.replicas": str.isdigit,
     "compression.type": {"uncompressed", "gzip", "snappy", "lz4", "zstd"}.__contains__,
@@ -265,7 +265,7 @@ IGNORED = {
 
 
 def settings_of(configs: Mapping[str, str]) -> TopicSettings:
-    """What these Kafka configurations mean; `Refused("invalid_config")` names the first that is wrong."""
+    """Parse Kafka topic configs. Raise `Refused` ("invalid_config") for the first invalid one."""
     fields: dict[str, Any] = {}
     for name, text in configs.items():
         setting = SETTINGS.get(name)
@@ -280,7 +280,7 @@ def settings_of(configs: Mapping[str, str]) -> TopicSettings:
 
 
 def _with_segments(settings: TopicSettings, given: Container[str]) -> TopicSettings:
-    """Segments small and young enough for retention to hold, and never so small that a topic has thousands of them."""
+    """Size the segments so that retention is accurate, but never so small that a topic has thousands."""
     if not settings.delete:
         return settings
     size, age_ms = settings.segment_bytes, settings.segment_ms

@@ -1,4 +1,4 @@
-"""The control batch that ends a transaction in a partition, and says whether it was committed. Pure."""
+"""The control batch that commits or aborts a transaction in a partition. Pure."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from headworks.streams.log.record_batch import HEADER_SIZE, Buffer, unpack
 
 
 def end_marker(header_of: tuple[int, int], *, commit: bool, coordinator_epoch: int, now_ms: int) -> bytes:
-    """The control batch that ends a transaction of (producer id, epoch); its offset is still 0."""
+    """Build the marker for a (producer id, epoch), at offset 0."""
     producer_id, producer_epoch = header_of
     key = struct.pack(">hh", 0, 1 if commit else 0)
     value = struct.pack(">hi", 0, coordinator_epoch)
@@ -21,7 +21,7 @@ def end_marker(header_of: tuple[int, int], *, commit: bool, coordinator_epoch: i
 
 
 def read_end_marker(batch: Buffer) -> tuple[bool, int] | None:
-    """(whether it commits, the coordinator's epoch) of a control batch; None for other kinds of control."""
+    """Decode a marker into (is commit, coordinator epoch). Return None for other control batches."""
     record = unpack(batch)[0]
     if record.key is None or record.value is None or len(record.key) < 4 or len(record.value) < 6:
         return None

@@ -1,11 +1,11 @@
-"""Validates the record batches of producers, and gives them their offsets. Pure.
+"""Validates the record batches of producers, and assigns their offsets. Pure.
 
-Batches stay opaque: only their headers are read and their CRC is computed. Compacted topics also need keys, and topics
-with a schema need values that fit it, so there the records are unpacked. The offsets and the leader epoch lie outside
-the CRC and are set in place; only a topic that stamps its own time needs a new CRC. A refusal names the wrong records
-(`detail["records"]`), so that a producer can send the others.
+Batches normally stay opaque: only their headers and CRCs are checked. Records are decoded only for compacted topics,
+which need keys, and for topics with a schema. The CRC excludes the offset and leader epoch, so they are patched in
+place; only `LogAppendTime` requires a new CRC. A rejection lists the invalid records (`detail["records"]`), so that a
+producer can resend the others.
 
-Called by `partition.py`. Sequence numbers: `producer_state.py`.
+Called by `partition.py`. `producer_state.py` checks sequence numbers.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from headworks.streams.log.producer_state import CONTROL
 from headworks.streams.log.record_batch import CRC_FROM, BatchHeader, Record, fault, header_text, read_header, unpack
 from headworks.streams.log.topic_settings import TopicSettings
 
-LEADER_EPOCH = 0  # one node leads for ever, and never loses what it has shown
+LEADER_EPOCH = 0  # leadership never changes, and the leader never loses exposed records
 _LOG_APPEND_TIME = 0x08
 _CODEC_MAX = 4
-FAULTS_MAX = 1000  # reported of one batch, each with its record
+FAULTS_MAX = 1000  # invalid records reported per batch
 _PLACE = struct.Struct(">q")
 _EPOCH = struct.Struct(">i")
 _CRC = struct.Struct(">I")
@@ -32,7 +32,7 @@ _ATTRIBUTES = struct.Struct(">h")
 
 
 def validate(data: memoryview, settings: TopicSettings, now_ms: int) -> list[BatchHeader]:
-    """The headers of the batches in `data`; `Refused` when one of them may not be written."""
+    """Return the headers of the batches in `data`. Raise `Refused` if any may not be written."""
     position, size = 0, len(data)
     headers: list[BatchHeader] = []
     while position < size:
@@ -87,7 +87,7 @@ def _check_fields(header: BatchHeader, settings: TopicSettings, now_ms: int) -> 
 def _check_keys(header: BatchHeader, batch: memoryview) -> None:
     try:
         keyless = [index for index, record in enumerate(unpack(batch)) if record.key is None]
-    except Refused:  # a codec that is not installed: its consumers can read it, compaction will leave it alone
+    except Refused:  # the codec is not installed; consumers can still read the batch, and compaction skips it
         return
     if keyless:
         raise Refused(
@@ -98,22 +98,25 @@ def _check_keys(header: BatchHeader, batch: memoryview) -> None:
 
 
 def _check_values(schema: str, batch: memoryview) -> None:
-    """Each value must fit the topic's schema; one that cannot be unpacked cannot be judged, and is not taken."""
-    judge = record_schema(schema)
-    judged = ((index, judge.fault(record.value, _version(judge, record))) for index, record in enumerate(unpack(batch)))
-    faults = list(islice(((index, fault) for index, fault in judged if fault), FAULTS_MAX))
+    """Check each value against the topic's schema. A batch that cannot be decoded is rejected."""
+    validator = record_schema(schema)
+    results = (
+        (index, validator.fault(record.value, _version(validator, record)))
+        for index, record in enumerate(unpack(batch))
+    )
+    faults = list(islice(((index, fault) for index, fault in results if fault), FAULTS_MAX))
     if faults:
         index, fault = faults[0]
         raise Refused(f"cannot accept record {index} of a batch: {fault}", code="invalid_record", records=faults)
 
 
-def _version(judge: RecordSchema, record: Record) -> str:
-    """What a record says about its schema, if that matters."""
-    return header_text(record, "hw-version") if judge.converted else ""
+def _version(validator: RecordSchema, record: Record) -> str:
+    """The record's schema version, if the schema converts between versions."""
+    return header_text(record, "hw-version") if validator.converted else ""
 
 
 def set_offset(data: memoryview, position: int, header: BatchHeader, offset: int, append_time_ms: int) -> BatchHeader:
-    """Give the batch at `position` its offset (and, unless -1, the topic's own time); its new header."""
+    """Patch the offset and, unless it is -1, the append time of the batch at `position`. Return its new header."""
     _PLACE.pack_into(data, position, offset)
     _EPOCH.pack_into(data, position + 12, LEADER_EPOCH)
     if append_time_ms < 0:

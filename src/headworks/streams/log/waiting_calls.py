@@ -1,4 +1,4 @@
-"""Waiting calls: what is called when a partition has more records that clients may see."""
+"""Callbacks that wait for new records to become visible in a partition."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ Call = Callable[[], None]
 
 
 def countdown(count: int, then: Call) -> Call:
-    """A call that does something when it was made `count` times; at once when `count` is 0."""
+    """Return a function that runs `then` on its `count`th call. If `count` is 0, run `then` immediately."""
     left = count
     if not left:
         then()
@@ -25,7 +25,7 @@ def countdown(count: int, then: Call) -> Call:
 
 
 class WaitingCalls:
-    """Each is called once."""
+    """One-shot callbacks, each waiting for an offset or for any change."""
 
     def __init__(self) -> None:
         self._tickets = itertools.count()
@@ -33,36 +33,36 @@ class WaitingCalls:
         self._on_change: dict[int, Call] = {}
 
     def __bool__(self) -> bool:
-        """Whether there are any."""
+        """Whether any callback is waiting."""
         return bool(self._at or self._on_change)
 
     def __len__(self) -> int:
-        """How many wait for an offset."""
+        """The number of callbacks that wait for an offset."""
         return len(self._at)
 
     def at(self, offset: int, call: Call) -> None:
-        """To be called when all records below this offset can be seen."""
+        """Run `call` once all records below `offset` are visible."""
         heapq.heappush(self._at, (offset, next(self._tickets), call))
 
     def on_change(self, call: Call) -> Call:
-        """To be called at the next change; the result cancels that."""
+        """Run `call` at the next change. Return a function that cancels it."""
         ticket = next(self._tickets)
         self._on_change[ticket] = call
         return lambda: self._on_change.pop(ticket, None) and None
 
     def reached(self, end: int) -> None:
-        """All records below `end` can be seen."""
+        """Run the callbacks that wait for offsets up to `end`."""
         while self._at and self._at[0][0] <= end:
             heapq.heappop(self._at)[2]()
 
     def changed(self) -> None:
-        """More can be seen than before."""
+        """Run the callbacks that wait for a change."""
         calls, self._on_change = self._on_change, {}
         for call in calls.values():
             call()
 
     def take_all(self) -> list[Call]:
-        """The rest, for a partition that is closed: they are not called any more."""
+        """Remove and return all callbacks without running them, for a partition that is closing."""
         calls = [call for _, _, call in sorted(self._at)] + list(self._on_change.values())
         self._at, self._on_change = [], {}
         return calls

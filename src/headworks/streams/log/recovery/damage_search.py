@@ -1,12 +1,10 @@
-"""Damage: finds records of topics that are no longer what was written, from their files alone and in any process.
+"""Finds corrupt records in topics, from their files alone and in any process.
 
-The broker checks the end of a partition when it opens it, and nothing older: that would take minutes for each start. So
-old records are read here, by `hw doctor` and the broker when they have time: the newest segments of all partitions
-first, since those matter most when the time is not enough. While the broker writes, what is not on the disk yet does
-not count.
+On opening a partition, the broker checks only its tail, because a full check would add minutes to each start. `hw
+doctor` and the broker verify older records here, within a time budget. The newest segments of all partitions come
+first, since they matter most. Writes in progress are ignored.
 
-Used by `hw doctor`, and by clients whose broker cannot read something (`client/records.py`). One folder:
-`streams/log/reader.py`.
+Also used by clients to explain a failed read (`client/records.py`). Read next: `streams/log/reader.py`.
 """
 
 from __future__ import annotations
@@ -24,11 +22,11 @@ from headworks.streams.log.recovery.inventory import STATE_NAME, lost_segments
 from headworks.streams.log.segment import base_offsets, path_of
 from headworks.streams.log.topic_metadata import Topic, folder_removed, folders_of, load, path_of_topic
 
-PATIENCE_S = 5.0  # of a command that only wants to name the place
+PATIENCE_S = 5.0  # time budget for locating corruption for an error message
 
 
 class CheckedTopics(NamedTuple):
-    """What was found in topics, and how much of them was read for that."""
+    """The corruption found in topics, and how much of them was checked."""
 
     damaged: list[Corrupt]
     read_bytes: int
@@ -43,59 +41,59 @@ class _Segment(NamedTuple):
 
 
 def check_topics(home: Path, enough: Callable[[], bool]) -> CheckedTopics:
-    """Read the topics of a home until that is `enough`; one error for each segment that is damaged or missing."""
-    there = sorted((home / Layout.TOPICS).glob("*-*"))
-    folders = [folder for folder in there if folder.name.rpartition("-")[2].isdigit()]
-    segments = [segment for folder in folders for segment in _segments(folder)]
+    """Verify a home's topics until `enough()`. Return one error per corrupt or missing segment."""
+    entries = sorted((home / Layout.TOPICS).glob("*-*"))
+    directories = [directory for directory in entries if directory.name.rpartition("-")[2].isdigit()]
+    segments = [segment for directory in directories for segment in _segments(directory)]
     topics, undescribed = load(home / Layout.TOPIC_SETTINGS)
     damaged, read = [*undescribed.values()], 0
     damaged += [error for topic in topics.values() for error in _removed(home, topic).values()]
-    damaged += [error for folder in folders for error in _gone(folder)]
+    damaged += [error for directory in directories for error in _gone(directory)]
     for segment in sorted(segments, reverse=True):
         if enough():
             break
         size, error = _check_segment(home, segment, enough)
         read += (
             size if error is None else segment.size
-        )  # what lies behind damage is not read, however much time there is
+        )  # the rest of a corrupt segment is never read, so it counts as checked
         if error is not None:
             damaged.append(error)
     return CheckedTopics(damaged, read, max(read, sum(segment.size for segment in segments)))
 
 
 def damage_of(home: Path, topic: str) -> dict[int, list[Corrupt]]:
-    """All damage of one topic, by partition; reads all of it."""
-    found = {number: [error] for number, error in _removed(home, load(home / Layout.TOPIC_SETTINGS)[0][topic]).items()}
-    for folder in folders_of(home / Layout.TOPICS, topic):
-        errors = _gone(folder)
-        for segment in _segments(folder):
+    """Verify a whole topic, and return its errors by partition."""
+    by_partition = {
+        number: [error] for number, error in _removed(home, load(home / Layout.TOPIC_SETTINGS)[0][topic]).items()
+    }
+    for directory in folders_of(home / Layout.TOPICS, topic):
+        errors = _gone(directory)
+        for segment in _segments(directory):
             _, error = _check_segment(home, segment, lambda: False)
             errors += [error] if error is not None else []
-        found[int(folder.name.rpartition("-")[2])] = errors
-    return {number: errors for number, errors in found.items() if errors}
+        by_partition[int(directory.name.rpartition("-")[2])] = errors
+    return {number: errors for number, errors in by_partition.items() if errors}
 
 
 def find_damage(home: Path, topic: str, partition: int, offset: int | None = None) -> Corrupt | None:
-    """The damage in a partition that keeps `offset` from being read, or else the newest; None when there is none, or
-    when looking for it takes too long.
-    """
+    """Return the corruption that covers `offset`, or else any in the partition. None if none is found in time."""
     until = time.monotonic() + PATIENCE_S
-    folder = home / Layout.TOPICS / f"{topic}-{partition}"
-    found = _gone(folder)
-    for segment in reversed(_segments(folder)):
+    directory = home / Layout.TOPICS / f"{topic}-{partition}"
+    errors = _gone(directory)
+    for segment in reversed(_segments(directory)):
         _, error = _check_segment(home, segment, lambda: time.monotonic() > until)
-        found += [error] if error is not None else []
+        errors += [error] if error is not None else []
         if error is not None and offset is None:
             break
-    covering = [error for error in found if offset in range(error.detail.get("first", 0), error.detail.get("end", 0))]
-    return next(iter([*covering, *reversed(found)]), None)
+    covering = [error for error in errors if offset in range(error.detail.get("first", 0), error.detail.get("end", 0))]
+    return next(iter([*covering, *reversed(errors)]), None)
 
 
 def _removed(home: Path, topic: Topic) -> dict[int, Corrupt]:
-    folders = {number: home / Layout.TOPICS / f"{topic.name}-{number}" for number in range(topic.partitions)}
-    gone = {number: folder_removed(folder) for number, folder in folders.items() if not folder.exists()}
-    is_deleted = not path_of_topic(home / Layout.TOPIC_SETTINGS, topic.name).exists()  # just now
-    return {} if is_deleted else gone
+    directories = {number: home / Layout.TOPICS / f"{topic.name}-{number}" for number in range(topic.partitions)}
+    missing = {number: folder_removed(directory) for number, directory in directories.items() if not directory.exists()}
+    is_deleted = not path_of_topic(home / Layout.TOPIC_SETTINGS, topic.name).exists()  # deleted concurrently
+    return {} if is_deleted else missing
 
 
 def _gone(folder: Path) -> list[Corrupt]:
@@ -103,14 +101,14 @@ def _gone(folder: Path) -> list[Corrupt]:
 
 
 def _segments(folder: Path) -> list[_Segment]:
-    found = []
+    segments = []
     for base in base_offsets(folder):
         try:
-            about = path_of(folder, base).stat()
-        except FileNotFoundError:  # retention was faster
+            stat = path_of(folder, base).stat()
+        except FileNotFoundError:  # raced with retention
             continue
-        found.append(_Segment(about.st_mtime_ns, about.st_size, folder, base))
-    return found
+        segments.append(_Segment(stat.st_mtime_ns, stat.st_size, folder, base))
+    return segments
 
 
 def _check_segment(home: Path, segment: _Segment, enough: Callable[[], bool]) -> tuple[int, Corrupt | None]:
@@ -119,10 +117,10 @@ def _check_segment(home: Path, segment: _Segment, enough: Callable[[], bool]) ->
 
 
 def _may_have_gaps(home: Path, folder: Path) -> bool:
-    """Whether compaction may have left out offsets: now, or when the topic had other settings."""
+    """Whether compaction may have left gaps in the offsets, under current or former settings."""
     try:
-        about = json.loads(path_of_topic(home / Layout.TOPIC_SETTINGS, folder.name.rpartition("-")[0]).read_text())
-        if "compact" in str(about["configs"].get("cleanup.policy")):
+        metadata = json.loads(path_of_topic(home / Layout.TOPIC_SETTINGS, folder.name.rpartition("-")[0]).read_text())
+        if "compact" in str(metadata["configs"].get("cleanup.policy")):
             return True
         return int(json.loads((folder / STATE_NAME).read_text())["cleaned_to"]) > 0
     except (OSError, ValueError, KeyError, TypeError, AttributeError):

@@ -1,12 +1,12 @@
-"""The inventory of a partition: which files there must be, and how large they are at least.
+"""The inventory of a partition: the segments that must exist, and their minimum sizes.
 
-A folder does not say what it lacks. Three files beside the segments do: `state.json` lists those of its time,
-`recovery-point` names the newest, and `log-start` says below which offset they may be gone: it is written before old
-segments are removed. So a segment that was deleted, renamed or cut short from outside is missed, by the broker when it
-opens the partition (`streams/log/segments.py`), and by all that read the files alone (`streams/log/reader.py`,
-`damage_search.py`).
+A directory listing cannot reveal a missing file, so three files next to the segments do. `state.json` lists the
+segments as of its snapshot, and `recovery-point` refers to the newest. `log-start`, written before old segments are
+removed, gives the offset below which they may be absent. A segment that was externally deleted, renamed or truncated is
+thus detected by the broker on opening the partition (`streams/log/segments.py`), and by direct readers
+(`streams/log/reader.py`, `damage_search.py`).
 
-`state.json` is a view and may be deleted; then only the newest segment is missed, and gaps where there can be none.
+`state.json` is derived and may be deleted; then only a missing newest segment and impossible gaps are detected.
 """
 
 from __future__ import annotations
@@ -22,20 +22,20 @@ from headworks.streams.log.recovery.scan import offsets_text
 from headworks.streams.log.segment import LOG, base_offsets, boot_id, path_of
 
 STATE_NAME, START_NAME, POINT_NAME = "state.json", "log-start", "recovery-point"
-PLAN_NAME = "merge-plan"  # there while a compaction puts other files in the place of segments
-MERGED = ".merged"  # ends the names of these files
+PLAN_NAME = "merge-plan"  # exists while a compaction replaces segments
+MERGED = ".merged"  # the suffix of the replacement files
 SCHEMA = "hw.partition-state/2"
 
 
 class ExpectedSegment(NamedTuple):
-    """A segment that must be there, with at least so many bytes, and the first offset behind it (-1: unknown)."""
+    """The minimum size of a segment that must exist, and the offset after it (-1 if unknown)."""
 
     size: int
     end_offset: int
 
 
 class LostSegment(NamedTuple):
-    """A segment that is not what it was. `found`: how many of its bytes are there; -1 when the file is gone."""
+    """A missing or truncated segment. `found` is its actual size, or -1 if the file is missing."""
 
     base: int
     size: int
@@ -43,20 +43,20 @@ class LostSegment(NamedTuple):
     found: int
 
     def error(self, folder: Path) -> Corrupt:
-        """What to tell people."""
+        """Build the user-facing error."""
         file = path_of(folder, self.base)
         offsets = (
             f"{offsets_text(range(self.base, self.end_offset))} of {folder.name}"
             if self.end_offset > self.base
             else "the segment's records"
         )
-        told = (
+        reason = (
             f"the file is missing; it contained {offsets}"
             if self.found < 0
             else f"the file has {self.found} of {self.size} bytes; some of {offsets} are lost"
         )
         return Corrupt(
-            f"cannot read {file}: {told}",
+            f"cannot read {file}: {reason}",
             hint="restore the file from a backup",
             file=str(file),
             position=max(0, self.found),
@@ -66,48 +66,48 @@ class LostSegment(NamedTuple):
 
 
 class Inventory:
-    """What the files beside the segments say."""
+    """The contents of a partition's `state.json`, `recovery-point` and `log-start`."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.point = _point(folder)
         self.state = _state(folder)
-        self.log_start = _start(folder)  # read last: what was removed meanwhile lies below it
+        self.log_start = _start(folder)  # read last, so that it covers any concurrent deletion
 
     @property
     def end_offset(self) -> int:
-        """All records below it were promised; 0 when unknown."""
+        """The offset below which records must exist, or 0 if unknown."""
         point = self.point.promised_end(boot_id()) if self.point else -1
         return max(0, point, int(self.state["offset"]) if self.state else 0)
 
     def expected(self) -> dict[int, ExpectedSegment]:
-        """The segments that must be there, by their first offset, oldest first."""
+        """The segments that must exist, by base offset, oldest first."""
         sizes = {int(base): int(size) for base, size in self.state["sizes"].items()} if self.state else {}
         if self.point:
             base = self.point.base_offset
             sizes[base] = max(sizes.get(base, 0), self.point.trusted(base, boot_id()))
-        known = sorted(sizes)
-        ends = [*known[1:], self.end_offset if self.end_offset > known[-1] else -1] if known else []
+        bases = sorted(sizes)
+        ends = [*bases[1:], self.end_offset if self.end_offset > bases[-1] else -1] if bases else []
         return {
             base: ExpectedSegment(sizes[base], end)
-            for base, end in zip(known, ends, strict=True)
+            for base, end in zip(bases, ends, strict=True)
             if (end > self.log_start or end < 0) and sizes[base]
         }
 
     def lost(self) -> dict[int, LostSegment]:
-        """What is not there, or too short."""
-        found = {}
+        """The expected segments that are missing or truncated."""
+        lost = {}
         for base, (size, end) in self.expected().items():
             try:
-                there = path_of(self.folder, base).stat().st_size
+                actual_size = path_of(self.folder, base).stat().st_size
             except FileNotFoundError:
-                there = -1
-            if there < size:
-                found[base] = LostSegment(base, size, end, there)
-        return found
+                actual_size = -1
+            if actual_size < size:
+                lost[base] = LostSegment(base, size, end, actual_size)
+        return lost
 
     def renamed_files(self) -> set[int]:
-        """Files that have the name of a segment which there never was: one was renamed."""
+        """The base offsets of segment files that the snapshot does not list, and which must have been renamed."""
         if not self.state:
             return set()
         known = {int(base) for base in self.state["sizes"]}
@@ -115,8 +115,9 @@ class Inventory:
 
 
 def current_segments(folder: Path) -> list[int]:
-    """The first offsets of the segments in `folder`, in order. During a compaction, or after a crash in one, old
-    segments still lie beside the merged segment that has their records: these do not count.
+    """The base offsets of the segments in `folder`, in order.
+
+    Excludes old segments whose merged replacement is installed, as during a compaction or after a crash in one.
     """
     try:
         groups = json.loads((folder / PLAN_NAME).read_text())
@@ -129,7 +130,7 @@ def current_segments(folder: Path) -> list[int]:
 
 
 def lost_segments(folder: Path) -> dict[int, LostSegment]:
-    """What a partition lacks, also while its broker works: that may put other files in place while we look."""
+    """The missing or truncated segments. Checks twice, because a running broker may be replacing files."""
     first = Inventory(folder).lost()
     return {base: lost for base, lost in Inventory(folder).lost().items() if base in first} if first else {}
 

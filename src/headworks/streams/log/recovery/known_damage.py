@@ -1,9 +1,8 @@
-"""Known damage: which segments of a partition are damaged or missing, as far as its broker knows.
+"""Tracks the corrupt and missing segments that the broker has encountered in a partition.
 
-The broker knows the damage that recovery has met, that was there at its last start, or that a compaction has met; files
-that are removed while it works; and all damage in its own topics, which it reads whole at its start. Damage in other
-old records that are never read is found by `damage_search.py`. The broker reports all this in
-`runtime/broker/troubles`, for `hw status`.
+That covers corruption found by recovery, by compaction or before the last restart; files removed while the broker runs;
+and all corruption in internal topics, which it reads in full at startup. The broker reports these in
+`runtime/broker/troubles`, for `hw status`. `damage_search.py` finds corruption in old records that are never read.
 """
 
 from __future__ import annotations
@@ -21,25 +20,28 @@ from headworks.streams.log.segments import LogSegments
 
 
 def damaged_segments(segments: LogSegments, inventory: Inventory) -> dict[int, Corrupt]:
-    """What is wrong with the segments of a partition that was just opened. Files may have been put back."""
+    """Recheck the suspect segments of a newly opened partition, since their files may have been restored."""
     known = inventory.state["damaged"] if inventory.state else []
-    found: dict[int, Corrupt] = {}
+    errors: dict[int, Corrupt] = {}
     with Reader(segments.folder) as reader:
-        for base in sorted({*known, *segments.lost, *(place.base for place in segments.bad)} & set(segments.bases)):
+        for base in sorted(
+            {*known, *segments.lost, *(position.base for position in segments.bad)} & set(segments.bases)
+        ):
             lost = segments.lost.get(base)
             gone = lost is not None and lost.found < 0
             error = lost.error(segments.folder) if lost and gone else reader.check_segment(base, gaps=True)[1]
             if error is not None:
-                found[base] = error
+                errors[base] = error
                 segments.bad.add(LogPosition(base, error.detail["position"]))
-    return found
+    return errors
 
 
 def removed_segments(segments: LogSegments) -> dict[int, Corrupt]:
-    """Segments whose files were removed since the partition was opened. The newest is open here, so it is
-    written again and nothing of it is lost.
+    """Detect segments whose files were removed since the partition was opened.
+
+    The active segment is still open, so it is rewritten without loss.
     """
-    found: dict[int, Corrupt] = {}
+    errors: dict[int, Corrupt] = {}
     for base, following in zip(segments.bases, [*segments.bases[1:], segments.active.next_offset], strict=True):
         if base in segments.lost or path_of(segments.folder, base).exists():
             continue
@@ -48,28 +50,29 @@ def removed_segments(segments: LogSegments) -> dict[int, Corrupt]:
             continue
         lost = LostSegment(base, segments.must_have(base), following, -1)
         segments.miss(lost)
-        found[base] = lost.error(segments.folder)
-    return found
+        errors[base] = lost.error(segments.folder)
+    return errors
 
 
 def read_with_damage(segments: LogSegments, damage: dict[int, Corrupt]) -> Iterator[Record | bytes]:
-    """All records of a topic of the broker itself, in their order. Damaged batches come as their bytes, which may show
-    whose records they had; `damage` gets the error of each segment that has some.
+    """Yield all records of an internal topic in order, adding an error to `damage` for each corrupt segment.
+
+    Corrupt ranges are yielded as raw bytes, in which the keys of the lost records may still be recognisable.
     """
     for base in segments.bases:
-        path, behind = path_of(segments.folder, base), 0
-        if not path.exists():  # `damaged_segments` has found this
+        path, position = path_of(segments.folder, base), 0
+        if not path.exists():  # already reported by `damaged_segments`
             continue
         with path.open("rb", buffering=0) as file, Reader(segments.folder) as reader:
             read = reading(file.fileno())
-            for found in scan_past_damage(read, 0, base):
-                if isinstance(found, DamagedBatch):
+            for batch in scan_past_damage(read, 0, base):
+                if isinstance(batch, DamagedBatch):
                     error = reader.check_segment(base, gaps=True)[1]
                     damage |= {base: error} if error else {}
                     continue
-                if behind < found.position:
-                    yield read(behind, min(found.position - behind, BATCH_BYTES_MAX))
-                yield from unpack(found.data)
-                behind = found.position + found.header.size
-            if rest := read(behind, BATCH_BYTES_MAX):
+                if position < batch.position:
+                    yield read(position, min(batch.position - position, BATCH_BYTES_MAX))
+                yield from unpack(batch.data)
+                position = batch.position + batch.header.size
+            if rest := read(position, BATCH_BYTES_MAX):
                 yield rest

@@ -1,13 +1,12 @@
-"""Quarantine: moves a damaged batch of a journal aside, so that all other records stay readable.
+"""Moves the corrupt batches of a journal aside, so that all other records stay readable.
 
-Journals are copies, of data in the store or of printed output. So damage costs only the damaged records, and prevents
-no start. (Topics are not copies: there an operator decides, see `repair.py`.)
+Journals hold copies of stored data or of unit output, so corruption should cost only the affected records and never
+prevent a start. Topics are not copies, so there an operator decides; see `repair.py`.
 
-`scan_journal` finds the *holes* in a segment: bytes that are no longer valid batches, with the offsets that they had. A
-batch without records replaces each hole, so no offset is missing and every reader can skip it. Readers create that
-batch in memory (`streams/log/journal_reader.py`); the next writer of the journal puts it into the file
-(`quarantine_damage`) and saves the damaged bytes beside it, in `<first offset>+<records>.damaged`, until a person
-removes them.
+`scan_journal` finds the *holes* in a segment: byte ranges that are no longer valid batches, with their former offsets.
+An empty batch replaces each hole, so no offset is missing and every reader can skip it. Readers create that batch in
+memory (`streams/log/journal_reader.py`). The journal's next writer persists it (`quarantine_damage`) and saves the
+corrupt bytes in `<first offset>+<records>.damaged`, until an operator removes them.
 
 Listed by `host/damage_list.py`.
 """
@@ -33,13 +32,13 @@ from headworks.streams.log.recovery.scan import (
 from headworks.streams.log.segment import INDEX, TIMES, base_offsets, path_of, reading
 
 SUFFIX = ".damaged"
-REQUEST_NAME = "heal"  # this file marks found damage: the next writer checks all segments
+REQUEST_NAME = "heal"  # if this file exists, the next writer checks all segments
 TO_THE_END = -1
-KEPT_BYTES_MAX = 64 << 20  # of damaged bytes, in the folder of one journal
+KEPT_BYTES_MAX = 64 << 20  # of quarantined bytes per journal
 
 
 class DamagedRange(NamedTuple):
-    """A stretch of damaged batches, written at about `time_ms`. `end`: the byte behind it, or `TO_THE_END`."""
+    """A range of corrupt batches, written at about `time_ms`. `end` is the position after it, or `TO_THE_END`."""
 
     position: int
     end: int
@@ -47,8 +46,8 @@ class DamagedRange(NamedTuple):
     time_ms: int
 
     def batch(self) -> ScannedBatch:
-        """Its replacement: a batch without records that has its offsets."""
-        from headworks.streams.log.compaction import rewrite_batch  # only where there is damage
+        """Build the empty batch that replaces this range and spans its offsets."""
+        from headworks.streams.log.compaction import rewrite_batch  # needed only after corruption
 
         first, last_delta, time_ms = self.offsets.start, len(self.offsets) - 1, self.time_ms
         data = rewrite_batch(BatchHeader(first, 0, 0, 2, 0, 0, last_delta, time_ms, time_ms, -1, -1, -1, 0), [], None)
@@ -58,67 +57,73 @@ class DamagedRange(NamedTuple):
 
 
 class QuarantinedFile(NamedTuple):
-    """A file of damaged bytes, and the number of records that they held."""
+    """A file of corrupt bytes, and the number of records that they held."""
 
     file: Path
     records: int
 
 
 def scan_journal(read: Read, base_offset: int, end_offset: int) -> Iterator[ScannedBatch | DamagedRange]:
-    """Everything in a segment of a journal, from its first byte on. `end_offset`: all offsets below it were written, -1
-    when unknown. Journals have no gaps, so a batch that leaves one is damaged, too.
+    """Yield the batches and corrupt ranges of a journal segment, from its start.
+
+    All offsets below `end_offset` were written; it is -1 if unknown. Journals have no gaps, so a batch that leaves one
+    counts as corrupt.
     """
-    position, behind, offset, hole, time_ms = 0, 0, base_offset, -1, -1
+    position, valid_end, offset, hole, time_ms = 0, 0, base_offset, -1, -1
     while position >= 0:
         start, position = position, -1
-        for found in scan(read, start, offset):
-            if isinstance(found, DamagedBatch) or (hole < 0 and found.header.base_offset != offset):
-                hole = found.position if hole < 0 else hole
-                position = next_valid_batch(read, found.position + 1, offset, -1)
+        for batch in scan(read, start, offset):
+            if isinstance(batch, DamagedBatch) or (hole < 0 and batch.header.base_offset != offset):
+                hole = batch.position if hole < 0 else hole
+                position = next_valid_batch(read, batch.position + 1, offset, -1)
                 break
             if hole >= 0:
-                before_ms = found.header.base_timestamp_ms if time_ms < 0 else time_ms
-                yield DamagedRange(hole, found.position, range(offset, found.header.base_offset), before_ms)
+                before_ms = batch.header.base_timestamp_ms if time_ms < 0 else time_ms
+                yield DamagedRange(hole, batch.position, range(offset, batch.header.base_offset), before_ms)
                 hole = -1
-            yield found
-            behind = found.position + found.header.size
-            offset, time_ms = found.header.last_offset + 1, found.header.max_timestamp_ms
+            yield batch
+            valid_end = batch.position + batch.header.size
+            offset, time_ms = batch.header.last_offset + 1, batch.header.max_timestamp_ms
     if hole >= 0 or offset < end_offset:
         end = end_offset if end_offset >= 0 else _end_of(read(hole, CHUNK_BYTES), offset)
-        yield DamagedRange(behind, TO_THE_END, range(offset, max(offset, end)), max(0, time_ms))
+        yield DamagedRange(valid_end, TO_THE_END, range(offset, max(offset, end)), max(0, time_ms))
 
 
 def _end_of(damaged: bytes, offset: int) -> int:
-    """The offset after the last batches of a journal, when only their own bytes show it."""
+    """Estimate the end offset of a journal's corrupt tail from its own header."""
     header = read_header(damaged)
-    believable = header is not None and header.base_offset == offset and header.records == header.last_offset_delta + 1
-    return header.last_offset + 1 if header is not None and believable and header.records > 0 else offset + 1
+    is_plausible = (
+        header is not None and header.base_offset == offset and header.records == header.last_offset_delta + 1
+    )
+    return header.last_offset + 1 if header is not None and is_plausible and header.records > 0 else offset + 1
 
 
 def valid_size(folder: Path, base: int, trusted_bytes: int) -> int:
-    """The size of the intact part of the newest segment. An unfinished write is always the last thing in a file: if
-    whole batches follow, the bytes before them are damage.
+    """The size up to which the newest segment must not be truncated.
+
+    A torn write can only be last in a file, so invalid bytes that precede valid batches are corruption instead.
     """
     path = path_of(folder, base)
     if not path.exists() or path.stat().st_size <= trusted_bytes:
         return trusted_bytes
-    hurt, end = False, trusted_bytes
+    seen_damage, end = False, trusted_bytes
     with path.open("rb", buffering=0) as file:
-        for found in scan_past_damage(reading(file.fileno()), trusted_bytes, base):
-            if isinstance(found, DamagedBatch):
-                hurt = True
-            elif hurt:
-                end = found.position + found.header.size
+        for batch in scan_past_damage(reading(file.fileno()), trusted_bytes, base):
+            if isinstance(batch, DamagedBatch):
+                seen_damage = True
+            elif seen_damage:
+                end = batch.position + batch.header.size
     return end
 
 
 def quarantine_damage(folder: Path, end_offset: int) -> None:
-    """Replace the damage in the newest segment, or in all segments on request. The caller is the writer of the journal;
-    all offsets below `end_offset` were written, -1 when unknown.
+    """Replace the corrupt ranges of the newest segment or, on request, of all segments.
+
+    The caller is the journal's writer. All offsets below `end_offset` were written; it is -1 if unknown.
     """
-    request, known = folder / REQUEST_NAME, base_offsets(folder)
-    for base, end in zip(known, [*known[1:], end_offset], strict=True):
-        if base == known[-1] or request.exists():
+    request, bases = folder / REQUEST_NAME, base_offsets(folder)
+    for base, end in zip(bases, [*bases[1:], end_offset], strict=True):
+        if base == bases[-1] or request.exists():
             _heal(folder, base, end)
     request.unlink(missing_ok=True)
 
@@ -136,13 +141,13 @@ def _heal(folder: Path, base: int, end_offset: int) -> None:
                 if isinstance(piece, ScannedBatch) or piece.offsets:
                     new.write(piece.data if isinstance(piece, ScannedBatch) else piece.batch().data)
             new.flush()
-            for suffix in (INDEX, TIMES):  # first, or a reader would look up places of the old file in the new one
+            for suffix in (INDEX, TIMES):  # first, or a reader would apply the old index to the new file
                 path_of(folder, base, suffix).unlink(missing_ok=True)
 
 
 def _keep(folder: Path, hole: DamagedRange, fd: int) -> None:
     end = os.fstat(fd).st_size if hole.end == TO_THE_END else hole.end
-    if sum(one.file.stat().st_size for one in quarantined_files(folder)) > KEPT_BYTES_MAX:
+    if sum(saved.file.stat().st_size for saved in quarantined_files(folder)) > KEPT_BYTES_MAX:
         end = hole.position  # the name still records what is lost
     position = hole.position
     with os.fdopen(_create(folder / f"{hole.offsets.start:020d}+{len(hole.offsets)}{SUFFIX}"), "wb") as out:
@@ -158,7 +163,7 @@ def _create(path: Path) -> int:
 
 
 def quarantined_files(folder: Path) -> list[QuarantinedFile]:
-    """The files of damaged bytes in the folder of a journal, oldest records first."""
+    """The quarantine files in a journal's directory, oldest records first."""
     try:
         names = sorted(name for name in os.listdir(folder) if name.endswith(SUFFIX))
     except OSError:

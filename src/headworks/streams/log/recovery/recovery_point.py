@@ -1,8 +1,8 @@
-"""The recovery point: up to where the newest segment of a partition is known to be good.
+"""The recovery point: the position up to which a partition's newest segment is known to be intact.
 
-It is kept in a file of `POINT_SIZE` bytes, written in place without a sync after each append: it outlives the process,
-and an old one only makes the next scan longer. It says up to where the segment was written, which counts while the
-machine has not restarted, and up to where it was synced, which always counts.
+It is stored in a file of `POINT_SIZE` bytes, overwritten without a sync after each append. That survives a process
+crash, and a stale point only lengthens the next scan. It holds the written size, which is valid until the machine
+reboots, and the synced size, which is always valid.
 """
 
 from __future__ import annotations
@@ -20,26 +20,26 @@ _MAGIC = b"hwp2"
 
 
 class RecoveryPoint(NamedTuple):
-    """Up to where the segment that begins with `base_offset` is known to be good, in bytes of its `.log` file."""
+    """The intact size, in bytes of its `.log` file, of the segment that starts at `base_offset`."""
 
     base_offset: int
     written: int
     synced: int
-    boot_id: bytes  # of the machine's start under which `written` holds
-    end_offset: int = -1  # of the next record, when this was written
+    boot_id: bytes  # the kernel boot during which `written` is valid
+    end_offset: int = -1  # the next offset when this point was written
 
     def encode(self) -> bytes:
         body = _POINT.pack(_MAGIC, *self)
         return body + _crc(body)
 
     def trusted(self, base_offset: int, boot_id: bytes) -> int:
-        """How many bytes of this segment were promised."""
+        """The number of bytes of this segment that must be intact."""
         if self.base_offset != base_offset:
             return 0
         return self.written if self.boot_id == boot_id else self.synced
 
     def promised_end(self, boot_id: bytes) -> int:
-        """The offset after the last record that was promised; -1 when that is not known."""
+        """The offset after the last record that must be intact, or -1 if unknown."""
         return self.end_offset if self.written == self.synced or self.boot_id == boot_id else -1
 
 
@@ -48,7 +48,7 @@ def _crc(body: bytes) -> bytes:
 
 
 def decode_point(data: bytes) -> RecoveryPoint | None:
-    """The point that `encode` wrote; None when there is none or it is torn."""
+    """Decode a recovery point. Return None if it is missing or torn."""
     body = data[: _POINT.size]
     if len(data) != POINT_SIZE or _crc(body) != data[_POINT.size :]:
         return None

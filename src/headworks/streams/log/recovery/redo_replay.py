@@ -1,10 +1,10 @@
-"""Replays the redo log: restores the acknowledged appends that a power cut took from the segments.
+"""Replays the redo log, restoring acknowledged appends that the segments lost in a power failure.
 
 Replay is idempotent and creates no files, because the log only refers to segments that exist durably. The broker
 replays when it starts. Programs that need complete segments without a broker call `recover`.
 
-Version 0.2.0 does not know the log. It removes the file when it starts (see `Layout.REDO_LOG`), so nothing is replayed
-over its data. It would also lose what only the log holds, so `suspend` turns the log off before a change of version.
+Version 0.2.0 predates the log. It removes the file when it starts (see `Layout.REDO_LOG`), so nothing is replayed over
+its data. It would also lose records that only the log holds, so `suspend` turns the log off before a version change.
 """
 
 from __future__ import annotations

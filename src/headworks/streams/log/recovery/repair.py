@@ -1,12 +1,11 @@
-"""`hw topic mend`: takes out what is damaged in a partition, or missing from it, so that readers continue after it.
+"""`hw topic mend`: discards the corrupt or missing ranges of a partition, so that readers can continue past them.
 
-Only a person decides that, since a backup may have what is missing here. The request is an empty file in
-the partition's folder; the broker finds it within seconds, or when it starts.
+Only an operator may decide that, since a backup may still have the records. The request is an empty file in the
+partition's directory, which the broker notices within seconds or at startup.
 
-Segments with damage are written again. An empty batch takes the offsets of what cannot be read, as after a compaction:
-so every reader passes over it, and no offset is missing.
-The slow part runs in a thread, as compactions do: see `streams/log/compaction_jobs.py`, which is read first. Then the
-partition is opened again.
+Corrupt segments are rewritten. As after a compaction, an empty batch spans the unreadable offsets, so readers skip them
+and no offset is missing. The slow part runs in a thread, and the partition is reopened afterwards. Read
+`streams/log/compaction_jobs.py` first.
 """
 
 from __future__ import annotations
@@ -26,12 +25,12 @@ REQUEST_NAME = "give-up"
 
 
 class RepairJob:
-    """One partition that is freed of damage."""
+    """The repair of one partition."""
 
     def __init__(self, partition: Partition, now_ms: int) -> None:
         self.partition, self._now_ms = partition, now_ms
         partition.cleaning = True
-        partition.roll()  # the newest segment may be damaged as well
+        partition.roll()  # the active segment may be corrupt too
         partition.flush()
         bases = partition.segments.bases
         self._segments = list(pairwise(bases))
@@ -40,14 +39,14 @@ class RepairJob:
         self._done = False
 
     def run(self, *, gently: bool = False) -> None:
-        """Read everything; write again what has damage. Never gently: readers wait for it."""
-        folder = self.partition.folder
-        with Reader(folder) as reader:
+        """Verify all segments and rewrite the corrupt ones. Ignores `gently`, because readers are waiting."""
+        directory = self.partition.folder
+        with Reader(directory) as reader:
             for base, end in self._segments:
-                if not path_of(folder, base).exists():
-                    write_replacement(folder, base, [self._empty(base, end)])
+                if not path_of(directory, base).exists():
+                    write_replacement(directory, base, [self._empty(base, end)])
                 elif reader.check_segment(base, gaps=self._gaps)[1]:
-                    write_replacement(folder, base, self._left(base, end))
+                    write_replacement(directory, base, self._left(base, end))
                 else:
                     continue
                 self._fresh.append(base)
@@ -56,18 +55,19 @@ class RepairJob:
     def _left(self, base: int, end: int) -> Iterator[bytes]:
         offset = base
         with path_of(self.partition.folder, base).open("rb", buffering=0) as file:
-            for found in scan_past_damage(reading(file.fileno()), 0, base):
-                if isinstance(found, ScannedBatch):
-                    if offset < found.header.base_offset:
-                        yield self._empty(offset, found.header.base_offset)
-                    yield found.data
-                    offset = found.header.last_offset + 1
+            for batch in scan_past_damage(reading(file.fileno()), 0, base):
+                if isinstance(batch, ScannedBatch):
+                    if offset < batch.header.base_offset:
+                        yield self._empty(offset, batch.header.base_offset)
+                    yield batch.data
+                    offset = batch.header.last_offset + 1
         if offset < end:
             yield self._empty(offset, end)
 
     def _empty(self, first: int, end: int) -> bytes:
-        """A batch without records that has the offsets from `first` to before `end`. It stays as long as new records,
-        since a group whose place lies before the start of the log may continue at its end.
+        """Build an empty batch that spans the offsets from `first` up to `end`.
+
+        It is retained as long as new records, because a group positioned before the log start may skip to the log end.
         """
         time_ms = self._now_ms
         return rewrite_batch(
@@ -75,7 +75,7 @@ class RepairJob:
         )
 
     def finish(self) -> int:
-        """Use what `run` wrote. No bytes are won."""
+        """Install the output of `run`. Always reports 0 bytes reclaimed."""
         partition = self.partition
         partition.cleaning = False
         if self._done and not partition.closed:

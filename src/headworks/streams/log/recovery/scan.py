@@ -1,11 +1,11 @@
-"""Scans a segment for batches that are what was written. Pure but for the function that reads.
+"""Scans a segment for intact batches. Pure, except for the read function.
 
-A writer that dies leaves a half-written batch at the end of its newest segment, and a power failure may leave worse. So
-the end is scanned, batch by batch, and truncated at the first invalid one: no writer was promised it. Everything before
-the *recovery point* (`recovery_point.py`) was promised; an invalid batch there is damage, which is located and
-reported, and never skipped or cut.
+A writer that crashes leaves a torn batch at the end of its newest segment, and a power failure may leave worse. The
+tail is therefore scanned and truncated at the first invalid batch, which was never acknowledged. Everything before the
+*recovery point* (`recovery_point.py`) must be intact; an invalid batch there is corruption, which is located and
+reported, never skipped or truncated.
 
-There may be valid batches after damage: `scan_past_damage` finds them. Used by `streams/log/segment.py`.
+`scan_past_damage` also finds the valid batches after a corrupt range. Used by `streams/log/segment.py`.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from headworks.streams.log.record_batch import BATCH_BYTES_MAX, HEADER_SIZE, Bat
 
 CHUNK_BYTES = 1024 * 1024
 OFFSETS_MAX = 2**31 - 1  # of one segment
-_START = b"\0\0\0\0\x02"  # leader epoch and magic, which stand in each of our headers
+_START = b"\0\0\0\0\x02"  # the leader epoch and magic byte, identical in every stored header
 _START_FROM = 12
 
-Read = Callable[[int, int], bytes]  # (position, size) -> at most so many bytes; fewer only at the end
+Read = Callable[[int, int], bytes]  # (position, size) -> up to `size` bytes; fewer only at the end of the file
 
 
 class ScannedBatch(NamedTuple):
-    """One good batch and the byte where it begins."""
+    """A valid batch and its position."""
 
     header: BatchHeader
     position: int
@@ -33,15 +33,16 @@ class ScannedBatch(NamedTuple):
 
 
 class DamagedBatch(NamedTuple):
-    """The first bad batch: where, and what is wrong."""
+    """The position of an invalid batch, and its defect."""
 
     position: int
     reason: str
 
 
 def scan(read: Read, position: int, next_offset: int, end_offset: int = -1) -> Iterator[ScannedBatch | DamagedBatch]:
-    """The batches from `position` on; a `DamagedBatch` is the last thing that comes. Offsets must grow from
-    `next_offset` on, and stay below `end_offset` if that is known.
+    """Yield the batches from `position` on, stopping after the first `DamagedBatch`.
+
+    Offsets must increase from `next_offset`, and stay below `end_offset` if that is known.
     """
     buffer, at = b"", 0
     while True:
@@ -78,20 +79,20 @@ def scan(read: Read, position: int, next_offset: int, end_offset: int = -1) -> I
 def scan_past_damage(
     read: Read, position: int, next_offset: int, end_offset: int = -1
 ) -> Iterator[ScannedBatch | DamagedBatch]:
-    """As `scan`, but continues behind each `DamagedBatch` with the next batch that is whole."""
+    """Like `scan`, but resume at the next valid batch after each `DamagedBatch`."""
     while position >= 0:
-        for found in scan(read, position, next_offset, end_offset):
-            yield found
-            if isinstance(found, DamagedBatch):
-                position = next_valid_batch(read, found.position + 1, next_offset, end_offset)
+        for batch in scan(read, position, next_offset, end_offset):
+            yield batch
+            if isinstance(batch, DamagedBatch):
+                position = next_valid_batch(read, batch.position + 1, next_offset, end_offset)
                 break
-            next_offset = found.header.last_offset + 1
+            next_offset = batch.header.last_offset + 1
         else:
             return
 
 
 def next_valid_batch(read: Read, position: int, next_offset: int, end_offset: int) -> int:
-    """Where the next batch begins that is whole; -1 when there is none."""
+    """The position of the next valid batch, or -1 if there is none."""
     while len(chunk := read(position, CHUNK_BYTES)) >= HEADER_SIZE:
         at = chunk.find(_START, _START_FROM)
         while at >= 0:
@@ -107,18 +108,18 @@ def next_valid_batch(read: Read, position: int, next_offset: int, end_offset: in
 
 
 def offsets_text(offsets: range) -> str:
-    """For people."""
+    """Format a range of offsets for a message."""
     return f"offset {offsets[0]}" if len(offsets) == 1 else f"offsets {offsets[0]} to {offsets[-1]}"
 
 
 def damage_error(path: object, bad: DamagedBatch, lost: range | None = None) -> Corrupt:
-    """The error that names file and byte, and which offsets cannot be read, if that is known."""
+    """Build the error for a corrupt batch, with its file, position and, if known, the unreadable offsets."""
     offsets = f"; {offsets_text(lost)} cannot be read" if lost else ""
-    known: dict[str, Any] = {"first": lost[0], "end": lost[-1] + 1} if lost else {}
+    detail: dict[str, Any] = {"first": lost[0], "end": lost[-1] + 1} if lost else {}
     return Corrupt(
         f"cannot read {path}: the record batch at byte {bad.position} is corrupt ({bad.reason}){offsets}",
         hint="restore the file from a backup, or move its directory aside to start with an empty log",
         file=str(path),
         position=bad.position,
-        **known,
+        **detail,
     )
