@@ -1,6 +1,6 @@
-"""Requests that create, change and delete topics, and those for their settings.
+"""Admin requests that create, alter, describe and delete topics.
 
-Used by `embedded.py`. What is built on it: `topics.py`.
+Used by `embedded.py`. Read next: `topics.py`, which builds on these operations.
 """
 
 from __future__ import annotations
@@ -18,32 +18,32 @@ from headworks.streams.protocol.topics import CreatePartitions, CreateTopics, De
 
 
 def create(cluster: Cluster, name: str, partitions: int, configs: Mapping[str, str]) -> None:
-    """A new topic; Conflict when there is one."""
+    """Create a topic. Raise `Conflict` if it exists."""
     settings = [CreateTopics.Request.Topic.Config(name=key, value=value) for key, value in configs.items()]
-    asked = CreateTopics.Request.Topic(name=name, partitions=partitions, configs=settings)
-    answer = cluster.ask(CreateTopics, CreateTopics.Request(topics=[asked])).topics[0]
-    check(answer.error, f"create topic {name}", answer.message)
+    topic = CreateTopics.Request.Topic(name=name, partitions=partitions, configs=settings)
+    response = cluster.ask(CreateTopics, CreateTopics.Request(topics=[topic])).topics[0]
+    check(response.error, f"create topic {name}", response.message)
 
 
 def delete(cluster: Cluster, name: str) -> None:
-    """Remove a topic with its records."""
-    answer = cluster.ask(DeleteTopics, DeleteTopics.Request(names=[name])).topics[0]
-    check(answer.error, f"delete topic {name}", answer.message)
+    """Delete a topic and its records."""
+    response = cluster.ask(DeleteTopics, DeleteTopics.Request(names=[name])).topics[0]
+    check(response.error, f"delete topic {name}", response.message)
 
 
 def add_partitions(cluster: Cluster, name: str, count: int) -> None:
-    """Give a topic so many partitions in all."""
-    asked = CreatePartitions.Request(topics=[CreatePartitions.Request.Topic(name=name, count=count)])
-    answer = cluster.ask(CreatePartitions, asked).topics[0]
-    check(answer.error, f"resize {name} to {count} partitions", answer.message)
+    """Increase a topic's partitions to a total of `count`."""
+    request = CreatePartitions.Request(topics=[CreatePartitions.Request.Topic(name=name, count=count)])
+    response = cluster.ask(CreatePartitions, request).topics[0]
+    check(response.error, f"resize {name} to {count} partitions", response.message)
 
 
 def configs(cluster: Cluster, name: str) -> dict[str, str]:
-    """The settings of a topic that are not the defaults."""
-    asked = DescribeConfigs.Request(resources=[DescribeConfigs.Request.Resource(type=TOPIC, name=name)])
-    answer = cluster.ask(DescribeConfigs, asked).resources[0]
-    check(answer.error, f"describe topic {name}", answer.message)
-    return {one.name: one.value or "" for one in answer.configs if one.source == FROM_TOPIC}
+    """The non-default settings of a topic."""
+    request = DescribeConfigs.Request(resources=[DescribeConfigs.Request.Resource(type=TOPIC, name=name)])
+    response = cluster.ask(DescribeConfigs, request).resources[0]
+    check(response.error, f"describe topic {name}", response.message)
+    return {config.name: config.value or "" for config in response.configs if config.source == FROM_TOPIC}
 
 
 def change_configs(cluster: Cluster, name: str, wanted: Mapping[str, str | None]) -> None:
@@ -54,19 +54,19 @@ def change_configs(cluster: Cluster, name: str, wanted: Mapping[str, str | None]
         )
         for key, value in wanted.items()
     ]
-    asked = IncrementalAlterConfigs.Request(
+    request = IncrementalAlterConfigs.Request(
         resources=[IncrementalAlterConfigs.Request.Resource(type=TOPIC, name=name, configs=changed)]
     )
-    answer = cluster.ask(IncrementalAlterConfigs, asked).resources[0]
-    check(answer.error, f"change topic {name}", answer.message)
+    response = cluster.ask(IncrementalAlterConfigs, request).resources[0]
+    check(response.error, f"change topic {name}", response.message)
 
 
 def delete_records(cluster: Cluster, places: Sequence[TopicPartition]) -> None:
-    """Remove the records that partitions hold now."""
+    """Delete all current records of these partitions."""
     for name, number in places:
-        every = DeleteRecords.Request.Topic.Partition(number=number, offset=-1)
-        asked = DeleteRecords.Request(topics=[DeleteRecords.Request.Topic(name=name, partitions=[every])])
-        error = cluster.ask(DeleteRecords, asked).topics[0].partitions[0].error
+        partition = DeleteRecords.Request.Topic.Partition(number=number, offset=-1)
+        request = DeleteRecords.Request(topics=[DeleteRecords.Request.Topic(name=name, partitions=[partition])])
+        error = cluster.ask(DeleteRecords, request).topics[0].partitions[0].error
         if error == error_codes.POLICY_VIOLATION:  # this node does not have the new policy yet
             raise Unavailable(f"cannot delete records from {name}: the topic's settings do not allow it")
         check(error, f"delete records from {name}")

@@ -1,9 +1,9 @@
-"""Chooses the client for a Kafka: our own for the embedded broker, confluent-kafka for an external cluster.
+"""Selects a Kafka client: the built-in one for the embedded broker, confluent-kafka for an external cluster.
 
     with connect("127.0.0.1:20417", home=home) as client: …
     with connect(ClusterConnection(("k1:9092", "k2:9092"))) as client: …
 
-confluent-kafka is an extra of the package, imported only here and only when it is needed.
+confluent-kafka is an optional dependency, imported from here on demand.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ ClusterAddress = str | ClusterConnection
 
 
 def connect(place: ClusterAddress, patience_s: float = PATIENCE_S, home: Path | None = None) -> KafkaClient:
-    """`place`: how to connect to an external cluster (its addresses after `kafka://` are enough without TLS and SASL),
-    or the address of an embedded broker; several addresses are always those of a cluster. `home`: where an embedded
-    broker keeps its files, if they can be read.
+    """Create a client for the embedded broker or an external cluster.
+
+    `place` is a `ClusterConnection`, a `kafka://` URL for a cluster without TLS and SASL, or the address of an embedded
+    broker. A list of addresses always means a cluster. `home` is the embedded broker's home, if readable.
     """
     is_address = isinstance(place, str) and place.startswith(SCHEME)
     if isinstance(place, str) and (is_address or "," in place):
@@ -45,9 +46,7 @@ def connect(place: ClusterAddress, patience_s: float = PATIENCE_S, home: Path | 
 
 
 class LastingClient:
-    """For those who ask again and again: stays connected to an external cluster, which may ask for a password each
-    time. Not for several threads at once.
-    """
+    """Keeps the connection to an external cluster open between polls, to avoid reauthenticating. Not thread-safe."""
 
     def __init__(self, patience_s: float) -> None:
         self._patience_s = patience_s
@@ -56,20 +55,20 @@ class LastingClient:
 
     @contextmanager
     def at(self, place: ClusterAddress) -> Iterator[KafkaClient]:
-        """The client for this place."""
+        """Provide a client for this address, reconnecting if it has changed."""
         if self._client is None or place != self._place:
             self.close()
             self._place, self._client = place, connect(place, self._patience_s)
         try:
             yield self._client
-        except (Denied, Unavailable):  # with a corrected certificate the next connection may work
+        except (Denied, Unavailable):  # a new connection would pick up a corrected certificate
             self.close()
             raise
         if isinstance(place, str):
             self.close()
 
     def close(self) -> None:
-        """Hang up; it may be used again."""
+        """Disconnect. The next use reconnects."""
         if self._client is not None:
             self._client.close()
         self._client = None

@@ -1,15 +1,14 @@
-"""A member of a group: reads its share of some topics, while others of the group read the rest.
+"""A consumer group member, which reads its assigned partitions of some topics.
 
-    with Member(Cluster(address), "recorder", ["plc.raw"]) as member:
+    with Consumer(Cluster(address), "recorder", ["plc.raw"]) as member:
         for record in member.read(wait_ms=1000): …         # (topic, partition, record)
-        member.commit()                                    # all that was read so far is done with
+        member.commit()                                    # everything read so far is processed
 
-It takes part in Kafka's own protocol with the assignor `range`, so members may be programs with other clients. A thread
-of its own tells the broker that this member lives, however long the work on a record takes. When members come or go the
-shares change: `read` then commits nothing by itself, so what was not committed is read again, by the member that has it
-now.
+It uses Kafka's group protocol with the `range` assignor, so other members may use other clients. A background thread
+sends heartbeats, however long a record takes to process. A rebalance can move partitions at any time; records whose
+offsets were not committed are then redelivered to the new owner.
 
-Read next: `records.py`; how a group decides: `broker/coordinator/group.py`.
+Read next: `records.py`, and `broker/coordinator/group.py` for the coordinator.
 """
 
 from __future__ import annotations
@@ -44,15 +43,15 @@ from headworks.streams.protocol.groups import Heartbeat, JoinGroup, LeaveGroup, 
 
 SESSION_MS, REBALANCE_MS = 30_000, 60_000
 BEAT_S = 3.0
-LOOK_BEATS = 10  # after so many the leader looks for new partitions
+LOOK_BEATS = 10  # heartbeats between the leader's checks for new partitions
 ASSIGNOR = "range"
 
 
-_joined: Counter[str] = Counter()  # of each group, how often this program has joined it
+_joined: Counter[str] = Counter()  # how often this process has joined each group
 
 
 class Subscription(Message):
-    """What a member announces to the leader of the group."""
+    """The topics that a member subscribes to, as sent to the group leader."""
 
     version: int = int16(default=0)
     topics: list[str] = many(text())
@@ -65,7 +64,7 @@ class TopicAssignment(Message):
 
 
 class Assignment(Message):
-    """What a member is to read."""
+    """The partitions assigned to a member."""
 
     version: int = int16(default=0)
     shares: list[TopicAssignment] = many(TopicAssignment, default=())
@@ -75,44 +74,46 @@ class Assignment(Message):
 def assign_ranges(
     subscriptions: Mapping[str, Iterable[str]], partitions: Mapping[str, int]
 ) -> dict[str, dict[str, list[int]]]:
-    """Assign partitions to members: of each topic, members in the order of their names get equal parts. Pure."""
-    shares: dict[str, dict[str, list[int]]] = {member: {} for member in subscriptions}
+    """Divide each topic's partitions into equal ranges among its subscribers, in name order. Pure."""
+    assignments: dict[str, dict[str, list[int]]] = {member: {} for member in subscriptions}
     for topic, count in partitions.items():
         members = sorted(member for member, topics in subscriptions.items() if topic in topics)
         start = 0
         for index, member in enumerate(members):
             size = count // len(members) + (index < count % len(members))
             if size:
-                shares[member][topic] = list(range(start, start + size))
+                assignments[member][topic] = list(range(start, start + size))
             start += size
-    return shares
+    return assignments
 
 
 def instance_of_run(group: str) -> str | None:
-    """A name for a member that is a unit's run: the next run has the same. None outside of units."""
+    """A static membership id that stays the same across the runs of a unit. None outside a unit."""
     instance = instance_of(os.environ.get("HEADWORKS_RUN", "")).replace("/", ".")
     _joined[group] += 1
     return f"{instance}-{_joined[group]}" if instance else None
 
 
-def _counted(cluster: Cluster, topics: Iterable[str]) -> dict[str, int]:
-    """How many partitions topics have; 0 for a missing one, which must not stop the members that read others."""
+def _partition_counts(cluster: Cluster, topics: Iterable[str]) -> dict[str, int]:
+    """Count each topic's partitions. A missing topic has 0, so that it does not block members that read others."""
     names = sorted(topics)
     try:
-        known = cluster.topics(names)
+        metadata = cluster.topics(names)
     except NotFound:
-        known = cluster.topics()
-    return {name: len(known[name].partitions) if name in known else 0 for name in names}
+        metadata = cluster.topics()
+    return {name: len(metadata[name].partitions) if name in metadata else 0 for name in names}
 
 
 def _later(error: NotFound) -> Unavailable:
-    """A missing topic may be about to be created again."""
+    """Make the error retriable, because a missing topic may be about to be recreated."""
     return Unavailable(error.message, hint=error.hint)
 
 
 class Consumer:
-    """Not for several threads at once. `first`: where the group begins in a partition that is new to it. `instance`: a
-    name that only this member has; when it is killed, the next of that name goes on at once with the same share.
+    """A `GroupReader` for the embedded broker. Not thread-safe.
+
+    `first` is where to start in a partition without a committed offset. `instance` is a unique static membership id: if
+    the member is killed, its successor with that id immediately resumes the same assignment.
     """
 
     def __init__(
@@ -120,10 +121,10 @@ class Consumer:
     ) -> None:
         self._cluster, self._group, self._topics, self._first = cluster, group, list(topics), first
         self._instance, self.kept_s = instance, 0.0
-        self._counts: dict[str, int] | None = None  # as the leader: partitions when they were shared out
+        self._counts: dict[str, int] | None = None  # leader only: the partition counts at the last assignment
         self._id, self._generation = "", -1
-        self.places: dict[TopicPartition, int] = {}  # where to go on
-        self._done: dict[TopicPartition, int] = {}  # what the group knows of that
+        self.places: dict[TopicPartition, int] = {}  # the next offset to read
+        self._done: dict[TopicPartition, int] = {}  # the committed offsets
         self._ids: dict[str, UUID] = {}  # of the subscribed topics
         self._missing = False  # one of them was missing at the last check
         self._joined, self._over = threading.Event(), threading.Event()
@@ -138,23 +139,22 @@ class Consumer:
     # --- reading
 
     def read(self, wait_ms: int = 1000, *, commit: bool = False) -> Iterator[ConsumerRecord]:
-        """See `GroupReader`."""
         if not self._joined.is_set():
-            self.commit()  # as far as the others let us: what is not on record is read again
-            self.places, self._done = {}, {}  # others may read on there: these positions must not count any more
+            self.commit()  # best effort: uncommitted records are redelivered
+            self.places, self._done = {}, {}  # other members may take over, so these positions are void
             self._cluster.persist(self._join)
         if not self.places:  # more members than partitions
             self._over.wait(wait_ms / 1000)
             return
-        for found in self._cluster.persist(lambda: self._fetch(wait_ms, commit=commit)):
-            place = (found.topic, found.partition)
-            for record in found.records:
+        for batch in self._cluster.persist(lambda: self._fetch(wait_ms, commit=commit)):
+            partition = (batch.topic, batch.partition)
+            for record in batch.records:
                 if not self._joined.is_set():
                     return
-                if record.offset >= self.places[place]:
-                    yield ConsumerRecord(*place, record)
-                    self.places[place] = record.offset + 1
-            self.places[place] = found.header.last_offset + 1
+                if record.offset >= self.places[partition]:
+                    yield ConsumerRecord(*partition, record)
+                    self.places[partition] = record.offset + 1
+            self.places[partition] = batch.header.last_offset + 1
 
     def _fetch(self, wait_ms: int, *, commit: bool) -> list[StoredBatch]:
         try:
@@ -173,41 +173,44 @@ class Consumer:
             return []
 
     def _commit_and_fetch(self, changed: Mapping[TopicPartition, int], wait_ms: int) -> list[StoredBatch]:
-        """The broker syncs the offsets together with the next records, instead of before them."""
+        """Pipeline both requests, so that the broker syncs the offsets with the next records, not before them."""
         request = groups.commit_request(self._group, changed, (self._generation, self._id, self._instance))
         requests = [(OffsetCommit, request), (ClientFetch, fetch_request(self.places, wait_ms))]
         committed, fetched = self._cluster.ask_all(requests, wait_ms / 1000)
         if not any(part.error for topic in committed.topics for part in topic.partitions):
             self._done |= changed
-        elif not self.commit() or self._missing:  # it knows what each error means
+        elif not self.commit() or self._missing:  # `commit` handles each error code
             return []
         return list(fetched_batches(self._cluster, self.places, fetched))
 
     def _uncommitted(self) -> dict[TopicPartition, int]:
-        return {place: offset for place, offset in self.places.items() if self._done.get(place) != offset}
+        return {partition: offset for partition, offset in self.places.items() if self._done.get(partition) != offset}
 
     def _find_again(self) -> None:
-        """A topic was removed. Read the new topic of that name from the start position of a new group."""
+        """Restart each recreated topic at the position where a new group would start."""
         ids = {name: topic.id for name, topic in self._cluster.topics({topic for topic, _ in self.places}).items()}
-        renewed = [place for place in self.places if ids[place[0]] != self._ids.get(place[0])]
-        self.places |= offsets(self._cluster, renewed, self._first) if renewed else {}
+        recreated = [partition for partition in self.places if ids[partition[0]] != self._ids.get(partition[0])]
+        self.places |= offsets(self._cluster, recreated, self._first) if recreated else {}
         self._ids, self._missing = ids, False
 
-    def _move_into_range(self, places: Mapping[TopicPartition, int]) -> None:
-        """Retention removed unread records, or the records are gone and new ones begin below our position."""
-        starts, ends = (offsets(self._cluster, list(places), where) for where in (START, END))
-        beyond = [place for place, offset in places.items() if offset > ends[place]]
+    def _move_into_range(self, positions: Mapping[TopicPartition, int]) -> None:
+        """Reset positions that retention has passed, or that lie beyond the end of a log that lost its records."""
+        starts, ends = (offsets(self._cluster, list(positions), where) for where in (START, END))
+        beyond = [partition for partition, offset in positions.items() if offset > ends[partition]]
         begins = offsets(self._cluster, beyond, self._first) if beyond else {}
-        self.places = {**{place: max(offset, starts[place]) for place, offset in places.items()}, **begins}
+        self.places = {
+            **{partition: max(offset, starts[partition]) for partition, offset in positions.items()},
+            **begins,
+        }
 
     def commit(self) -> bool:
-        """The group knows how far this member is. False: the shares have changed meanwhile, and others may read on."""
+        """Commit the current positions. Return False if the group has rebalanced and others may own the partitions."""
         changed = self._uncommitted()
         if not changed:
             return True
         try:
             groups.commit_offsets(self._cluster, self._group, changed, (self._generation, self._id, self._instance))
-        except NotFound:  # a topic was removed: it has no position to continue from
+        except NotFound:  # a topic was deleted, so its position is moot
             self._missing = True
             return True
         except Conflict:
@@ -217,26 +220,25 @@ class Consumer:
         return True
 
     def commit_with(self, writer: Transactions) -> bool:
-        """See `GroupReader`."""
-        places = dict(self.places)
+        positions = dict(self.places)
         try:
-            writer.commit(self._group, places, (self._generation, self._id, self._instance))
-        except (Conflict, NotFound) as error:  # the shares have changed, or a topic was removed
+            writer.commit(self._group, positions, (self._generation, self._id, self._instance))
+        except (Conflict, NotFound) as error:  # the group has rebalanced, or a topic was deleted
             if error.code in WRITER_REPLACED:
                 raise
             writer.abort()
-            self.places, self._done = {}, {}  # the next `read` goes on where the group is
+            self.places, self._done = {}, {}  # the next `read` resumes from the committed offsets
             self._joined.clear()
             return False
-        self._done |= places
+        self._done |= positions
         return True
 
-    # --- belonging
+    # --- membership
 
     def _join(self) -> None:
-        """Become a member, or stay one while shares are dealt again."""
+        """Join the group, or rejoin it during a rebalance."""
         subscription = encode(Subscription(topics=self._topics), 0, flexible=False)
-        asked = JoinGroup.Request(
+        join_request = JoinGroup.Request(
             group=self._group,
             session_timeout_ms=SESSION_MS,
             rebalance_timeout_ms=REBALANCE_MS,
@@ -245,63 +247,73 @@ class Consumer:
             protocol_type="consumer",
             protocols=[JoinGroup.Request.Protocol(name=ASSIGNOR, metadata=bytes(subscription))],
         )
-        answer = self._cluster.ask(JoinGroup, asked, REBALANCE_MS / 1000)
-        if answer.error == error_codes.MEMBER_ID_REQUIRED:
-            asked.member = self._id = answer.member
-            answer = self._cluster.ask(JoinGroup, asked, REBALANCE_MS / 1000)
-        self._check(answer.error, "join")
-        self._id, self._generation = answer.member, answer.generation
-        leads = answer.leader == self._id
-        self._counts = {} if leads else None
-        shares = self._deal(answer.members) if leads and not answer.skip_assignment else []
-        share = SyncGroup.Request(
+        response = self._cluster.ask(JoinGroup, join_request, REBALANCE_MS / 1000)
+        if response.error == error_codes.MEMBER_ID_REQUIRED:
+            join_request.member = self._id = response.member
+            response = self._cluster.ask(JoinGroup, join_request, REBALANCE_MS / 1000)
+        self._check(response.error, "join")
+        self._id, self._generation = response.member, response.generation
+        is_leader = response.leader == self._id
+        self._counts = {} if is_leader else None
+        assignments = self._assign(response.members) if is_leader and not response.skip_assignment else []
+        sync_request = SyncGroup.Request(
             group=self._group,
             generation=self._generation,
             member=self._id,
             instance=self._instance,
             protocol_type="consumer",
             protocol=ASSIGNOR,
-            assignments=shares,
+            assignments=assignments,
         )
-        synced = self._cluster.ask(SyncGroup, share, REBALANCE_MS / 1000)
+        synced = self._cluster.ask(SyncGroup, sync_request, REBALANCE_MS / 1000)
         self._check(synced.error, "get an assignment from")
         self._begin(synced.assignment)
 
-    def _check(self, error: int, what: str) -> None:
+    def _check(self, error: int, action: str) -> None:
         if error == error_codes.FENCED_INSTANCE:
             self._id = ""
             raise Conflict(
-                f"cannot {what} group {self._group}: another consumer is using the instance id {self._instance}"
+                f"cannot {action} group {self._group}: another consumer is using the instance id {self._instance}"
             )
         if error in {error_codes.UNKNOWN_MEMBER, error_codes.ILLEGAL_GENERATION}:
             self._id = "" if error == error_codes.UNKNOWN_MEMBER else self._id
-            raise Unavailable(f"cannot {what} group {self._group}: its membership has changed")
-        check(error, f"{what} group {self._group}")
+            raise Unavailable(f"cannot {action} group {self._group}: its membership has changed")
+        check(error, f"{action} group {self._group}")
 
-    def _deal(self, members: Iterable[JoinGroup.Response.Member]) -> list[SyncGroup.Request.Assignment]:
+    def _assign(self, members: Iterable[JoinGroup.Response.Member]) -> list[SyncGroup.Request.Assignment]:
         """As the leader: assign partitions to members."""
-        subscriptions = {one.member: decode(Subscription, one.metadata, 0, 0, flexible=False).topics for one in members}
-        self._cluster.topics(self._topics)  # NotFound when one of our own is missing
-        self._counts = _counted(self._cluster, {topic for topics in subscriptions.values() for topic in topics})
-        dealt = assign_ranges(subscriptions, self._counts)
-        made = []
-        for member, own in dealt.items():
-            shares = [TopicAssignment(topic=topic, partitions=partitions) for topic, partitions in own.items()]
-            data = bytes(encode(Assignment(shares=shares), 0, flexible=False))
-            made.append(SyncGroup.Request.Assignment(member=member, assignment=data))
-        return made
+        subscriptions = {m.member: decode(Subscription, m.metadata, 0, 0, flexible=False).topics for m in members}
+        self._cluster.topics(self._topics)  # raises NotFound if a subscribed topic is missing
+        self._counts = _partition_counts(
+            self._cluster, {topic for topics in subscriptions.values() for topic in topics}
+        )
+        assigned = assign_ranges(subscriptions, self._counts)
+        assignments = []
+        for member, by_topic in assigned.items():
+            topic_assignments = [
+                TopicAssignment(topic=topic, partitions=partitions) for topic, partitions in by_topic.items()
+            ]
+            data = bytes(encode(Assignment(shares=topic_assignments), 0, flexible=False))
+            assignments.append(SyncGroup.Request.Assignment(member=member, assignment=data))
+        return assignments
 
     def _begin(self, assignment: bytes) -> None:
-        """Go on where the group is in the partitions that are ours now."""
-        share = decode(Assignment, assignment, 0, 0, flexible=False) if assignment else Assignment()
-        places = [(one.topic, number) for one in share.shares for number in one.partitions]
-        known = undamaged_offsets(self._group, *groups.offsets_and_lost(self._cluster, self._group, places))
-        fresh = [place for place in places if place not in known]
+        """Resume the newly assigned partitions from their committed offsets."""
+        decoded = decode(Assignment, assignment, 0, 0, flexible=False) if assignment else Assignment()
+        partitions = [
+            (topic_assignment.topic, number)
+            for topic_assignment in decoded.shares
+            for number in topic_assignment.partitions
+        ]
+        committed = undamaged_offsets(self._group, *groups.offsets_and_lost(self._cluster, self._group, partitions))
+        fresh = [partition for partition in partitions if partition not in committed]
         begins = offsets(self._cluster, fresh, self._first) if fresh else {}
-        self._done = {place: known[place] for place in places if place in known}
+        self._done = {partition: committed[partition] for partition in partitions if partition in committed}
         self.places = {**self._done, **begins}
         try:
-            self._ids = {name: topic.id for name, topic in self._cluster.topics({name for name, _ in places}).items()}
+            self._ids = {
+                name: topic.id for name, topic in self._cluster.topics({name for name, _ in partitions}).items()
+            }
         except NotFound as error:
             raise _later(error) from error
         self._joined.set()
@@ -310,7 +322,7 @@ class Consumer:
             self._beats.start()
 
     def _beat(self) -> None:
-        """In a thread: a sign of life now and then; hears when shares are dealt again."""
+        """Send heartbeats and detect rebalances. Runs in its own thread."""
         with self._cluster.another(0.0) as cluster:
             for beat in itertools.count(1):
                 if self._over.wait(BEAT_S):
@@ -318,28 +330,27 @@ class Consumer:
                 if not self._joined.is_set():
                     continue
                 generation = self._generation
-                asked = Heartbeat.Request(
+                request = Heartbeat.Request(
                     group=self._group, generation=generation, member=self._id, instance=self._instance
                 )
                 try:
-                    changed = bool(cluster.ask(Heartbeat, asked).error)
+                    changed = bool(cluster.ask(Heartbeat, request).error)
                     changed = changed or (beat % LOOK_BEATS == 0 and self._has_grown(cluster))
-                except Error:  # the broker is away; it gives us time
+                except Error:  # the broker is unavailable; retry within the session timeout
                     cluster.close()
                     continue
                 if changed and generation == self._generation:
                     self._joined.clear()
 
     def _has_grown(self, cluster: Cluster) -> bool:
-        """As the leader: whether a topic has more partitions than were shared out. The leader joins again then, which
-        makes all members share again."""
+        """As the leader, whether partitions were added since the assignment. Rejoining then triggers a rebalance."""
         counts = self._counts
         if counts is None:
             return False
-        return _counted(cluster, counts or self._topics) != counts
+        return _partition_counts(cluster, counts or self._topics) != counts
 
     def close(self) -> None:
-        """Leave, so that others take over at once. What was not committed is read again."""
+        """Leave the group, so that others take over immediately. Uncommitted records are redelivered."""
         self._over.set()
         if self._id:
             leaving = LeaveGroup.Request(
@@ -350,7 +361,7 @@ class Consumer:
             try:
                 self._cluster.ask(LeaveGroup, leaving)
             except (Unavailable, NotFound, Refused):
-                pass  # its session ends by itself
+                pass  # the session will time out
         if self._beats is not None:
             self._beats.join()
             self._beats = None

@@ -1,15 +1,15 @@
-"""Conversion: records of older versions of a topic's schema, as readers get them.
+"""Converts records of older schema versions as they are read.
 
     schema: {file: orders.json, convert: {"1.0": "select *, 'EUR' as currency from records"}}
 
-Which converters a record passes: `model/schema_versions.py`. One record always becomes one. Its key, time, offset and
-headers stay, except for `hw-version` and `hw-schema`, which name the new version. The result must fit the schema.
-Records without `hw-version`, and those that only mark a key as deleted, stay as they are. So does the schema id of
-Kafka's serializers before a value: their clients expect one, and it names the schema that the record was written with.
+`model/schema_versions.py` selects the converters. Each record yields exactly one, which must match the schema. Key,
+timestamp, offset and headers are preserved, except that `hw-version` and `hw-schema` refer to the new version.
+Tombstones and records without `hw-version` are not converted. The schema id that Kafka's serializers prefix to a value
+is also preserved: their clients expect one, and it identifies the writer's schema.
 
-In the log nothing changes, so a converter that was wrong can be corrected, and dead letters sent back.
+The log itself never changes, so a faulty converter can be corrected and its dead letters redriven.
 
-Who uses this: `headworks/unit/topics.py`, stages, and `hw topic`. Read next: `streams/record_sql.py`.
+Used by `headworks/unit/topics.py`, stages and `hw topic`. Read next: `streams/record_sql.py`.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from headworks.streams.log.record_batch import Record, header_text
 from headworks.streams.record_sql import RecordQuery
 from headworks.streams.typed_records import without_types
 
-VERSIONS_MAX = 100  # whose converters are kept together; programs can write any version
+VERSIONS_MAX = 100  # cached converter chains; bounded because producers can write any version
 
 
 class RecordConverter:
-    """Makes records of older versions those of this schema. Not for several threads at once."""
+    """Converts records of older versions to this schema. Not thread-safe."""
 
     def __init__(self, topic: str, schema: TopicSchema) -> None:
         self.schema = schema
@@ -39,7 +39,7 @@ class RecordConverter:
         self._now = {"hw-version": schema.version.encode(), "hw-schema": f"{topic}/{schema.version}".encode()}
 
     def apply(self, record: Record) -> Record:
-        """The record in the version of the schema, or itself if there is nothing to convert. Refused when it fails."""
+        """Return the converted record, or the same object if no conversion applies. Raise `Refused` on failure."""
         version = header_text(record, "hw-version")
         steps = self._steps.get(version)
         if steps is None:
@@ -51,50 +51,50 @@ class RecordConverter:
         try:
             converted = self._converted(record, steps)
         except Refused as error:
-            told = f"{error.message}{error.hint and ' (' + error.hint + ')'}"
+            reason = f"{error.message}{error.hint and ' (' + error.hint + ')'}"
             raise Refused(
-                f"cannot convert the record from version {version} to {self.schema.version}: {told}"
+                f"cannot convert the record from version {version} to {self.schema.version}: {reason}"
             ) from error
-        headers = tuple((name, self._now.get(name, known)) for name, known in converted.headers)
+        headers = tuple((name, self._now.get(name, value)) for name, value in converted.headers)
         return record._replace(value=converted.value, headers=headers)
 
     def _converted(self, record: Record, steps: list[RecordQuery]) -> Record:
-        made, metadata = record, (record.key, record.timestamp_ms, without_types(record.headers))
+        current, metadata = record, (record.key, record.timestamp_ms, without_types(record.headers))
         for query in steps:
-            found = query.apply(made)
-            if len(found) != 1:
-                raise Refused(f"the query must return one record, but returned {len(found)}")
-            (made,) = found
-            if (made.key, made.timestamp_ms, without_types(made.headers)) != metadata:
+            results = query.apply(current)
+            if len(results) != 1:
+                raise Refused(f"the query must return one record, but returned {len(results)}")
+            (current,) = results
+            if (current.key, current.timestamp_ms, without_types(current.headers)) != metadata:
                 raise Refused("the query changes the key, time or headers")
-        if made.value is None or record.value is None:
+        if current.value is None or record.value is None:
             raise Refused("the query returned no value")
-        if fault := record_schema(self.schema.text).fault(made.value):
+        if fault := record_schema(self.schema.text).fault(current.value):
             raise Refused(f"the result does not match the schema ({fault})")
-        value = without_schema_id(made.value)
-        return made._replace(value=schema_id(record.value) + value if value[:1] in (b"{", b"[") else value)
+        value = without_schema_id(current.value)
+        return current._replace(value=schema_id(record.value) + value if value[:1] in (b"{", b"[") else value)
 
 
 class ReadRecords:
-    """What readers get of records, by how their topics are declared now. Not for several threads at once."""
+    """Converts and checks records according to their topics' current declarations. Not thread-safe."""
 
     def __init__(self) -> None:
         self._converters: dict[str, RecordConverter] = {}
 
     def converted(self, record: Record, spec: TopicSpec | None) -> Record:
-        """As `RecordConverter.apply`."""
+        """Convert a record to its topic's current schema. Raise `Refused` on failure."""
         if spec is None or spec.schema is None or not spec.schema.convert:
             return record
-        known = self._converters.get(spec.name)
-        if known is None or known.schema != spec.schema:
-            known = self._converters[spec.name] = RecordConverter(spec.name, spec.schema)
-        return known.apply(record)
+        converter = self._converters.get(spec.name)
+        if converter is None or converter.schema != spec.schema:
+            converter = self._converters[spec.name] = RecordConverter(spec.name, spec.schema)
+        return converter.apply(record)
 
     def usable(self, record: Record, spec: TopicSpec | None) -> tuple[Record, str]:
-        """What a reader gets, and why it cannot use the record; empty when it can."""
+        """Return the converted record, and the reason why it is unusable or an empty string."""
         try:
-            made = self.converted(record, spec)
+            converted = self.converted(record, spec)
         except Refused as error:
             return record, error.message
-        is_known_to_fit = made is not record
-        return made, dead_letters.fault(made, spec, is_known_to_fit=is_known_to_fit)
+        is_known_to_fit = converted is not record
+        return converted, dead_letters.fault(converted, spec, is_known_to_fit=is_known_to_fit)

@@ -1,8 +1,8 @@
 """Writes dead letters, for units, stages and `hw topic tail --group`.
 
-Their topic must take what others have refused for its size or its time: otherwise one record would stop its reader.
+A dead-letter topic must accept records of any size or timestamp; otherwise one record could block its consumer.
 
-Read next: `dead_letters.py`, for what a dead letter is.
+Read next: `dead_letters.py`, which defines the format.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
 
 RETENTION_BYTES = 256 * 1024 * 1024  # only in the embedded broker, which reports what it deletes
-SPARE_BYTES = 64 * 1024  # for what a batch has beside its record
+SPARE_BYTES = 64 * 1024  # batch overhead
 HEADER_BYTES = 10  # for the lengths of a name and a value
 LIMIT_BYTES_MIN = 1024 * 1024  # producers make batches of small records up to this size
-PAUSES_S = (0.0, 0.0, 0.0, 0.5, 1.0, 2.0)  # after each failure: nodes learn of a new limit with a delay
+PAUSES_S = (0.0, 0.0, 0.0, 0.5, 1.0, 2.0)  # after each failure, because a new limit reaches the brokers with a delay
 TOO_LARGE, WRONG_TIME = (f"kafka_{code}" for code in (error_codes.MESSAGE_TOO_LARGE, error_codes.INVALID_TIMESTAMP))
 # librdkafka skips the sequence numbers of refused records, so the next transaction fails, too. The one after it works.
 AFTER_REFUSAL = "librdkafka-152"
@@ -32,7 +32,7 @@ Letters = Mapping[str, Sequence[Record]]  # by their topic
 
 
 class DeadLetterTopics:
-    """Those of one cluster. Missing ones are created, and keep their records regardless of age."""
+    """The dead-letter topics of one cluster. Missing ones are created without a time limit."""
 
     def __init__(self, client: KafkaClient) -> None:
         self._client = client
@@ -40,15 +40,15 @@ class DeadLetterTopics:
         self._there: set[str] = set()
 
     def write(self, topic: str, *letters: Record) -> None:
-        """They are durable when this returns."""
+        """Write dead letters durably."""
         self._write({topic: letters}, self._append, self.reset)
 
     def write_in(self, transaction: Transactions, letters: Letters) -> None:
-        """They count with this transaction. It must be empty so far, because a refusal aborts it."""
+        """Write dead letters in a transaction, which must still be empty, because a rejection aborts it."""
         self._write(letters, transaction.append, transaction.abort)
 
     def reset(self) -> None:
-        """The next letter gets a new producer, and looks for its topic again."""
+        """Make the next write use a new producer and check again that its topic exists."""
         self._producer, self._there = None, set()
 
     def _append(self, topic: str, letters: Sequence[Record]) -> None:
@@ -65,24 +65,24 @@ class DeadLetterTopics:
         pauses_s = {topic: list(PAUSES_S) for topic in letters}
         while True:
             try:
-                for topic, some in letters.items():
-                    append(topic, some)
+                for topic, records in letters.items():
+                    append(topic, records)
             except (Refused, Unavailable) as error:
                 undo()
                 if error.code not in (TOO_LARGE, WRONG_TIME, AFTER_REFUSAL) or not pauses_s[topic]:
                     raise
                 if error.code == TOO_LARGE:
-                    limit = max(LIMIT_BYTES_MIN, *map(_size_bytes, some)) + SPARE_BYTES
+                    limit = max(LIMIT_BYTES_MIN, *map(_size_bytes, records)) + SPARE_BYTES
                     self._client.persist(partial(self._client.change_configs, topic, {"max.message.bytes": str(limit)}))
                 elif error.code == WRONG_TIME:
-                    letters = {**letters, topic: [_with_time_as_header(one) for one in some]}
+                    letters = {**letters, topic: [_with_time_as_header(letter) for letter in records]}
                 time.sleep(pauses_s[topic].pop(0))
             else:
                 return
 
 
 def create_dead_letter_topic(client: KafkaClient, topic: str) -> None:
-    """Nothing when it is there."""
+    """Create the topic unless it exists."""
     if topic not in client.topics():
         with suppress(Conflict):
             limit = {"retention.bytes": str(RETENTION_BYTES)} if isinstance(client, EmbeddedClient) else {}

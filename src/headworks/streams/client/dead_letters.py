@@ -1,21 +1,21 @@
-"""What records say about themselves, and what becomes of those that cannot be processed.
+"""Provenance headers, and the format of dead letters.
 
-Each record that a program of ours writes carries, as headers,
+Every record that Headworks writes carries these headers:
 
-    hw-producer   who wrote it: `main/plc-poller`, or `hw` for the command line
+    hw-producer   the writer: `main/plc-poller`, or `hw` for the command line
     hw-version    the version of its topic's schema, such as 1.2
-    hw-schema     where that schema is: `plc.raw/1.2`, below metadata/schemas/ of the home
+    hw-schema     the schema's path under the home's metadata/schemas/: `plc.raw/1.2`
 
-A reader takes the major versions that the topic's `accepts:` names. A record of another one, one that does not fit the
-schema, or one that failed too often goes to `<topic>.dlq`, with its own headers and these:
+A consumer accepts the major versions in the topic's `accepts:`. A record that has another version, does not match the
+schema or has failed too often goes to `<topic>.dlq`, with its own headers and these:
 
-    hw-dead-topic, hw-dead-partition, hw-dead-offset   where it was
-    hw-dead-group, hw-dead-attempts, hw-dead-reason    who gave it up, after how many attempts, and why
+    hw-dead-topic, hw-dead-partition, hw-dead-offset   its original position
+    hw-dead-group, hw-dead-attempts, hw-dead-reason    the group, its number of attempts, and the error
     hw-dead-table                                      only for a row: the table that a stage read it from
 
-One that is sent back has `hw-redriven-for: TOPIC GROUP`, and the other groups leave it out. The header names the topic
-so that it means nothing in a copy that a program writes elsewhere. It is appended with the current time, or retention
-could remove it at once; `hw-redriven-time` has the original timestamp, which stages restore.
+A redriven record has `hw-redriven-for: TOPIC GROUP`, and other groups skip it. The header includes the topic so that it
+has no effect when a program copies the record elsewhere. The record gets the current time, or retention could delete it
+immediately; `hw-redriven-time` holds the original timestamp, which stages restore.
 
 Pure. Used by `headworks/unit/topics.py`, `hw topic produce` and `redrive`.
 """
@@ -32,7 +32,7 @@ from headworks.streams.log.record_batch import Headers, Record, header_text
 
 DEAD = ".dlq"
 DEAD_HEADER = "hw-dead-"
-REDRIVEN = "hw-redriven"  # how often it was sent back
+REDRIVEN = "hw-redriven"  # the number of redrives
 REDRIVEN_FOR = "hw-redriven-for"
 REDRIVEN_TIME = "hw-redriven-time"  # in milliseconds since the epoch
 TABLE = f"{DEAD_HEADER}table"
@@ -49,17 +49,17 @@ def topic_for(source: str) -> str:
 
 
 def signed(record: Record, producer: str, spec: TopicSpec | None) -> Record:
-    """The record with its `hw-` headers; those that it has already stay."""
-    told = {"hw-producer": producer}
+    """Add the `hw-` provenance headers that the record does not have yet."""
+    provenance = {"hw-producer": producer}
     if spec is not None and spec.schema is not None:
-        told |= {"hw-version": spec.schema.version, "hw-schema": f"{spec.name}/{spec.schema.version}"}
-    known = {name for name, _ in record.headers}
-    more = tuple((name, value.encode()) for name, value in told.items() if name not in known)
+        provenance |= {"hw-version": spec.schema.version, "hw-schema": f"{spec.name}/{spec.schema.version}"}
+    existing = {name for name, _ in record.headers}
+    more = tuple((name, value.encode()) for name, value in provenance.items() if name not in existing)
     return record._replace(headers=(*record.headers, *more))
 
 
 def is_accepted(record: Record, spec: TopicSpec) -> bool:
-    """Whether readers take the version of this record, as it is or converted."""
+    """Whether consumers accept this record's version, directly or after conversion."""
     if not spec.accepts or not (version := header_text(record, "hw-version")):
         return True
     if spec.schema is not None and converters_for(version, spec.schema.convert):
@@ -68,8 +68,9 @@ def is_accepted(record: Record, spec: TopicSpec) -> bool:
 
 
 def fault(record: Record, spec: TopicSpec | None, *, is_known_to_fit: bool = False) -> str:
-    """Why a reader cannot use this record; empty when it can. Records without a version count as accepted.
-    `is_known_to_fit`: its value was compared with the schema.
+    """Return why a consumer cannot use this record, or an empty string. Unversioned records are accepted.
+
+    `is_known_to_fit` skips the schema check for a value that was already validated.
     """
     if spec is None:
         return ""
@@ -83,28 +84,28 @@ def fault(record: Record, spec: TopicSpec | None, *, is_known_to_fit: bool = Fal
 
 
 def dead(record: Record, place: tuple[str, int], group: str, attempts: int, reason: str) -> Record:
-    """The record as a dead letter."""
-    told = {
+    """Turn a record into a dead letter."""
+    fields = {
         "topic": place[0], "partition": place[1], "offset": record.offset, "group": group, "attempts": attempts,
         "reason": reason,
     }  # fmt: skip
     more: Headers = tuple(
         (DEAD_HEADER + name, str(value).encode(errors="backslashreplace")[:REASON_BYTES_MAX])
-        for name, value in told.items()
+        for name, value in fields.items()
     )
     return record._replace(headers=(*alive(record).headers, *more))
 
 
 def alive(record: Record) -> Record:
-    """The record without what was said about its death."""
-    kept = (one for one in record.headers if not one[0].startswith(DEAD_HEADER) and one[0] != REDRIVEN_FOR)
+    """Strip the dead-letter and redrive-recipient headers."""
+    kept = (header for header in record.headers if not header[0].startswith(DEAD_HEADER) and header[0] != REDRIVEN_FOR)
     return record._replace(headers=tuple(kept))
 
 
 def redriven(record: Record, topic: str = "", group: str = "") -> Record:
-    """The record as it is sent back to its topic: for one group, or without one for all readers."""
+    """Prepare a dead letter for redriving to one group or, without `group`, to all consumers."""
     times = header_text(record, REDRIVEN)
-    others = tuple(one for one in alive(record).headers if one[0] not in (REDRIVEN, REDRIVEN_TIME))
+    others = tuple(header for header in alive(record).headers if header[0] not in (REDRIVEN, REDRIVEN_TIME))
     original = header_text(record, REDRIVEN_TIME) or header_text(record, f"{DEAD_HEADER}time") or record.timestamp_ms
     others += ((REDRIVEN_TIME, str(original).encode()),)
     count = int(times) + 1 if times.isdecimal() else 1
@@ -113,7 +114,7 @@ def redriven(record: Record, topic: str = "", group: str = "") -> Record:
 
 
 def recipient(record: Record, topic: str) -> str:
-    """The only group that gets this record of a topic; empty when all do."""
+    """The only group that receives this record in this topic, or an empty string if all do."""
     for name, value in record.headers:
         if name == REDRIVEN_FOR and value:
             where, _, group = value.decode("utf-8", "replace").partition(" ")
@@ -122,7 +123,7 @@ def recipient(record: Record, topic: str) -> str:
 
 
 def for_group(record: Record, topic: str, group: str) -> Record | None:
-    """The record as a group gets it; None when it was sent back for another one."""
+    """The record as a group receives it, or None if it was redriven for another group."""
     for name, _ in record.headers:
         if name in (REDRIVEN_FOR, REDRIVEN_TIME):
             break

@@ -1,7 +1,7 @@
-"""The client for the embedded broker: our own, so that topics need no further package.
+"""The built-in client for the embedded broker, which lets topics work without additional packages.
 
-It implements `interface.py` with the requests in the modules that it imports. Read next: `embedded_cluster.py`, which
-keeps the connection, and `records.py`.
+It implements `interface.py` by delegating to the modules that it imports. Read next: `embedded_cluster.py`, which
+manages the connection, and `records.py`.
 """
 
 from __future__ import annotations
@@ -23,104 +23,81 @@ class EmbeddedClient(Cluster):
     compression = "none"
 
     def create_topic(self, name: str, partitions: int, configs: Mapping[str, str], replicas: int = -1) -> None:
-        """`replicas` means nothing here: there is one node."""
+        """Create a topic. `replicas` is ignored, because there is only one broker."""
         admin.create(self, name, partitions, configs)
 
     def delete_topic(self, name: str) -> None:
-        """See `KafkaClient`."""
         admin.delete(self, name)
 
     def add_partitions(self, name: str, count: int) -> None:
-        """See `KafkaClient`."""
         admin.add_partitions(self, name, count)
 
     def topic_configs(self, name: str) -> dict[str, str]:
-        """See `KafkaClient`."""
         return admin.configs(self, name)
 
     def change_configs(self, name: str, configs: Mapping[str, str | None]) -> None:
-        """See `KafkaClient`."""
         admin.change_configs(self, name, configs)
 
     def delete_records(self, places: Sequence[TopicPartition]) -> None:
-        """See `KafkaClient`."""
         admin.delete_records(self, places)
 
     def offsets(self, places: Sequence[TopicPartition], time_ms: int) -> dict[TopicPartition, int]:
-        """See `KafkaClient`."""
         return records.offsets(self, places, time_ms)
 
     def offsets_and_damage(
         self, places: Sequence[TopicPartition], time_ms: int
     ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, Error]]:
-        """See `KafkaClient`."""
         return records.offsets_and_damage(self, places, time_ms)
 
     def fetch(self, places: Mapping[TopicPartition, int], wait_ms: int = 0) -> Iterator[StoredBatch]:
-        """See `KafkaClient`."""
         return records.fetch(self, places, wait_ms)
 
     def arrived(self, places: Mapping[TopicPartition, int]) -> Iterator[StoredBatch]:
-        """See `KafkaClient`."""
         return self.fetch(places)
 
     def stored(self, place: TopicPartition, offset: int) -> tuple[list[StoredBatch], int]:
-        """See `KafkaClient`."""
-        found = list(records.fetch(self, {place: offset}))
-        return found, found[-1].following if found else offset
+        batches = list(records.fetch(self, {place: offset}))
+        return batches, batches[-1].following if batches else offset
 
     def append_batch(self, place: TopicPartition, data: bytes) -> int:
-        """See `KafkaClient`."""
         return records.append_batch(self, place, data)
 
     def producer(self) -> records.Producer:
-        """See `KafkaClient`."""
         return records.Producer(self, self.compression)
 
     def transactions(self, id: str) -> TransactionalProducer:
-        """See `KafkaClient`."""
         return TransactionalProducer(self, id, self.compression)
 
     def consumer(self, group: str, topics: Iterable[str], first: int = START, instance: str | None = None) -> Consumer:
-        """See `KafkaClient`."""
         return Consumer(self, group, topics, first, instance)
 
     def list_groups(self) -> list[str]:
-        """See `KafkaClient`."""
         return groups.list_groups(self)
 
     def groups_of_topics(self, topics: Sequence[str]) -> list[str] | None:
-        """See `KafkaClient`."""
         return groups.list_groups(self, topics) if topics else []
 
     def count_members(self, group: str) -> int:
-        """See `KafkaClient`."""
         return groups.count_members(self, [group])[group]
 
     def list_members(self, group: str) -> list[tuple[str, str]]:
-        """See `KafkaClient`."""
         return groups.list_members(self, group)
 
     def count_all_members(self, names: Sequence[str]) -> dict[str, int]:
-        """See `KafkaClient`."""
         return groups.count_members(self, names)
 
     def offsets_of_groups(self, names: Sequence[str]) -> dict[str, dict[TopicPartition, int]]:
-        """See `KafkaClient`."""
         return groups.offsets_of_groups(self, names)
 
     def offsets_and_lost(
         self, group: str, places: Sequence[TopicPartition] | None = None
     ) -> tuple[dict[TopicPartition, int], set[TopicPartition]]:
-        """See `KafkaClient`."""
         return groups.offsets_and_lost(self, group, places)
 
     def committed(
         self, group: str, places: Sequence[TopicPartition] | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata]:
-        """See `KafkaClient`."""
         return undamaged_offsets(group, *groups.committed_and_lost(self, group, places))
 
     def commit_offsets(self, group: str, places: Mapping[TopicPartition, int], metadata: str = "") -> None:
-        """See `KafkaClient`."""
         groups.commit_offsets(self, group, places, metadata=metadata)

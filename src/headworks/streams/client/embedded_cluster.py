@@ -1,10 +1,10 @@
-"""The embedded broker as a cluster of one node: a connection that is made when it is needed, and made again.
+"""Presents the embedded broker as a single-node cluster, connecting and reconnecting on demand.
 
     with Cluster("127.0.0.1:20417") as cluster:
-        cluster.topics()                                # what there is
+        cluster.topics()                                # topic metadata
         cluster.ask(ListOffsets, ListOffsets.Request(…))
 
-Not for several threads at once. Read next: `records.py`.
+Not thread-safe. Read next: `records.py`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ SEVERAL_NODES = "several_nodes"
 
 
 def address_of(text: str) -> tuple[str, int]:
-    """`127.0.0.1:9092` or `[::1]:9092` as (host, port)."""
+    """Parse `127.0.0.1:9092` or `[::1]:9092` into (host, port)."""
     host, _, port = text.strip().rpartition(":")
     if not host or not port.isdecimal():
         raise Refused(f"cannot connect to {text!r}: expected HOST:PORT")
@@ -36,9 +36,10 @@ def address_of(text: str) -> tuple[str, int]:
 
 
 class Cluster:
-    """The broker at an address. `patience_s`: so long work is tried again, and `on_wait` gets the reason when that
-    takes long. `home`: where the broker keeps its files, if we may read them: they tell what is damaged, for which the
-    protocol has no words.
+    """The broker at an address.
+
+    `persist` retries for `patience_s`, and passes the error to `on_wait` if that takes long. `home` locates the
+    broker's files, if they are readable; they supply details of corruption that the protocol cannot express.
     """
 
     on_wait: Callable[[Unavailable], object] | None = None
@@ -58,19 +59,19 @@ class Cluster:
         self.close()
 
     def another(self, patience_s: float) -> Self:
-        """The same broker with a connection of its own, for another thread."""
+        """Create a client for the same broker with its own connection, for another thread."""
         other = type(self)(self._address, patience_s, self.home)
         other.on_wait = self.on_wait
         return other
 
     def close(self) -> None:
-        """Hang up; the cluster may be used again."""
+        """Disconnect. The next request reconnects."""
         if self._connection is not None:
             self._connection.close()
         self._connection = None
 
     def persist(self, work: Callable[[], T]) -> T:
-        """The result of `work`, which is done again while it raises `Unavailable`."""
+        """Return the result of `work`, retrying while it raises `Unavailable`."""
         return persist(work, self.patience_s, self.on_wait, self.close)
 
     def _connect(self) -> BrokerConnection:
@@ -83,31 +84,32 @@ class Cluster:
         return self._connection
 
     def ask(self, kind: type[Api], request: Any, wait_s: float = 0.0) -> Any:
-        """The answer to a request; `wait_s` is how long the broker may take on purpose."""
+        """Send a request and return its response. `wait_s` is how long the broker may deliberately delay it."""
         return self._connected().ask(kind, request, wait_s)
 
     def ask_all(self, requests: Sequence[tuple[type[Api], Any]], wait_s: float = 0.0) -> list[Any]:
-        """The answers to a few small requests, with one round trip. Each is carried out, also if one before fails."""
+        """Send a few small requests in one round trip. Each is executed even if an earlier one fails."""
         return self._connected().ask_all(requests, wait_s)
 
     def topics(
         self, names: Iterable[str] | None = None, *, may_create: bool = False
     ) -> dict[str, Metadata.Response.Topic]:
-        """Topics with their partitions, by name; all of them, or those named: NotFound when one is not there, unless
-        the broker may create it.
+        """Return the metadata of the named topics, or of all topics.
+
+        Raises `NotFound` for a missing topic, unless the broker may create it.
         """
-        asked = None if names is None else [Metadata.Request.Topic(name=name) for name in names]
-        answer = self.ask(Metadata, Metadata.Request(topics=asked, may_create=may_create))
-        self.id, self.node_ids = answer.cluster or "", tuple(node.id for node in answer.nodes)
+        requested = None if names is None else [Metadata.Request.Topic(name=name) for name in names]
+        response = self.ask(Metadata, Metadata.Request(topics=requested, may_create=may_create))
+        self.id, self.node_ids = response.cluster or "", tuple(node.id for node in response.nodes)
         if self.is_single_broker and len(self.node_ids) > 1:
             hint = f"use kafka://{self._address} to connect to the whole cluster"
-            told = f"cannot use {self._address} as an embedded broker: it is part of a Kafka cluster"
-            raise Refused(told, hint=hint, code=SEVERAL_NODES)
-        found = {}
-        for topic in sorted(answer.topics, key=lambda one: str(one.name)):
-            what = f"describe topic {topic.name}"
-            if may_create and topic.error == error_codes.UNKNOWN_TOPIC:  # it is being made
-                raise Unavailable(f"cannot {what}: it is not available yet")
-            check(topic.error, what)
-            found[str(topic.name)] = topic
-        return found
+            message = f"cannot use {self._address} as an embedded broker: it is part of a Kafka cluster"
+            raise Refused(message, hint=hint, code=SEVERAL_NODES)
+        topics = {}
+        for topic in sorted(response.topics, key=lambda t: str(t.name)):
+            action = f"describe topic {topic.name}"
+            if may_create and topic.error == error_codes.UNKNOWN_TOPIC:  # creation is in progress
+                raise Unavailable(f"cannot {action}: it is not available yet")
+            check(topic.error, action)
+            topics[str(topic.name)] = topic
+        return topics

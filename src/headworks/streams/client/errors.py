@@ -1,4 +1,4 @@
-"""What an error code of the Kafka protocol means for callers: one of our own errors. Pure.
+"""Maps the error codes of the Kafka protocol to Headworks errors. Pure.
 
 Both clients use it.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 from headworks.errors import Conflict, Denied, Error, NotFound, Refused, Unavailable
 from headworks.streams.protocol import error_codes
 
-_LATER = {  # the node cannot do it now, or is not the one to ask any more
+_LATER = {  # retriable: a transient failure, or the request belongs to another broker
     -1, 5, 6, 7, 8, 9, 13, 14, 15, 16, 19, 20, 27, 41, 51, 56, 72, 74, 75, 78, 88, error_codes.QUOTA_EXCEEDED,
     error_codes.UNKNOWN_TOPIC_ID, 103,
 }  # fmt: skip
@@ -31,16 +31,16 @@ WORDS = {
 
 
 def check(error: int, what: str, message: str | None = None) -> None:
-    """Raise what an error code means; `what` completes "cannot …"."""
+    """Raise the error that corresponds to a non-zero code. `what` completes "cannot …"."""
     if not error:
         return
     kind: type[Error] = Refused
-    for kinds, one in ((_LATER, Unavailable), (_DENIED, Denied), (_CONFLICT, Conflict), ({3, 69}, NotFound)):
-        if error in kinds:
-            kind = one
-    told = message or WORDS.get(error, f"Kafka error code {error}")
-    if told.startswith(f"cannot {what.partition(' ')[0]} "):  # the same would stand there twice
-        told = told.partition(": ")[2] or told
+    for codes, error_class in ((_LATER, Unavailable), (_DENIED, Denied), (_CONFLICT, Conflict), ({3, 69}, NotFound)):
+        if error in codes:
+            kind = error_class
+    reason = message or WORDS.get(error, f"Kafka error code {error}")
+    if reason.startswith(f"cannot {what.partition(' ')[0]} "):  # avoid repeating the prefix
+        reason = reason.partition(": ")[2] or reason
     if error == error_codes.INVALID_TOPIC:
-        told = told.partition(": ")[2] or told  # the same topic again stands before it
-    raise kind(f"cannot {what}: {told}", code=f"kafka_{error}")
+        reason = reason.partition(": ")[2] or reason  # avoid repeating the topic name
+    raise kind(f"cannot {what}: {reason}", code=f"kafka_{error}")

@@ -1,16 +1,15 @@
-"""What Headworks needs of a Kafka cluster, embedded or external.
+"""The interface that Headworks needs from a Kafka cluster, embedded or external.
 
     with connect(place) as client:                       # connect.py chooses the implementation
-        client.topics()                                  # what there is
+        client.topics()                                  # topic metadata
         client.producer().append("plc.raw", [Record(b"pump-1", b"…")])
         for batch in client.fetch({("plc.raw", 0): 17}): …
 
-`embedded.py` implements it for the embedded broker with our own small client, `streams/kafka/client.py` for external
-clusters with confluent-kafka. Callers do not know which one they have. Both raise the errors of `headworks.errors`:
-`Unavailable` for what may work later, `NotFound`, `Refused`, `Denied`, and `Conflict` when another program was faster.
+`embedded.py` implements it for the embedded broker with a small built-in client, and `streams/kafka/client.py` for
+external clusters with confluent-kafka. Both raise the errors of `headworks.errors`: `Unavailable` for retriable
+failures, `NotFound`, `Refused`, `Denied`, and `Conflict` after losing a race with another client.
 
-Built on this: `topics.py`, `group_offsets.py`. Clients are not for several threads at once; `another` makes one for
-another thread.
+Clients are not thread-safe; `another` creates one for another thread. Read next: `topics.py`, `group_offsets.py`.
 """
 
 from __future__ import annotations
@@ -29,19 +28,19 @@ T = TypeVar("T")
 START, END, COUNT = ListOffsets.START, ListOffsets.END, ListOffsets.COUNT
 HIGH_WATERMARK = -2000  # like END, but past the records of open transactions; never sent to a broker
 PATIENCE_S = 30.0
-WRITER_REPLACED = {"kafka_47", "kafka_90"}  # codes of a Conflict: another program writes with the same transactional id
+WRITER_REPLACED = {"kafka_47", "kafka_90"}  # `Conflict` codes: fenced by a producer with the same transactional id
 TopicPartition = tuple[str, int]  # topic and partition
 
 
 class OffsetAndMetadata(NamedTuple):
-    """Where a group goes on in a partition, and what it noted there."""
+    """A group's committed offset in a partition, with its metadata."""
 
     offset: int
     metadata: str = ""
 
 
 class ConsumerRecord(NamedTuple):
-    """A record and where it was."""
+    """A record with its topic and partition."""
 
     topic: str
     partition: int
@@ -49,9 +48,7 @@ class ConsumerRecord(NamedTuple):
 
 
 class RecordBatch(Protocol):
-    """Some records that follow each other in a partition, and the offset at which to go on: records of aborted
-    transactions and those that compaction has removed are left out.
-    """
+    """Consecutive records of a partition, without aborted or compacted ones, and the next offset to fetch."""
 
     @property
     def topic(self) -> str: ...
@@ -64,7 +61,7 @@ class RecordBatch(Protocol):
 
 
 class StoredBatch(NamedTuple):
-    """A batch as it lies in the log. `counts`: not a control batch, and not of an aborted transaction."""
+    """A batch as stored in the log. `counts` is false for control batches and aborted transactions."""
 
     topic: str
     partition: int
@@ -74,26 +71,27 @@ class StoredBatch(NamedTuple):
 
     @property
     def records(self) -> list[Record]:
-        """What is in it."""
+        """The decoded records, or none if the batch does not count."""
         return unpack(self.data) if self.counts else []
 
     @property
     def following(self) -> int:
-        """The offset after it."""
+        """The offset after the batch."""
         return self.header.last_offset + 1
 
 
 class RecordProducer(Protocol):
-    """Appends records. Not for several threads at once."""
+    """Appends records. Not thread-safe."""
 
     def append(self, topic: str, records: Sequence[Record], partition: int | None = None) -> dict[int, int]:
-        """Write records, in order for each key; by partition the offset of the first. Durable when it returns, and
-        there once. Refused when one of them is not what the topic takes.
+        """Write records durably and exactly once, in order for each key. Return the first offset by partition.
+
+        Raises `Refused` if the topic rejects any of them.
         """
 
 
 class Move(NamedTuple):
-    """Where a group goes on when a transaction is committed. `metadata`: notes, which `committed` returns."""
+    """The offsets that a transaction commits for a group. `committed` returns the `metadata`."""
 
     group: str
     places: Mapping[TopicPartition, int]
@@ -101,12 +99,13 @@ class Move(NamedTuple):
 
 
 class Transactions(RecordProducer, Protocol):
-    """Appends records that count when `commit` returns. When an append fails the transaction is to be aborted."""
+    """A transactional producer: records become visible on `commit`. After a failed append, the caller must abort."""
 
     def commit_records(self, topic: str, records: Sequence[Record], move: Move) -> float:
-        """A whole transaction: `append` and `commit`, with one request if the broker can do that. After an error this
-        producer is of no use: the group's offsets tell its successor whether it came to pass. Returns the seconds for
-        which the broker asks a producer without a backlog to wait.
+        """Run a whole transaction, `append` and `commit`, in one request if the broker supports that.
+
+        Returns the seconds that the broker asks a producer without a backlog to wait. After an error this producer is
+        unusable; its successor learns the outcome from the group's offsets.
         """
 
     def commit(
@@ -116,23 +115,23 @@ class Transactions(RecordProducer, Protocol):
         member: Any = None,
         metadata: Mapping[TopicPartition, str] | None = None,
     ) -> None:
-        """What was appended counts from now on, and the group goes on at these offsets. `GroupReader.commit_with` names
-        the member that has read so far: Conflict when it has lost its share. `metadata`: notes, which `committed`
-        returns.
+        """Atomically commit the appended records and the group's offsets, with their `metadata`.
+
+        `GroupReader.commit_with` passes the consuming `member`; raises `Conflict` if that has lost its assignment.
         """
 
     def commit_moves(self, moves: Sequence[Move]) -> None:
-        """As `commit`, for several groups without members."""
+        """Like `commit`, for several groups without members."""
 
     def abort(self) -> None:
-        """Nothing that was appended since the last commit counts."""
+        """Discard everything appended since the last commit."""
 
 
 class GroupReader(Protocol):
-    """Reads its share of some topics, while others of the group read the rest."""
+    """A consumer group member, which reads its assigned partitions."""
 
-    places: dict[TopicPartition, int]  # where to go on
-    kept_s: float  # after `close`, so long its partitions are not given to others
+    places: dict[TopicPartition, int]  # the next offset to read
+    kept_s: float  # how long its partitions stay reserved after `close`
 
     def __enter__(self) -> Self: ...
 
@@ -141,26 +140,29 @@ class GroupReader(Protocol):
     ) -> None: ...
 
     def read(self, wait_ms: int = 1000, *, commit: bool = False) -> Iterator[ConsumerRecord]:
-        """What came next, after waiting for it up to `wait_ms`. A record counts as read once the next is asked for.
-        `commit`: commit first, in the same round trip if the client can do that.
+        """Yield the next records, waiting up to `wait_ms`. A record counts as read once the next is requested.
+
+        With `commit`, commit first, in the same round trip if the client supports that.
         """
 
     def commit(self) -> bool:
-        """The group knows how far this member is. False: the shares have changed meanwhile, and others may read on."""
+        """Commit the current positions. Return False if the group has rebalanced and others may own the partitions."""
 
     def commit_with(self, writer: Transactions) -> bool:
-        """As `commit`, in one transaction with what `writer` has appended. False: the shares have changed meanwhile, so
-        nothing counts, and the records are read again, here or by another member.
+        """Like `commit`, in one transaction with the records that `writer` has appended.
+
+        Returns False if the group has rebalanced. The transaction is then aborted, and the records are redelivered.
         """
 
     def close(self) -> None:
-        """Leave. What was not committed is read again."""
+        """Leave the group. Uncommitted records are redelivered."""
 
 
 class KafkaClient(Protocol):
-    """One cluster. `patience_s`: so long `persist` tries work again, and `on_wait` gets the reason when that takes
-    long. `home`: where an embedded broker keeps its files, if we may read them. `id`: of the cluster, and `node_ids`:
-    of its living nodes, once it was asked for topics.
+    """A client for one cluster.
+
+    `persist` retries for `patience_s`, and passes the error to `on_wait` if that takes long. `home` locates an embedded
+    broker's files, if they are readable. `topics` sets the cluster's `id` and the `node_ids` of live brokers.
     """
 
     patience_s: float
@@ -179,113 +181,121 @@ class KafkaClient(Protocol):
     ) -> None: ...
 
     def another(self, patience_s: float) -> KafkaClient:
-        """The same cluster with connections of its own, for another thread."""
+        """Create a client for the same cluster with its own connections, for another thread."""
 
     def close(self) -> None:
         """Close all connections; the client may be used again."""
 
     def persist(self, work: Callable[[], T]) -> T:
-        """The result of `work`, which is done again while it raises `Unavailable`."""
+        """Return the result of `work`, retrying while it raises `Unavailable`."""
 
     # --- topics
 
     def topics(self, names: Iterable[str] | None = None) -> dict[str, Metadata.Response.Topic]:
-        """Topics with their partitions, by name; all of them, or those named: NotFound when one is not there."""
+        """Return the metadata of the named topics, or of all topics. Raise `NotFound` for a missing one."""
 
     def create_topic(self, name: str, partitions: int, configs: Mapping[str, str], replicas: int = -1) -> None:
-        """A new topic; Conflict when there is one. Other nodes may learn of it a little later. `replicas` -1: as many
-        as the cluster's settings say.
+        """Create a topic, or raise `Conflict` if it exists. Other brokers may see it only after a delay.
+
+        `replicas` of -1 selects the cluster's default.
         """
 
     def delete_topic(self, name: str) -> None:
-        """Remove a topic with its records."""
+        """Delete a topic and its records."""
 
     def add_partitions(self, name: str, count: int) -> None:
-        """Give a topic so many partitions in all."""
+        """Increase a topic's partitions to a total of `count`."""
 
     def topic_configs(self, name: str) -> dict[str, str]:
-        """The settings of a topic that are not the defaults."""
+        """The non-default settings of a topic."""
 
     def change_configs(self, name: str, configs: Mapping[str, str | None]) -> None:
         """Change settings of a topic; None restores the default."""
 
     def delete_records(self, places: Sequence[TopicPartition]) -> None:
-        """Remove the records that partitions hold now. Offsets continue."""
+        """Delete all current records of these partitions. Offsets are not reset."""
 
     # --- records
 
     def offsets(self, places: Sequence[TopicPartition], time_ms: int) -> dict[TopicPartition, int]:
-        """For each place the offset of the first record that is not older; `START` and `END` are times as well."""
+        """The offset of each partition's first record at or after `time_ms`, which may also be `START` or `END`."""
 
     def offsets_and_damage(
         self, places: Sequence[TopicPartition], time_ms: int
     ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, Error]]:
-        """As `offsets`, and why some places cannot be read: Corrupt, or Unavailable while no node with a copy is there.
-        The others are none the worse for it.
+        """Like `offsets`, but return an error for each unreadable partition instead of raising.
+
+        The error is `Corrupt`, or `Unavailable` while no replica is online.
         """
 
     def fetch(self, places: Mapping[TopicPartition, int], wait_ms: int = 0) -> Iterator[RecordBatch]:
-        """What follows these offsets, some of it; waits for the first for `wait_ms`. Nothing when there is nothing."""
+        """Yield some of the batches from these offsets on, if any, waiting up to `wait_ms` for the first."""
 
     def arrived(self, places: Mapping[TopicPartition, int]) -> Iterator[RecordBatch]:
-        """Some of what has come behind these offsets by now. For callers that ask again and again, each time for the
-        same partitions: an external cluster sends new records by itself, so asking costs it nothing.
+        """Yield some of the batches that have already arrived from these offsets on.
+
+        Meant for polling the same partitions repeatedly. External clusters are prefetched, so a poll adds no load.
         """
 
     def stored(self, place: TopicPartition, offset: int) -> tuple[list[StoredBatch], int]:
-        """Some batches from an offset on, and where to go on; the same offset at the end. An external cluster does not
-        show its batches: there they are made of its records.
+        """Return some raw batches from `offset` on, and the next offset, which is unchanged at the end.
+
+        The batches of an external cluster are not accessible, so they are rebuilt from its records.
         """
 
     def append_batch(self, place: TopicPartition, data: bytes) -> int:
-        """Write the records of one batch; the offset of the first."""
+        """Write the records of one encoded batch, and return the offset of the first."""
 
     def producer(self) -> RecordProducer:
-        """Writes records."""
+        """Create a producer."""
 
     def transactions(self, id: str) -> Transactions:
-        """Writes records and offsets that count together. Earlier users of this id are locked out."""
+        """Create a transactional producer, fencing earlier producers with this id."""
 
     # --- groups
 
     def consumer(
         self, group: str, topics: Iterable[str], first: int = START, instance: str | None = None
     ) -> GroupReader:
-        """A member of a group. `first`: where the group begins in a partition that is new to it. `instance`: a name
-        that only this member has; the next of that name goes on with the same share.
+        """Create a member of a consumer group.
+
+        `first` is where to start in a partition without a committed offset. `instance` is a unique static membership
+        id; the next member with that id resumes the same assignment.
         """
 
     def list_groups(self) -> list[str]:
-        """All groups."""
+        """The names of all groups."""
 
     def groups_of_topics(self, topics: Sequence[str]) -> list[str] | None:
-        """The groups that have offsets in one of these topics, and perhaps others; None if the broker cannot tell."""
+        """A superset of the groups that have offsets in these topics, or None if the broker cannot filter."""
 
     def count_members(self, group: str) -> int:
-        """How many members a group has now."""
+        """The current number of members of a group."""
 
     def list_members(self, group: str) -> list[tuple[str, str]]:
-        """The client id and the host of each member that a group has now."""
+        """The client id and host of each current member of a group."""
 
     def count_all_members(self, names: Sequence[str]) -> dict[str, int]:
-        """The same for many groups, with few requests."""
+        """The number of members of each group, fetched in batches."""
 
     def offsets_of_groups(self, names: Sequence[str]) -> dict[str, dict[TopicPartition, int]]:
-        """Where these groups go on, as far as they have said so, with few requests."""
+        """The committed offsets of each group, fetched in batches."""
 
     def offsets_and_lost(
         self, group: str, places: Sequence[TopicPartition] | None = None
     ) -> tuple[dict[TopicPartition, int], set[TopicPartition]]:
-        """Where a group goes on, as far as it has said so, and where the broker has lost that. `places`: only there,
-        and once no open transaction can change it any more.
+        """Return a group's committed offsets, and the partitions whose offsets the broker has lost.
+
+        `places` limits the result to these partitions, and waits until no open transaction can change their offsets.
         """
 
     def committed(
         self, group: str, places: Sequence[TopicPartition] | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata]:
-        """Where a group goes on, with its notes. Corrupt when the broker has lost a part of that. `places`: only
-        there, and once no open transaction can change it any more.
+        """Return a group's committed offsets with their metadata. Raise `Corrupt` if the broker has lost any.
+
+        `places` works as in `offsets_and_lost`.
         """
 
     def commit_offsets(self, group: str, places: Mapping[TopicPartition, int], metadata: str = "") -> None:
-        """The group goes on at these offsets, each with this note; Conflict while it has members."""
+        """Commit offsets, each with this metadata. Raise `Conflict` while the group has members."""

@@ -1,6 +1,6 @@
-"""The two messages that the broker reads and writes by hand, from the other side; and which versions we speak. Pure.
+"""The client's definitions of Produce and Fetch, which the broker codes by hand, and its version limits. Pure.
 
-Used by `records.py`. What they mean: `protocol/produce.py`, `protocol/fetch.py`.
+Used by `records.py`. Read next: `protocol/produce.py` and `protocol/fetch.py`, which explain the fields.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 from headworks.streams.protocol.api import Api
 from headworks.streams.protocol.fields import Message, int8, int16, int32, int64, many, raw, text
 
-VERSIONS_MAX = {9: 7, 10: 3, 20: 5}  # OffsetFetch, FindCoordinator, DeleteTopics: later ones ask for several at once
+VERSIONS_MAX = {9: 7, 10: 3, 20: 5}  # OffsetFetch, FindCoordinator, DeleteTopics; later versions are batched
 
 
 class ClientProduce(Api, name="Produce", key=0, versions=(9, 9), flexible=9):
@@ -51,7 +51,7 @@ class ClientProduce(Api, name="Produce", key=0, versions=(9, 9), flexible=9):
 
 
 class ClientFetch(Api, name="Fetch", key=1, versions=(12, 12), flexible=12):
-    """What follows an offset, in each partition."""
+    """Fetches the batches from an offset on, in each partition."""
 
     class Request(Message):
         class Topic(Message):

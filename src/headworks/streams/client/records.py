@@ -1,13 +1,13 @@
-"""Records, written and read through a cluster.
+"""Produce, fetch and offset lookups for the embedded broker.
 
-    writer = Writer(cluster)
-    writer.append("plc.raw", [Record(b"pump-1", b"…")])       # durable when it returns, and there once
+    producer = Producer(cluster)
+    producer.append("plc.raw", [Record(b"pump-1", b"…")])     # durable on return, and never duplicated
     for batch in fetch(cluster, {("plc.raw", 0): 17}): …      # committed records only
 
-A writer has a producer id, so a batch that is sent again after a broken connection is not there twice. Records with a
-key go to the partition that every other client of Kafka would choose.
+Producers are idempotent, so a batch that is resent after a connection failure is not duplicated. Keyed records go to
+the same partition as with Kafka's default partitioner.
 
-Read next: `messages.py`; for groups `consumer.py`.
+Read next: `messages.py`, and `consumer.py` for groups.
 """
 
 from __future__ import annotations
@@ -46,61 +46,64 @@ FETCH_BYTES_MAX = 8 * 1024 * 1024
 PARTITION_BYTES_MAX = 1024 * 1024
 BATCH_BYTES_MAX = 512 * 1024
 BATCHES_MAX = 16  # in one request
-LOOK_S = 10.0  # how often a producer asks how many partitions a topic has
-SEQUENCES = 2**31  # then sequence numbers begin again at 0
-Batch = tuple[BatchHeader, bytes, bool]  # with its bytes, and whether it counts
+LOOK_S = 10.0  # how often a producer refreshes a topic's partition count
+SEQUENCES = 2**31  # sequence numbers wrap around here
+Batch = tuple[BatchHeader, bytes, bool]  # header, bytes, and whether its records are visible
 
 
 def offsets(cluster: Cluster, places: Sequence[TopicPartition], time_ms: int) -> dict[TopicPartition, int]:
-    """For each place the offset of the first record that is not older; `START` and `END` are times as well."""
-    found, damaged = offsets_and_damage(cluster, places, time_ms)
+    """The offset of each partition's first record at or after `time_ms`, which may also be `START` or `END`."""
+    resolved, damaged = offsets_and_damage(cluster, places, time_ms)
     for error in damaged.values():
         raise error
-    return found
+    return resolved
 
 
 def offsets_and_damage(
     cluster: Cluster, places: Sequence[TopicPartition], time_ms: int
 ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, Error]]:
-    """As `offsets`, and what is wrong with the places that are damaged: the others are none the worse for it."""
+    """Like `offsets`, but return an error for each corrupt partition instead of raising."""
     if not places:
         return {}, {}
     time_ms, isolation = (END, 0) if time_ms == HIGH_WATERMARK else (time_ms, 1)
-    asked: dict[str, list[ListOffsets.Request.Topic.Partition]] = {}
+    by_topic: dict[str, list[ListOffsets.Request.Topic.Partition]] = {}
     for topic, number in places:
         part = ListOffsets.Request.Topic.Partition(number=number, timestamp_ms=time_ms)
-        asked.setdefault(topic, []).append(part)
-    topics = [ListOffsets.Request.Topic(name=name, partitions=partitions) for name, partitions in asked.items()]
-    found: dict[TopicPartition, int] = {}
+        by_topic.setdefault(topic, []).append(part)
+    topics = [ListOffsets.Request.Topic(name=name, partitions=partitions) for name, partitions in by_topic.items()]
+    resolved: dict[TopicPartition, int] = {}
     damaged: dict[TopicPartition, Error] = {}
     for topic in cluster.ask(ListOffsets, ListOffsets.Request(topics=topics, isolation=isolation)).topics:
         for part in topic.partitions:
-            place = (topic.name, part.number)
+            partition = (topic.name, part.number)
             if part.error == error_codes.CORRUPT_MESSAGE:
-                damaged[place] = damage(cluster, place)
+                damaged[partition] = damage(cluster, partition)
                 continue
             check(part.error, f"look up an offset in {topic.name}-{part.number}")
-            found[place] = part.offset
-    later = [place for place, offset in found.items() if offset < 0]  # everything is older
-    if later and time_ms != END:
-        ends, more = offsets_and_damage(cluster, later, END)
-        return {**{place: offset for place, offset in found.items() if offset >= 0}, **ends}, {**damaged, **more}
-    return found, damaged
+            resolved[partition] = part.offset
+    past_end = [partition for partition, offset in resolved.items() if offset < 0]  # all records are older
+    if past_end and time_ms != END:
+        ends, more = offsets_and_damage(cluster, past_end, END)
+        return {**{partition: offset for partition, offset in resolved.items() if offset >= 0}, **ends}, {
+            **damaged,
+            **more,
+        }
+    return resolved, damaged
 
 
 def damage(cluster: Cluster, place: TopicPartition, offset: int | None = None) -> Corrupt:
-    """What is known about a partition that cannot be read (from `offset` on): file and byte, if its files are here."""
+    """Build the error for a corrupt partition, with file and position if the broker's files are readable."""
     from headworks.streams.log.recovery.damage_search import find_damage  # imported only when there is damage
 
-    found = None if cluster.home is None else find_damage(cluster.home, *place, offset)
+    located = None if cluster.home is None else find_damage(cluster.home, *place, offset)
     detail: dict[str, Any] = {"topic": place[0], "partition": place[1], "offset": offset}
     where = "" if offset is None else f" from offset {offset}"
-    told = "the records are corrupt" if found is None else found.message.removeprefix("cannot read ")
+    reason = "the records are corrupt" if located is None else located.message.removeprefix("cannot read ")
     return Corrupt(
-        f"cannot read {place[0]}-{place[1]}{where}: {told}",
+        f"cannot read {place[0]}-{place[1]}{where}: {reason}",
         hint="" if cluster.home is None else "run `hw doctor records` for repair instructions",
         **detail,
-        **({} if found is None else found.detail),
+        **({} if located is None else located.detail),
     )
 
 
@@ -108,52 +111,56 @@ def damage(cluster: Cluster, place: TopicPartition, offset: int | None = None) -
 
 
 def fetch(cluster: Cluster, places: Mapping[TopicPartition, int], wait_ms: int = 0) -> Iterator[StoredBatch]:
-    """What follows these offsets, as far as one answer goes; waits for the first for `wait_ms`.
+    """Yield the batches of one fetch from these offsets, waiting up to `wait_ms` for the first.
 
-    Only batches that are what was written: `Corrupt` at the first that is not, once nothing else comes.
+    Each partition stops at its first corrupt batch. Raises `Corrupt` only if no partition yielded anything.
     """
-    answer = cluster.ask(ClientFetch, fetch_request(places, wait_ms), wait_ms / 1000)
-    yield from fetched_batches(cluster, places, answer)
+    response = cluster.ask(ClientFetch, fetch_request(places, wait_ms), wait_ms / 1000)
+    yield from fetched_batches(cluster, places, response)
 
 
 def fetch_request(places: Mapping[TopicPartition, int], wait_ms: int) -> ClientFetch.Request:
-    """What `fetch` asks."""
+    """Build the request that `fetch` sends."""
     topics: dict[str, list[ClientFetch.Request.Topic.Partition]] = {}
     for (topic, number), offset in places.items():
         topics.setdefault(topic, []).append(
             ClientFetch.Request.Topic.Partition(number=number, offset=offset, bytes_max=PARTITION_BYTES_MAX)
         )
-    wanted = [ClientFetch.Request.Topic(name=name, partitions=partitions) for name, partitions in topics.items()]
-    return ClientFetch.Request(wait_ms=wait_ms, bytes_max=FETCH_BYTES_MAX, topics=wanted)
+    request_topics = [
+        ClientFetch.Request.Topic(name=name, partitions=partitions) for name, partitions in topics.items()
+    ]
+    return ClientFetch.Request(wait_ms=wait_ms, bytes_max=FETCH_BYTES_MAX, topics=request_topics)
 
 
 def fetched_batches(
     cluster: Cluster, places: Mapping[TopicPartition, int], answer: ClientFetch.Response
 ) -> Iterator[StoredBatch]:
-    """What `fetch` makes of the answer."""
+    """Yield the verified batches of a fetch response; see `fetch`."""
     check(answer.error, "read records")
     damaged: list[TopicPartition] = []
-    came = False
+    has_batches = False
     for topic in answer.topics:
         for part in topic.partitions:
-            place, count = (topic.name, part.number), 0
+            partition, count = (topic.name, part.number), 0
             if part.error != error_codes.CORRUPT_MESSAGE:
-                check(part.error, f"read {topic.name}-{part.number} from offset {places[place]}")
-            aborted = sorted((one.first_offset, one.producer) for one in part.aborted or ())
+                check(part.error, f"read {topic.name}-{part.number} from offset {places[partition]}")
+            aborted = sorted((txn.first_offset, txn.producer) for txn in part.aborted or ())
             batches = committed(part.records or b"", aborted)
-            for header, data, counts in undamaged(batches, places[place], part.high_watermark):
+            for header, data, counts in undamaged(batches, places[partition], part.high_watermark):
                 count += 1
-                yield StoredBatch(*place, header, data, counts)
-            came = came or count > 0
-            if not count and (part.error or part.records):  # the first batch is always whole
-                damaged.append(place)
-    if damaged and not came:
+                yield StoredBatch(*partition, header, data, counts)
+            has_batches = has_batches or count > 0
+            if not count and (part.error or part.records):  # the broker never truncates the first batch
+                damaged.append(partition)
+    if damaged and not has_batches:
         raise damage(cluster, damaged[0], places[damaged[0]])
 
 
 def undamaged(batches: Iterator[Batch], offset: int, end: int) -> Iterator[Batch]:
-    """Those before the first that is not what was written. Offsets have no checksum, but they grow from `offset` on and
-    stay below `end`; one that is too high shows only in the next batch. Pure.
+    """Yield batches up to the first corrupt one. Pure.
+
+    The CRC does not cover offsets, but they must increase from `offset` and stay below `end`. One that is too high
+    shows only in the next batch, so each batch is held back until then.
     """
     before: Batch | None = None
     for batch in batches:
@@ -171,16 +178,16 @@ def undamaged(batches: Iterator[Batch], offset: int, end: int) -> Iterator[Batch
 
 
 def committed(data: bytes, aborted: list[tuple[int, int]]) -> Iterator[Batch]:
-    """The whole batches in `data`, and whether each counts. `aborted`: (first offset, producer), in order. Pure."""
-    at, gone = 0, set[int]()
+    """Yield the complete batches in `data` and their visibility. `aborted`: sorted (first offset, producer). Pure."""
+    at, aborting = 0, set[int]()
     while (header := read_header(data, at)) is not None and at + header.size <= len(data):
         while aborted and aborted[0][0] <= header.last_offset:
-            gone.add(aborted.pop(0)[1])
+            aborting.add(aborted.pop(0)[1])
         control = bool(header.attributes & CONTROL)
         if control:
-            gone.discard(header.producer_id)
-        counts = not control and not (header.attributes & TRANSACTIONAL and header.producer_id in gone)
-        yield header, data[at : at + header.size], counts
+            aborting.discard(header.producer_id)
+        is_visible = not control and not (header.attributes & TRANSACTIONAL and header.producer_id in aborting)
+        yield header, data[at : at + header.size], is_visible
         at += header.size
 
 
@@ -188,19 +195,19 @@ def committed(data: bytes, aborted: list[tuple[int, int]]) -> Iterator[Batch]:
 
 
 class Producer:
-    """Appends records. Not for several threads at once."""
+    """An idempotent producer. Not thread-safe."""
 
     def __init__(self, cluster: Cluster, compression: str = "none") -> None:
         self._cluster, self._compression = cluster, compression
         self._producer = (-1, -1)
         self._next: dict[TopicPartition, int] = {}  # sequence numbers
         self._turn = 0
-        self._partitions: dict[str, tuple[int, float]] = {}  # how many, and when that was asked for
+        self._partitions: dict[str, tuple[int, float]] = {}  # (partition count, time of the lookup)
 
     def append(self, topic: str, records: Sequence[Record], partition: int | None = None) -> dict[int, int]:
-        """Write records, in order for each key; by partition the offset of the first. Durable when it returns.
+        """Write records durably, in order for each key. Return the first offset by partition.
 
-        Refused when one of them is not what the topic takes: then those of its partition are not written.
+        Raises `Refused` if the topic rejects a record; its whole batch is then not written.
         """
         return self._append_batches(topic, self._batches(topic, records, partition))
 
@@ -212,8 +219,8 @@ class Producer:
         }
 
     def _shares(self, topic: str, records: Sequence[Record], partition: int | None) -> dict[int, list[Record]]:
-        """The records of each partition."""
-        shares: dict[int, list[Record]] = {}
+        """Divide the records among the partitions."""
+        by_partition: dict[int, list[Record]] = {}
         count, now_ms = self._count(topic), int(time.time() * 1000)
         self._turn += 1
         timed = [record if record.timestamp_ms else Record(*record[:3], now_ms) for record in records]
@@ -222,8 +229,8 @@ class Producer:
         keys = {record.key for record in timed}
         partitions = {key: self._turn % count if key is None else partition_of(key, count) for key in keys}
         for record in timed:
-            shares.setdefault(partitions[record.key], []).append(record)
-        return shares
+            by_partition.setdefault(partitions[record.key], []).append(record)
+        return by_partition
 
     def _append_batches(self, topic: str, batches: Mapping[int, Sequence[PackedRecords]]) -> dict[int, int]:
         """One request carries a batch of each partition, so the caller waits for the disk once."""
@@ -235,9 +242,9 @@ class Producer:
         return firsts
 
     def _count(self, topic: str) -> int:
-        """The partitions of a topic. It may get more of them while this producer lives."""
-        count, asked_at = self._partitions.get(topic, (0, 0.0))
-        if not count or time.monotonic() - asked_at > LOOK_S:
+        """The partition count of a topic, refreshed periodically because it can grow."""
+        count, fetched_at = self._partitions.get(topic, (0, 0.0))
+        if not count or time.monotonic() - fetched_at > LOOK_S:
             count = self._cluster.persist(lambda: len(self._cluster.topics([topic], may_create=True)[topic].partitions))
             self._partitions[topic] = (count, time.monotonic())
         return count
@@ -247,37 +254,38 @@ class Producer:
             self._cluster.persist(partial(self._send, topic, waiting, firsts))
         except Refused:
             raise
-        except BaseException:  # the batches may be there, and others with their numbers would count as repeated
+        except BaseException:  # the batches may be written, so reusing their sequences would lose records
             self._producer = (-1, -1)
             raise
 
     def _send(self, topic: str, waiting: dict[int, PackedRecords], firsts: dict[int, int]) -> None:
         if self._producer[0] < 0:
-            answer = self._cluster.ask(InitProducerId, InitProducerId.Request(transaction=None, timeout_ms=60_000))
-            check(answer.error, "get a producer id")
-            self._producer, self._next = (answer.producer_id, answer.producer_epoch), {}
+            response = self._cluster.ask(InitProducerId, InitProducerId.Request(transaction=None, timeout_ms=60_000))
+            check(response.error, "get a producer id")
+            self._producer, self._next = (response.producer_id, response.producer_epoch), {}
         try:
             self._send_batches(topic, waiting, firsts)
-        except Conflict as error:  # the broker has forgotten this producer: begin as a new one
+        except Conflict as error:  # the broker has expired this producer; get a new id
             self._producer = (-1, -1)
             raise Unavailable(error.message) from error
 
     def _send_batches(
         self, topic: str, waiting: dict[int, PackedRecords], firsts: dict[int, int], transaction: str | None = None
     ) -> None:
-        """Batches that were written are taken out of `waiting`, also when others fail. Unavailable if one of the rest
-        may have been written.
+        """Send one batch per partition, and remove the written ones from `waiting`, even if others fail.
+
+        Raises `Unavailable` if any remaining batch may have been written.
         """
         data = self._sealed(topic, waiting, 0 if transaction is None else TRANSACTIONAL)
         errors = list[Error]()
-        for number, answer in append_batches(self._cluster, topic, data, transaction).items():
+        for number, response in append_batches(self._cluster, topic, data, transaction).items():
             try:
-                check(answer.error, f"write to {topic}", answer.message)
+                check(response.error, f"write to {topic}", response.message)
             except Error as error:
                 errors.append(error)
                 continue
             self._count_written((topic, number), waiting.pop(number))
-            firsts.setdefault(number, answer.offset)
+            firsts.setdefault(number, response.offset)
         if errors:
             raise min(errors, key=lambda error: not isinstance(error, Unavailable))
 
@@ -293,32 +301,34 @@ class Producer:
 
 
 def append_batch(cluster: Cluster, place: TopicPartition, data: bytes, transaction: str | None = None) -> int:
-    """Write one batch as it is; the offset of its first record."""
+    """Write one encoded batch unchanged, and return the offset of its first record."""
     topic, number = place
-    answer = append_batches(cluster, topic, {number: data}, transaction)[number]
-    check(answer.error, f"write to {topic}", answer.message)
-    offset: int = answer.offset
+    response = append_batches(cluster, topic, {number: data}, transaction)[number]
+    check(response.error, f"write to {topic}", response.message)
+    offset: int = response.offset
     return offset
 
 
 def append_batches(cluster: Cluster, topic: str, data: Mapping[int, bytes], transaction: str | None) -> dict[int, Any]:
-    """Write a batch to each of some partitions, with one request; by partition the answer, which may be an error."""
+    """Write one batch per partition in a single request. Return each partition's response, unchecked."""
     kind = ClientProduce.Request.Topic
-    asked = kind(name=topic, partitions=[kind.Partition(number=number, records=one) for number, one in data.items()])
-    answer = cluster.ask(ClientProduce, ClientProduce.Request(transaction=transaction, topics=[asked]))
-    return {part.number: part for part in answer.topics[0].partitions}
+    request_topic = kind(
+        name=topic, partitions=[kind.Partition(number=number, records=batch) for number, batch in data.items()]
+    )
+    response = cluster.ask(ClientProduce, ClientProduce.Request(transaction=transaction, topics=[request_topic]))
+    return {part.number: part for part in response.topics[0].partitions}
 
 
 def cut(records: Sequence[Record]) -> Iterator[Sequence[Record]]:
-    """Batches that brokers take: each of at most `BATCH_BYTES_MAX`, unless one record is larger."""
+    """Split records into batches of at most `BATCH_BYTES_MAX`. A larger record gets its own batch."""
     start, size, header_bytes = 0, HEADER_SIZE, 0
     previous: Headers = ()
     for index, (key, value, headers, _, _) in enumerate(records):
         if headers != previous:
             previous, header_bytes = headers, sum([16 + len(name) + len(data or b"") for name, data in headers])
-        own = 32 + len(key or b"") + len(value or b"") + header_bytes
-        if index > start and size + own > BATCH_BYTES_MAX:
+        record_bytes = 32 + len(key or b"") + len(value or b"") + header_bytes
+        if index > start and size + record_bytes > BATCH_BYTES_MAX:
             yield records[start:index]
             start, size = index, HEADER_SIZE
-        size += own
+        size += record_bytes
     yield records[start:]

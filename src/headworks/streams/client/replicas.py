@@ -1,10 +1,10 @@
-"""Replicas: how many nodes of a cluster keep a copy of a topic, and how to change that. Pure.
+"""Choosing, checking and changing the replication factor of topics. Pure.
 
-Kafka makes one copy unless it is told otherwise, so a topic would be gone with its node: topics get three copies, or as
-many as there are nodes. Kafka moves the copies of an existing topic only with a plan (`reassignment`), which its own
-program carries out: `hw topic replicas` writes it.
+Kafka defaults to one replica, which would be lost with its broker. Topics therefore get three, or one per broker in a
+smaller cluster. The replicas of an existing topic change only through a `reassignment` plan, which `hw topic replicas`
+writes for Kafka's own tool to execute.
 
-Read next: `topics.py`, which makes the topics.
+Read next: `topics.py`, which creates the topics.
 """
 
 from __future__ import annotations
@@ -22,19 +22,19 @@ Topic = Metadata.Response.Topic
 
 
 def copies_for(nodes: Sequence[int], wanted: int | None = None) -> int:
-    """How many copies a new topic gets; -1: as the cluster's settings say. Unavailable while nodes are missing."""
+    """The replication factor of a new topic, or -1 for the cluster's default. `Unavailable` with too few brokers."""
     if wanted is not None and nodes and wanted > len(nodes):
         raise Unavailable(f"{wanted} replicas require {wanted} brokers, but the cluster currently has {len(nodes)}")
     return wanted or min(COPIES, len(nodes)) or -1
 
 
 def copies_of(topic: Topic) -> int:
-    """How many copies each of its records has."""
+    """The smallest replica count among a topic's partitions."""
     return min((len(part.replicas) for part in topic.partitions), default=0)
 
 
 def wrong_copies(specs: Iterable[TopicSpec], topics: Mapping[str, Topic]) -> dict[str, str]:
-    """By name, declared topics that have another number of copies than `replicas:` says."""
+    """A message for each declared topic whose replication factor differs from `replicas:`."""
     wrong = {}
     for spec in specs:
         copies = copies_of(topics[spec.name]) if spec.name in topics else spec.replicas
@@ -47,7 +47,7 @@ def wrong_copies(specs: Iterable[TopicSpec], topics: Mapping[str, Topic]) -> dic
 
 
 def single_copies(specs: Iterable[TopicSpec], topics: Mapping[str, Topic], nodes: Sequence[int]) -> list[str]:
-    """Declared topics that would be gone with one node of several, and are not meant to have one copy."""
+    """The declared topics that have only one replica in a multi-broker cluster, without asking for that."""
     if len(nodes) < 2:
         return []
     names = [spec.name for spec in specs if spec.replicas is None and spec.name in topics]
@@ -55,16 +55,19 @@ def single_copies(specs: Iterable[TopicSpec], topics: Mapping[str, Topic], nodes
 
 
 def reassignment(topic: Topic, nodes: Sequence[int], copies: int) -> dict[str, Any]:
-    """The plan for `kafka-reassign-partitions`: copies that exist stay where they are as far as possible, new ones go
-    to the nodes with the fewest.
+    """Build a plan for `kafka-reassign-partitions`.
+
+    Existing replicas stay in place where possible, and new ones go to the least loaded brokers.
     """
     load = Counter(dict.fromkeys(nodes, 0))
     load.update(node for part in topic.partitions for node in part.replicas if node in load)
     parts = []
-    for part in sorted(topic.partitions, key=lambda one: one.number):
-        stay = sorted((node for node in part.replicas if node in load), key=lambda node: node != part.leader)[:copies]
-        while len(stay) < min(copies, len(nodes)):
-            stay.append(min((node for node in load if node not in stay), key=lambda node: (load[node], node)))
-            load[stay[-1]] += 1
-        parts.append({"topic": topic.name, "partition": part.number, "replicas": stay})
+    for part in sorted(topic.partitions, key=lambda p: p.number):
+        replicas = sorted((node for node in part.replicas if node in load), key=lambda node: node != part.leader)[
+            :copies
+        ]
+        while len(replicas) < min(copies, len(nodes)):
+            replicas.append(min((node for node in load if node not in replicas), key=lambda node: (load[node], node)))
+            load[replicas[-1]] += 1
+        parts.append({"topic": topic.name, "partition": part.number, "replicas": replicas})
     return {"version": 1, "partitions": parts}

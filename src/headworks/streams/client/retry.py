@@ -1,4 +1,4 @@
-"""Does work again while a broker is away, or changes its roles. Everything that goes through it can be done twice."""
+"""Retries operations while a broker is unavailable or leadership moves. The operations must be idempotent."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from headworks.errors import Unavailable
 
 T = TypeVar("T")
 AGAIN_S, AGAIN_S_MAX = 0.02, 0.5
-AGAIN_SHARE = 0.2  # of the time that has passed: records are held up by no more than that when the wait is over
-SILENT_S = 5.0  # a broker that is away for longer is reported
+AGAIN_SHARE = 0.2  # of the elapsed time, which bounds the extra latency after a recovery
+SILENT_S = 5.0  # longer outages are reported
 
 
 def persist(
@@ -20,10 +20,11 @@ def persist(
     on_wait: Callable[[Unavailable], object] | None = None,
     on_failure: Callable[[], object] | None = None,
 ) -> T:
-    """The result of `work`, which is done again while it raises `Unavailable`, for `patience_s`. `on_wait` gets the
-    reason when that takes long.
+    """Return the result of `work`, retrying for up to `patience_s` while it raises `Unavailable`.
+
+    `on_wait` receives the error once, if the retries take longer than `SILENT_S`.
     """
-    began_at, is_told = time.monotonic(), False
+    began_at, is_reported = time.monotonic(), False
     while True:
         try:
             return work()
@@ -33,7 +34,7 @@ def persist(
             passed_s = time.monotonic() - began_at
             if passed_s >= patience_s:
                 raise
-            if on_wait is not None and not is_told and passed_s >= SILENT_S:
+            if on_wait is not None and not is_reported and passed_s >= SILENT_S:
                 on_wait(error)
-                is_told = True
+                is_reported = True
         time.sleep(min(max(AGAIN_S, AGAIN_SHARE * passed_s), AGAIN_S_MAX))

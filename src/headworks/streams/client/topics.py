@@ -1,7 +1,7 @@
-"""Topics as they are declared: made when they are missing, changed when they differ. Doing it twice changes nothing.
+"""Reconciles topics with their declarations, creating or altering them as needed. Idempotent.
 
-What a declaration says in Kafka's words is `configs_of`. The embedded broker also checks schemas and knows
-`durability`; a real cluster has neither, so there these are left out.
+`configs_of` translates a declaration into Kafka configs. Schema validation and `durability` exist only in the embedded
+broker, so they are omitted for external clusters.
 
 Called by the system process after a configuration was applied.
 """
@@ -24,7 +24,7 @@ from headworks.streams.protocol.fields import NO_ID
 EMBEDDED_ONLY = ("durability", "record.schema")
 COMPACTED_AFTER_MS = 3600 * 1000
 SEGMENT_BYTES_MIN = 1024 * 1024  # of Kafka 4
-CHOSEN = {"segment.ms", "segment.bytes", "max.compaction.lag.ms"}  # by us, so that records go in time
+CHOSEN = {"segment.ms", "segment.bytes", "max.compaction.lag.ms"}  # derived, so that records expire on time
 _LIMITS = {f"kafka_{code}" for code in (codes.INVALID_CONFIG, codes.INVALID_REQUEST, codes.POLICY_VIOLATION)}
 
 
@@ -46,66 +46,68 @@ def configs_of(spec: TopicSpec, *, embedded: bool) -> dict[str, str]:
 
 
 def cluster_configs(configs: Mapping[str, str]) -> dict[str, str]:
-    """Kafka removes whole segments, and compacts only closed ones. Without settings it closes one after a week, so a
-    shorter retention would not hold. The embedded broker chooses the same sizes by itself.
+    """Adapt topic configs to an external cluster, with the segment limits that the embedded broker would derive.
+
+    Kafka deletes only whole segments and compacts only closed ones. By default it rolls a segment after a week, which
+    would defeat a shorter retention.
     """
-    known = {name: value for name, value in configs.items() if name not in EMBEDDED_ONLY}
-    chosen = settings_of(known)
-    if chosen.compact:
-        known["max.compaction.lag.ms"] = str(COMPACTED_AFTER_MS)
-    if chosen.delete:
-        known["segment.ms"] = str(chosen.segment_ms)
-    if chosen.delete and chosen.retention_bytes >= 0:
-        known["segment.bytes"] = str(max(chosen.segment_bytes, SEGMENT_BYTES_MIN))
-    return known
+    supported = {name: value for name, value in configs.items() if name not in EMBEDDED_ONLY}
+    derived = settings_of(supported)
+    if derived.compact:
+        supported["max.compaction.lag.ms"] = str(COMPACTED_AFTER_MS)
+    if derived.delete:
+        supported["segment.ms"] = str(derived.segment_ms)
+    if derived.delete and derived.retention_bytes >= 0:
+        supported["segment.bytes"] = str(max(derived.segment_bytes, SEGMENT_BYTES_MIN))
+    return supported
 
 
 def declare(
     cluster: KafkaClient, specs: Iterable[TopicSpec], *, embedded: bool, before: Mapping[str, TopicSpec] | None = None
 ) -> dict[str, str]:
-    """Bring topics to what is declared. By name, what cannot be done and why; the others are as they should be.
-    `before`: what was declared there, so that settings which the declaration does not have any more get their defaults.
+    """Reconcile topics with their declarations. Return an error message for each topic that failed.
 
-    Unavailable when some of it may work later, with these `topics` in its detail: a cluster may allow only so many
-    changes at a time.
+    `before` holds the previous declarations, so that removed settings revert to their defaults. Raises `Unavailable`,
+    with the messages in the detail `topics`, if some failures are transient, as when a cluster throttles changes.
     """
-    known, faults, late = cluster.topics(), dict[str, str](), dict[str, str]()
+    existing, faults, deferred = cluster.topics(), dict[str, str](), dict[str, str]()
     for spec in specs:
         configs = configs_of(spec, embedded=embedded)
         old = configs_of(before[spec.name], embedded=embedded) if before and spec.name in before else {}
         try:
-            if spec.name not in known:
+            if spec.name not in existing:
                 make = partial(create, cluster, spec.name, spec.partitions, replicas=spec.replicas)
                 try:
                     _within_limits(make, configs, spec.settings)
-                except Conflict:  # another program was faster, and it is changed the next time; or we may not see it
+                except Conflict:  # created concurrently (the next pass alters it), or not visible to us
                     cluster.persist(partial(look_for, cluster, [spec.name]))
                 continue
             defaults = dict.fromkeys((*old, "retention.ms"))
             _within_limits(partial(_change, cluster, spec.name), {**defaults, **configs}, spec.settings)
-            if len(known[spec.name].partitions) != spec.partitions:
+            if len(existing[spec.name].partitions) != spec.partitions:
                 cluster.add_partitions(spec.name, spec.partitions)
         except Unavailable as error:
             if error.code == "broker_away":
                 raise
-            late[spec.name] = error.message
+            deferred[spec.name] = error.message
         except Error as error:
             faults[spec.name] = str(error)
-    if late:
-        raise Unavailable(next(iter(late.values())), topics={**faults, **late})
+    if deferred:
+        raise Unavailable(next(iter(deferred.values())), topics={**faults, **deferred})
     return faults
 
 
 def _within_limits(
-    work: Callable[[dict[str, Any]], object], configs: Mapping[str, str | None], own: Iterable[str]
+    work: Callable[[dict[str, Any]], object], configs: Mapping[str, str | None], declared: Iterable[str]
 ) -> None:
-    """Do `work` with these settings. A managed cluster may not take those that we chose: then it has its own. Those in
-    `own` were declared, and must be taken.
+    """Call `work` with these configs, and retry without the derived ones if a managed cluster rejects them.
+
+    Configs in `declared` are never dropped.
     """
     try:
         work(dict(configs))
     except Refused as error:
-        fewer = {name: value for name, value in configs.items() if name not in CHOSEN - set(own)}
+        fewer = {name: value for name, value in configs.items() if name not in CHOSEN - set(declared)}
         if error.code not in _LIMITS or len(fewer) == len(configs):
             raise
         work(fewer)
@@ -114,13 +116,13 @@ def _within_limits(
 def create(
     cluster: KafkaClient, name: str, partitions: int, configs: Mapping[str, str], replicas: int | None = None
 ) -> None:
-    """A new topic; Conflict when there is one."""
+    """Create a topic and wait until it is visible. Raise `Conflict` if it exists."""
     cluster.create_topic(name, partitions, configs, copies_for(cluster.node_ids, replicas))
     cluster.persist(lambda: look_for(cluster, [name]))
 
 
 def look_for(cluster: KafkaClient, names: Iterable[str]) -> None:
-    """Unavailable while one of these topics is not there, or not known to the node that is asked."""
+    """Raise `Unavailable` unless all these topics are in the responding broker's metadata."""
     try:
         cluster.topics(names)
     except NotFound as error:
@@ -128,33 +130,33 @@ def look_for(cluster: KafkaClient, names: Iterable[str]) -> None:
 
 
 def empty(cluster: KafkaClient, name: str) -> None:
-    """Remove all records of a topic. Offsets continue, so groups read the next new record, whether they run or not.
+    """Delete all records of a topic. Offsets are not reset, so every group resumes at the next new record.
 
-    Kafka refuses this for topics that are only compacted. Such a topic briefly gets the policy `delete`, too, without a
-    limit, so that a crash in between deletes nothing else.
+    Kafka refuses this for compact-only topics. They temporarily get the `delete` policy too, with unlimited retention,
+    so that a crash in between deletes nothing else.
     """
-    places = [(name, part.number) for part in cluster.topics([name])[name].partitions]
+    partitions = [(name, part.number) for part in cluster.topics([name])[name].partitions]
     settings = cluster.topic_configs(name)
     if "delete" in settings.get("cleanup.policy", "delete"):
-        cluster.delete_records(places)
+        cluster.delete_records(partitions)
         return
-    for_a_moment = {"cleanup.policy": "compact,delete", "retention.ms": "-1", "retention.bytes": "-1"}
-    cluster.change_configs(name, for_a_moment)
+    temporary = {"cleanup.policy": "compact,delete", "retention.ms": "-1", "retention.bytes": "-1"}
+    cluster.change_configs(name, temporary)
     try:
-        cluster.persist(lambda: cluster.delete_records(places))
-    finally:  # without a look at the settings: the node that is asked may not know the change yet
-        cluster.change_configs(name, {key: settings.get(key) for key in for_a_moment})
+        cluster.persist(lambda: cluster.delete_records(partitions))
+    finally:  # unconditionally, because the responding broker may not have seen the change yet
+        cluster.change_configs(name, {key: settings.get(key) for key in temporary})
 
 
 def renew(cluster: KafkaClient, name: str) -> None:
-    """Delete a topic, even a damaged one, and create it again, equal in partitions and settings. Offsets begin at 0."""
+    """Recreate a topic, even a corrupt one, with the same partitions and settings. Offsets restart at 0."""
     before, settings = cluster.topics([name])[name], cluster.topic_configs(name)
     cluster.delete_topic(name)
 
     def begin() -> None:
         try:
             create(cluster, name, len(before.partitions), settings, copies_of(before) or None)
-        except Conflict:  # a program that uses or declares it was faster, or the cluster is still deleting the old one
+        except Conflict:  # recreated concurrently, or the old topic is still being deleted
             try:
                 _change(cluster, name, settings)
                 if len(cluster.topics([name])[name].partitions) < len(before.partitions):
@@ -163,18 +165,18 @@ def renew(cluster: KafkaClient, name: str) -> None:
                 raise Unavailable(f"cannot recreate {name} yet: {error.message}") from error
 
     cluster.persist(begin)
-    cluster.persist(lambda: _look_for_another(cluster, name, before.id))
+    cluster.persist(lambda: _check_recreated(cluster, name, before.id))
 
 
-def _look_for_another(cluster: KafkaClient, name: str, id: UUID) -> None:
-    """Unavailable while a node still knows the topic that was removed."""
+def _check_recreated(cluster: KafkaClient, name: str, id: UUID) -> None:
+    """Raise `Unavailable` while the metadata still shows the deleted topic."""
     look_for(cluster, [name])
-    if cluster.topics([name])[name].id == id != NO_ID:  # Kafka before 2.8 gives none
+    if cluster.topics([name])[name].id == id != NO_ID:  # Kafka before 2.8 has no topic ids
         raise Unavailable(f"cannot use the new topic {name}: it is not in the cluster metadata yet")
 
 
-def _change(cluster: KafkaClient, name: str, wanted: Mapping[str, str | None]) -> None:
+def _change(cluster: KafkaClient, name: str, desired: Mapping[str, str | None]) -> None:
     """Change the settings that differ; None restores the default."""
-    there = cluster.topic_configs(name)
-    if changed := {key: value for key, value in wanted.items() if there.get(key) != value}:
+    actual = cluster.topic_configs(name)
+    if changed := {key: value for key, value in desired.items() if actual.get(key) != value}:
         cluster.change_configs(name, changed)

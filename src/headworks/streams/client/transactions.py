@@ -1,10 +1,10 @@
-"""Transactions: records, and how far a group has read, that count together or not at all.
+"""Transactions, which commit records and consumer offsets atomically.
 
-    writer = TransactionalProducer(cluster, "hw.redrive")       # earlier users of this id are locked out
+    writer = TransactionalProducer(cluster, "hw.redrive")       # fences earlier producers with this id
     writer.append("orders", [record])
-    writer.commit("hw.redrive", {("orders.dlq", 0): 18})      # now both are so; or `abort`, and neither
+    writer.commit("hw.redrive", {("orders.dlq", 0): 18})        # commits both; `abort` discards the record
 
-A transaction that is not ended is aborted: by the next one with the same id, or by the broker after a minute. Used by
+An unfinished transaction is aborted by the next producer with the same id, or by the broker after a minute. Used by
 stages, `hw topic redrive` and `headworks.unit.topics.transactions`.
 """
 
@@ -37,10 +37,10 @@ TIMEOUT_MS = 60_000
 
 
 class TransactionalProducer(Producer):
-    """Appends records that count when `commit` returns. Not for several threads at once.
+    """Implements `Transactions` for the embedded broker. Not thread-safe.
 
-    When an append fails the transaction is to be aborted. When `commit` is `Unavailable`, the group's position tells
-    whether it came to pass.
+    After a failed append, the caller must abort. If `commit` raises `Unavailable`, the group's offsets show whether it
+    succeeded.
     """
 
     def __init__(self, cluster: Cluster, id: str, compression: str = "none") -> None:
@@ -52,10 +52,10 @@ class TransactionalProducer(Producer):
 
     def _identify(self) -> tuple[int, int]:
         request = InitProducerId.Request(transaction=self._id, timeout_ms=TIMEOUT_MS, one_phase=True)
-        answer = self._ask(InitProducerId, request)
-        check(answer.error, "initialize transactions")
-        self._has_one_phase = answer.one_phase
-        return answer.producer_id, answer.producer_epoch
+        response = self._ask(InitProducerId, request)
+        check(response.error, "initialize transactions")
+        self._has_one_phase = response.one_phase
+        return response.producer_id, response.producer_epoch
 
     def _ask(self, api: Any, request: Any) -> Any:
         return self._cluster.ask(api, request)
@@ -66,7 +66,7 @@ class TransactionalProducer(Producer):
         return {"transaction": self._id, "producer_id": self._producer[0], "producer_epoch": self._producer[1]}
 
     def commit_records(self, topic: str, records: Sequence[Record], move: Move) -> float:
-        """See `Transactions`. What does not fit into one request is an ordinary transaction."""
+        """Commit in one phase if everything fits into one request, otherwise as an ordinary transaction."""
         batches = self._batches(topic, records, None) if records else {}
         is_small = len(batches) <= BATCHES_MAX and all(len(packed) == 1 for packed in batches.values())
         if self._has_one_phase and is_small and not self._is_begun:
@@ -85,35 +85,38 @@ class TransactionalProducer(Producer):
             group=move.group,
             offsets=[
                 kind.Offset(
-                    topic=place[0], number=place[1], offset=offset, metadata=terminated(move.metadata.get(place, ""))
+                    topic=partition[0],
+                    number=partition[1],
+                    offset=offset,
+                    metadata=terminated(move.metadata.get(partition, "")),
                 )
-                for place, offset in move.places.items()
+                for partition, offset in move.places.items()
             ],
         )
         self._has_failed = True
-        answer: OnePhaseCommit.Response = self._ask(OnePhaseCommit, request)
+        response: OnePhaseCommit.Response = self._ask(OnePhaseCommit, request)
         check(
-            answer.error,
+            response.error,
             f"write to {topic}" if batches else f"commit the offsets of group {move.group}",
-            answer.message,
+            response.message,
         )
         self._has_failed = False
         for number, batch in batches.items():
             self._count_written((topic, number), batch)
-        return answer.throttle_ms / 1000
+        return response.throttle_ms / 1000
 
     def _append_batches(self, topic: str, batches: Mapping[int, Sequence[PackedRecords]]) -> dict[int, int]:
         self._cluster.persist(lambda: self._add(topic, batches))
         return super()._append_batches(topic, batches)
 
     def _add(self, topic: str, numbers: Iterable[int]) -> None:
-        """Make partitions a part of the transaction."""
+        """Add partitions to the transaction."""
         if new := [number for number in numbers if (topic, number) not in self._open]:
             request = AddPartitionsToTxn.Request(**self._own(), topics=[TopicPartitions(name=topic, partitions=new)])
             self._is_begun = True
-            answer = self._ask(AddPartitionsToTxn, request)
-            errors = [part.error for part in answer.topics[0].partitions]
-            for error in sorted(errors, key=lambda one: one == error_codes.NOT_ATTEMPTED):
+            response = self._ask(AddPartitionsToTxn, request)
+            errors = [part.error for part in response.topics[0].partitions]
+            for error in sorted(errors, key=lambda code: code == error_codes.NOT_ATTEMPTED):
                 check(error, f"write to {topic} in a transaction")
             self._open.update((topic, number) for number in new)
 
@@ -127,12 +130,10 @@ class TransactionalProducer(Producer):
         member: MemberIdentity | None = None,
         metadata: Mapping[TopicPartition, str] | None = None,
     ) -> None:
-        """See `Transactions`."""
         self._move(Move(group, places, metadata or {}), member or NO_MEMBER)
         self._end(commit=True)
 
     def commit_moves(self, moves: Sequence[Move]) -> None:
-        """See `Transactions`."""
         for move in moves:
             self._move(move, NO_MEMBER)
         self._end(commit=True)
@@ -142,33 +143,37 @@ class TransactionalProducer(Producer):
         self._cluster.persist(lambda: self._check_move(move, *self._cluster.ask_all(requests)))
 
     def abort(self) -> None:
-        """Nothing that was appended since the last commit counts."""
+        """Discard everything appended since the last commit."""
         if self._is_begun:
             self._end(commit=False)
 
     def _requests(self, move: Move, member: MemberIdentity) -> list[tuple[Any, Any]]:
         kind, topics = TxnOffsetCommit.Request.Topic, dict[str, list[Any]]()
-        for place, offset in move.places.items():
-            part = kind.Partition(number=place[1], offset=offset, metadata=terminated(move.metadata.get(place, "")))
-            topics.setdefault(place[0], []).append(part)
-        asked = [kind(name=name, partitions=partitions) for name, partitions in topics.items()]
-        own, (generation, id, instance) = {**self._own(), "group": move.group}, member
-        request = TxnOffsetCommit.Request(**own, generation=generation, member=id, instance=instance, topics=asked)
-        return [(AddOffsetsToTxn, AddOffsetsToTxn.Request(**own)), (TxnOffsetCommit, request)]
+        for partition, offset in move.places.items():
+            part = kind.Partition(
+                number=partition[1], offset=offset, metadata=terminated(move.metadata.get(partition, ""))
+            )
+            topics.setdefault(partition[0], []).append(part)
+        request_topics = [kind(name=name, partitions=partitions) for name, partitions in topics.items()]
+        common, (generation, id, instance) = {**self._own(), "group": move.group}, member
+        request = TxnOffsetCommit.Request(
+            **common, generation=generation, member=id, instance=instance, topics=request_topics
+        )
+        return [(AddOffsetsToTxn, AddOffsetsToTxn.Request(**common)), (TxnOffsetCommit, request)]
 
     def _check_move(self, move: Move, added: AddOffsetsToTxn.Response, moved: TxnOffsetCommit.Response) -> None:
         check(added.error, f"commit the offsets of group {move.group} in a transaction")
         for topic in moved.topics:
             for part in topic.partitions:
-                what = f"commit the offset of group {move.group} in {topic.name}-{part.number}"
+                action = f"commit the offset of group {move.group} in {topic.name}-{part.number}"
                 if part.error == error_codes.REBALANCE_IN_PROGRESS:
-                    raise Conflict(f"cannot {what}: the group is rebalancing")
-                check(part.error, what)
+                    raise Conflict(f"cannot {action}: the group is rebalancing")
+                check(part.error, action)
 
     def _end(self, *, commit: bool) -> None:
         def end() -> None:
-            answer = self._ask(EndTxn, EndTxn.Request(**self._own(), commit=commit))
-            check(answer.error, "end a transaction")
+            response = self._ask(EndTxn, EndTxn.Request(**self._own(), commit=commit))
+            check(response.error, "end a transaction")
 
         self._cluster.persist(end)
         self._open, self._is_begun = set(), False
