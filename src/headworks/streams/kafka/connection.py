@@ -1,14 +1,14 @@
-"""How to connect to a Kafka cluster: its servers, TLS and SASL, with all secrets in place.
+"""The connection settings of a Kafka cluster: servers, TLS and SASL, with secrets resolved.
 
     ClusterConnection(("k1:9092", "k2:9092")).librdkafka()          # {"bootstrap.servers": "k1:9092,k2:9092", …}
     ClusterConnection.from_environment()                            # in a unit; None with the embedded broker
 
-Units find the same settings in their environment. The name of each variable is that of librdkafka's property: for
-`ssl.ca.location` it is `HEADWORKS_KAFKA_SSL_CA_LOCATION`. So a program in any language can turn all of them into the
-settings of its client with one rule. With the embedded broker there is only `HEADWORKS_KAFKA_BOOTSTRAP_SERVERS`.
+Units receive the same settings in environment variables named after librdkafka's properties: `ssl.ca.location` becomes
+`HEADWORKS_KAFKA_SSL_CA_LOCATION`. A program in any language can thus configure its client with one rule. With the
+embedded broker, only `HEADWORKS_KAFKA_BOOTSTRAP_SERVERS` is set.
 
-The applied configuration has a connection as one text (`url`), in which `${file:…}` and `${secret:…}` stand for
-secrets: `config/cluster_connection.py` reads them. A connection does not show its secrets when it is printed.
+The applied configuration stores a connection as one string (`url`), with `${file:…}` and `${secret:…}` references that
+`config/cluster_connection.py` resolves. The repr of a connection masks its secrets.
 
 Read next: `config/building/cluster.py`, which builds it from `platform.yaml`.
 """
@@ -43,15 +43,15 @@ SECRET = ("key_password", "password")
 
 
 class ClusterConnection(msgspec.Struct, frozen=True):
-    """Files are absolute paths of PEM files. An empty text: not set."""
+    """Connection settings. Files are absolute paths of PEM files, and an empty string means unset."""
 
-    servers: tuple[str, ...]  # HOST:PORT each, an IPv6 address in brackets
+    servers: tuple[str, ...]  # HOST:PORT, with IPv6 addresses in brackets
     tls: bool = False
-    ca: str = ""  # authorities that may have signed the certificates of the nodes; empty: those of the system
-    certificate: str = ""  # our own, for clusters that ask for one
+    ca: str = ""  # the CA certificates that verify the brokers; empty for the system's
+    certificate: str = ""  # the client certificate, for mutual TLS
     key: str = ""
     key_password: str = ""
-    check_host: bool = True  # whether a node's certificate must name the host to which we connect
+    check_host: bool = True  # whether to verify the broker's hostname
     mechanism: str = ""  # of SASL: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512
     username: str = ""
     password: str = ""
@@ -66,7 +66,7 @@ class ClusterConnection(msgspec.Struct, frozen=True):
 
     @property
     def bootstrap(self) -> str:
-        """The servers as clients take them."""
+        """The comma-separated bootstrap servers."""
         return ",".join(self.servers)
 
     @property
@@ -83,7 +83,7 @@ class ClusterConnection(msgspec.Struct, frozen=True):
 
     @property
     def secrets(self) -> tuple[str, ...]:
-        """The texts that must not appear anywhere."""
+        """The secret values, which must be redacted everywhere."""
         return tuple(filter(None, (getattr(self, name) for name in SECRET)))
 
     def librdkafka(self) -> dict[str, str | int | bool]:
@@ -101,14 +101,14 @@ class ClusterConnection(msgspec.Struct, frozen=True):
     def from_environment(
         cls, environment: Mapping[str, str] = os.environ, prefix: str = PREFIX
     ) -> ClusterConnection | None:
-        """The connection that a unit was given; None with the embedded broker or outside of a platform."""
+        """Read the connection from a unit's environment. None with the embedded broker or outside a platform."""
         names = (SERVERS, PROTOCOL, CHECK_HOST, *PROPERTIES.values())
         settings = {name: environment.get(variable(name, prefix), "") for name in names}
         settings[FORMER_IDS] = environment.get(FORMER_IDS_VARIABLE, "")
         return cls._from_settings(settings) if settings[PROTOCOL] else None
 
     def url(self) -> str:
-        """All of it in one text. Without TLS and SASL it is `kafka://k1:9092,k2:9092`."""
+        """Encode the connection as one string. Without TLS and SASL, it is `kafka://k1:9092,k2:9092`."""
         from urllib.parse import quote
 
         settings = {name: str(value) for name, value in self.librdkafka().items() if name != SERVERS}
@@ -121,7 +121,7 @@ class ClusterConnection(msgspec.Struct, frozen=True):
 
     @classmethod
     def from_url(cls, text: str) -> ClusterConnection:
-        """What `url` has written."""
+        """Parse the output of `url`."""
         return cls._from_settings({SERVERS: text.removeprefix(SCHEME).partition("?")[0], **settings_in(text)})
 
     @classmethod
@@ -136,7 +136,7 @@ class ClusterConnection(msgspec.Struct, frozen=True):
 
 
 def settings_in(address: str) -> dict[str, str]:
-    """What stands behind the `?`."""
+    """Parse the query string of an address."""
     from urllib.parse import unquote
 
     pairs = (part.partition("=") for part in address.partition("?")[2].split("&") if part)

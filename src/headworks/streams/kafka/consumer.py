@@ -1,10 +1,10 @@
-"""A member of a group on an external cluster.
+"""A consumer group member on an external cluster.
 
-With `instance` it is a static member of the group: a program that is started again within `SESSION_MS` goes on with
-the same partitions, and the others of the group notice nothing.
+With `instance` it is a static member: a program that restarts within `SESSION_MS` keeps its partitions, without a
+rebalance.
 
-librdkafka wants to be asked for records now and then, or the member has to leave. A thread of its own does that while
-the work on records takes long, so work may take as long as it likes. It keeps what it gets for the next `read`.
+librdkafka evicts a member that does not poll regularly. A background thread therefore polls during slow processing, so
+processing time is unlimited. Whatever it receives is kept for the next `read`.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from headworks.streams.kafka.handles import ClusterAccess, OurConsumer, close, m
 from headworks.streams.protocol import error_codes
 
 SESSION_MS, REBALANCE_MS = 30_000, 60_000
-AWAY_S = 45.0  # after so long in the work on what was read the thread takes over; less than REBALANCE_MS
+AWAY_S = 45.0  # time without a `read` before the thread starts polling; less than REBALANCE_MS
 LOOK_S = 5.0
-_LOST = {  # the shares have changed, or this member was given up
+_LOST = {  # the group has rebalanced, or this member was evicted
     error_codes.ILLEGAL_GENERATION, error_codes.UNKNOWN_MEMBER, error_codes.REBALANCE_IN_PROGRESS,
     error_codes.FENCED_INSTANCE, KafkaError._ASSIGNMENT_LOST, KafkaError._STATE, KafkaError._FENCED,
 }  # fmt: skip
@@ -47,16 +47,16 @@ class ClusterConsumer:
         self.kept_s = SESSION_MS / 1000 if instance else 0.0
         self._consumer: Consumer | None = None
         self.places: dict[TopicPartition, int] = {}
-        self._done: dict[TopicPartition, int] = {}  # what the group knows of that
-        self._waiting: deque[Message] = deque()  # not given to the caller yet
-        self._shares = 0  # counts how often partitions were dealt
-        self._read_share = 0  # that of the last `read`
-        self._membership: Any = None  # of the present generation, for transactions
-        self._is_reading = False  # the caller is done with all that it got
+        self._done: dict[TopicPartition, int] = {}  # the committed offsets
+        self._waiting: deque[Message] = deque()  # not yet returned to the caller
+        self._shares = 0  # incremented whenever the assignment changes
+        self._read_share = 0  # its value at the last `read`
+        self._membership: Any = None  # the group metadata of the current generation, for transactions
+        self._is_reading = False  # the caller has processed everything it received
         self._lock = threading.RLock()
         self._asked_at = time.monotonic()
         self._is_paused = False
-        self._ousted: Conflict | None = None  # by another member of the same name
+        self._ousted: Conflict | None = None  # fenced by another member with the same instance id
         self._over = threading.Event()
         self._thread: threading.Thread | None = None
 
@@ -69,39 +69,38 @@ class ClusterConsumer:
     # --- reading
 
     def read(self, wait_ms: int = 1000, *, commit: bool = False) -> Iterator[ConsumerRecord]:
-        """See `GroupReader`."""
         if commit:
             self.commit()
         with self._lock:
-            if self._ousted is not None:  # to join again would oust the other one
+            if self._ousted is not None:  # rejoining would fence the other member
                 raise self._ousted
             self._is_reading = True
             try:
                 self._fill(self._joined(), wait_ms / 1000)
             except (Error, KafkaException):
-                self._leave()  # it may be without the partitions that it was given: the next `read` joins again
+                self._leave()  # it may have lost its assignment; the next `read` rejoins
                 raise
             finally:
                 self._is_reading = False
                 self._asked_at = time.monotonic()
-            shares = self._read_share = self._shares
+            assignment_version = self._read_share = self._shares
         while True:
-            with self._lock:  # the thread may have to give the rest back
-                if not self._waiting or shares != self._shares:
+            with self._lock:  # the background thread may revoke the rest
+                if not self._waiting or assignment_version != self._shares:
                     return
                 message = self._waiting.popleft()
-            place, offset = (str(message.topic()), int(message.partition() or 0)), int(message.offset() or 0)
-            if place not in self.places:
+            partition, offset = (str(message.topic()), int(message.partition() or 0)), int(message.offset() or 0)
+            if partition not in self.places:
                 continue
             if message.error() is None:
-                yield ConsumerRecord(*place, record_of(message))
+                yield ConsumerRecord(*partition, record_of(message))
                 offset += 1
             with self._lock:
-                if shares == self._shares:
-                    self.places[place] = offset  # smaller than before when the topic was made again
+                if assignment_version == self._shares:
+                    self.places[partition] = offset  # decreases if the topic was recreated
 
     def _fill(self, consumer: Consumer, wait_s: float) -> None:
-        """Wait for what comes next, as long as the cluster is there."""
+        """Poll until messages are queued or `wait_s` has passed. Raise if the cluster stays unreachable."""
         if self._is_paused:
             consumer.resume(consumer.assignment())
             self._is_paused = False
@@ -112,48 +111,48 @@ class ClusterConsumer:
                 return
             self._poll(consumer, min(TICK_S, left_s))
             if self._reports.is_down:
-                self._client.persist(self._client.reach)  # Unavailable when it stays away
+                self._client.persist(self._client.reach)  # raises Unavailable if it stays down
                 self._reports.clear()
 
     def _poll(self, consumer: Consumer, wait_s: float) -> None:
-        """Also serves changes of the group: `_assigned` and `_revoked` are called from here."""
+        """Poll once. This also runs the rebalance callbacks, `_assigned` and `_revoked`."""
         try:
             message = consumer.poll(wait_s)
-        except KafkaException as fatal:  # this consumer cannot be used any more
-            raise self._given_up(fatal.args[0]) from fatal
+        except KafkaException as fatal:  # this consumer is no longer usable
+            raise self._fatal_error(fatal.args[0]) from fatal
         self._reports.check()
         if message is None:
             return
-        for one in (message, *consumer.consume(TOGETHER, 0)):
-            error = one.error()
-            if error is None or (error.code() == KafkaError._PARTITION_EOF and not self._is_passed(one)):
-                self._waiting.append(one)
+        for polled in (message, *consumer.consume(TOGETHER, 0)):
+            error = polled.error()
+            if error is None or (error.code() == KafkaError._PARTITION_EOF and not self._apply_eof(polled)):
+                self._waiting.append(polled)
             elif error.code() == KafkaError._FATAL:
-                raise self._given_up(error)
+                raise self._fatal_error(error)
             elif error.code() not in _HARMLESS:
                 problem = translate_error(error, f"read as a member of {self._group}", self._reports.away)
-                if not isinstance(problem, Unavailable):  # librdkafka tries the others again
+                if not isinstance(problem, Unavailable):  # librdkafka retries transient errors
                     raise problem
 
-    def _is_passed(self, end: Message) -> bool:
-        """Whether the end of a partition is reached. Behind its last record may be marks of transactions."""
+    def _apply_eof(self, end: Message) -> bool:
+        """Apply an end-of-partition event, which skips trailing transaction markers. False if it must be queued."""
         if self._waiting or not self._is_reading:
-            return False  # first the records before it
-        place = (str(end.topic()), int(end.partition() or 0))
-        if place in self.places:
-            self.places[place] = int(end.offset() or 0)
+            return False  # the preceding records come first
+        partition = (str(end.topic()), int(end.partition() or 0))
+        if partition in self.places:
+            self.places[partition] = int(end.offset() or 0)
         return True
 
-    def _given_up(self, fatal: KafkaError) -> Error:
-        """Most often another member of the same name has taken over."""
-        if "group.instance.id" in fatal.str():  # the code may only say that it is fatal
-            told = (
+    def _fatal_error(self, fatal: KafkaError) -> Error:
+        """Translate a fatal error, which usually means that a member with the same instance id has taken over."""
+        if "group.instance.id" in fatal.str():  # the code may be just a generic fatal error
+            message = (
                 f"cannot read as a member of {self._group}: another consumer is using the instance id {self._instance}"
             )
-            return Conflict(told, code=f"kafka_{error_codes.FENCED_INSTANCE}")
+            return Conflict(message, code=f"kafka_{error_codes.FENCED_INSTANCE}")
         return translate_error(fatal, f"read as a member of {self._group}")
 
-    # --- belonging
+    # --- membership
 
     def _joined(self) -> Consumer:
         if self._consumer is None:
@@ -162,7 +161,7 @@ class ClusterConsumer:
                 "session.timeout.ms": SESSION_MS,
                 "max.poll.interval.ms": REBALANCE_MS,
                 "partition.assignment.strategy": "range",
-                "auto.offset.reset": "earliest",  # records were removed, or the topic was made again
+                "auto.offset.reset": "earliest",  # after records were deleted or the topic was recreated
                 **READING,
                 **({"group.instance.id": self._instance} if self._instance else {}),
             }
@@ -178,51 +177,52 @@ class ClusterConsumer:
         return self._consumer
 
     def _assigned(self, consumer: Consumer, partitions: list[KafkaPartition]) -> None:
-        """Go on where the group is in the partitions that are ours now."""
-        places = [(one.topic, one.partition) for one in partitions]
+        """Resume the newly assigned partitions from their committed offsets."""
+        assigned = [(entry.topic, entry.partition) for entry in partitions]
         self._membership = consumer.consumer_group_metadata()
-        known = self._client.offsets_and_lost(self._group, places)[0]
-        fresh = [place for place in places if place not in known]
+        committed = self._client.offsets_and_lost(self._group, assigned)[0]
+        fresh = [partition for partition in assigned if partition not in committed]
         begins = self._client.persist(lambda: self._client.offsets(fresh, self._first))
-        self._done = {place: known[place] for place in places if place in known}
+        self._done = {partition: committed[partition] for partition in assigned if partition in committed}
         self.places = {**self._done, **begins}
         self._waiting.clear()
         self._shares += 1
-        given = [KafkaPartition(*place, offset) for place, offset in self.places.items()]
-        consumer.assign(given)
-        if not self._is_paused:  # in librdkafka a pause outlives the assignment that it was for
-            consumer.resume(given)
+        positions = [KafkaPartition(*partition, offset) for partition, offset in self.places.items()]
+        consumer.assign(positions)
+        if not self._is_paused:  # in librdkafka, a pause outlives its assignment
+            consumer.resume(positions)
 
     def _revoked(self, _: Consumer, __: list[KafkaPartition]) -> None:
         if self._is_reading:
-            self._commit()  # as far as the others let us: what is not on record is read again
+            self._commit()  # best effort: uncommitted records are redelivered
         self.places, self._done = {}, {}
         self._waiting.clear()
         self._shares += 1
 
     def commit(self) -> bool:
-        """See `GroupReader`."""
         with self._lock:
             return self._commit()
 
     def _commit(self) -> bool:
-        changed = {place: offset for place, offset in self.places.items() if self._done.get(place) != offset}
+        changed = {
+            partition: offset for partition, offset in self.places.items() if self._done.get(partition) != offset
+        }
         if not changed or self._consumer is None:
             return not changed
-        consumer, what = self._consumer, f"commit the offsets of group {self._group}"
-        asked = [KafkaPartition(*place, offset) for place, offset in changed.items()]
+        consumer, action = self._consumer, f"commit the offsets of group {self._group}"
+        positions = [KafkaPartition(*partition, offset) for partition, offset in changed.items()]
 
         def commit() -> bool:
             try:
-                answers = [one.error for one in consumer.commit(offsets=asked, asynchronous=False)]
+                errors = [entry.error for entry in consumer.commit(offsets=positions, asynchronous=False)]
             except KafkaException as error:
-                answers = [error.args[0]]
-            codes = {problem.code() for problem in answers if problem is not None}
+                errors = [error.args[0]]
+            codes = {problem.code() for problem in errors if problem is not None}
             if codes & _LOST:
                 return False
-            for problem in answers:  # a topic that was removed has no position to continue from
+            for problem in errors:  # the position in a deleted topic is moot
                 if problem is not None and problem.code() != error_codes.UNKNOWN_TOPIC:
-                    raise translate_error(problem, what, self._reports.away)
+                    raise translate_error(problem, action, self._reports.away)
             return True
 
         if not self._client.persist(commit):
@@ -231,26 +231,25 @@ class ClusterConsumer:
         return True
 
     def commit_with(self, writer: Transactions) -> bool:
-        """See `GroupReader`."""
         with self._lock:
             if self._consumer is None or self._read_share != self._shares:
                 writer.abort()
                 return False
-            places = dict(self.places)
+            positions = dict(self.places)
             try:
-                writer.commit(self._group, places, self._membership)
+                writer.commit(self._group, positions, self._membership)
             except (Conflict, NotFound) as error:
                 if error.code in WRITER_REPLACED:
                     raise
                 writer.abort()
-                self._leave()  # the next `read` joins again, and goes on where the group is
+                self._leave()  # the next `read` rejoins and resumes from the committed offsets
                 self.places, self._done = {}, {}
                 return False
-            self._done |= places
+            self._done |= positions
             return True
 
     def _attend(self) -> None:
-        """In a thread: take part in the group while the work on a record takes long."""
+        """Keep the membership alive while processing is slow. Runs in its own thread."""
         while not self._over.wait(LOOK_S):
             if time.monotonic() - self._asked_at < AWAY_S:
                 continue
@@ -263,7 +262,7 @@ class ClusterConsumer:
                     self._poll(self._consumer, 0)
                 except (Error, KafkaException) as error:
                     self._ousted = error if isinstance(error, Conflict) else None
-                    self._leave()  # `read` joins again, and meets the reason if it is still there
+                    self._leave()  # `read` rejoins, and raises the error if it persists
 
     def _leave(self) -> None:
         if self._consumer is not None:
@@ -271,7 +270,7 @@ class ClusterConsumer:
         self._consumer, self._is_paused = None, False
 
     def close(self) -> None:
-        """See `GroupReader`. A static member keeps its partitions for `SESSION_MS`: it may be started again."""
+        """Leave the group. A static member keeps its partitions for `SESSION_MS`, to allow for a restart."""
         self._over.set()
         with self._lock:
             self._leave()

@@ -1,7 +1,7 @@
-"""Errors of librdkafka as ours. Codes of the Kafka protocol mean the same as with our own client; librdkafka adds
-negative ones.
+"""Translates librdkafka errors into Headworks errors.
 
-`Reports` keeps what librdkafka says beside the results: why nodes cannot be reached.
+Protocol error codes mean the same as in the built-in client; librdkafka adds negative ones. `Reports` collects the
+connection errors that librdkafka reports out of band.
 """
 
 from __future__ import annotations
@@ -38,8 +38,8 @@ _PERMISSIONS = {
     error_codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: _LACKING.format("transactional id"),
 }
 _BY_GROUPS = (error_codes.GROUP_AUTHORIZATION_FAILED, error_codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
-_PASSING = ("Local: ", "Disconnected")  # a node that ended while it asked for the password
-_DOORS = {  # how librdkafka logs that a node hangs up at once, and why it may do so
+_PASSING = ("Local: ", "Disconnected")  # transient: a broker went down during authentication
+_DOORS = {  # librdkafka's log lines for an immediate disconnect, with the likely cause
     re.compile(r"^(?!\w*ssl://).*Disconnected.* in state APIVERSION_QUERY"): "may require TLS ({0.tls})",
     re.compile(r"^(?!sasl).*Disconnected.*after \d{1,3}ms in state UP"): "may require a password ({0.sasl})",
 }
@@ -47,7 +47,7 @@ _NODE = re.compile(r"^(?:\w+://)?(?P<node>[^/ ]+)/\S+: (?P<text>.*?)(?: \(after 
 
 
 class SettingNames(NamedTuple):
-    """For hints: where users write the settings of a connection, and how they turn on TLS and a login there."""
+    """Wording for hints: where users configure a connection, and how they enable TLS and SASL there."""
 
     place: str
     tls: str
@@ -63,15 +63,15 @@ IN_ADDRESS = SettingNames(
 
 
 def translate_error(error: KafkaError, what: str, away: str = "") -> Error:
-    """What an error means for callers. `what` completes "cannot …"; `away` says why nodes cannot be reached, if so."""
+    """Translate an error. `what` completes "cannot …", and `away` is the last connection error, if any."""
     code = error.code()
     if code >= 0 or code == -1:
         try:
             errors.check(code, what, _broker_message(error))
-        except Error as known:
+        except Error as translated:
             if code in _BY_GROUPS:
-                known.hint = "on a Headworks broker, add it to the user's `groups:` under `broker.users`"
-            return known
+                translated.hint = "on a Headworks broker, add it to the user's `groups:` under `broker.users`"
+            return translated
     if away and code in _CONNECTION:
         return Unavailable(away, code="broker_away")
     if code == KafkaError._FENCED:
@@ -81,29 +81,29 @@ def translate_error(error: KafkaError, what: str, away: str = "") -> Error:
 
 
 def _broker_message(error: KafkaError) -> str | None:
-    """What a node says beyond the code, such as the limits of a managed cluster; None when we have better words."""
+    """The broker's own message, such as a managed cluster's limits, or None if `WORDS` has a better one."""
     if error.code() in errors.WORDS:
         return None
     return _PERMISSIONS.get(error.code()) or sentence(error.str().rpartition("Broker: ")[2])
 
 
 def sentence(text: str) -> str:
-    """Without its source at the start, which librdkafka names `Local` and `Broker`."""
+    """Turn a librdkafka message into a clause, without its `Local:` or `Broker:` prefix."""
     text = text.removeprefix("Local: ").removeprefix("Broker: ").removesuffix(".")
     return text[:1].lower() + text[1:] if text[1:2].islower() else text
 
 
 class Reports:
-    """The errors of connections, which come in `error_cb`, and the log, which is not for the output of `hw` and units.
-    `is_down`: no node was reached since the last success. Fatal
-    errors are raised by whatever is called next.
+    """Collects librdkafka's `error_cb` errors and its log, keeping them out of the output of `hw` and units.
+
+    `is_down` means that all brokers have gone down since the last success. Fatal errors are raised by the next call.
     """
 
     def __init__(self) -> None:
         self.is_down = False
         self.names = IN_ENGINES
         self._last: KafkaError | None = None
-        self._hung_up = ""  # the node that did, and why it may have done so
+        self._hung_up = ""  # the broker that disconnected, and the likely cause
 
     def __call__(self, error: KafkaError) -> None:
         if error.code() == KafkaError._ALL_BROKERS_DOWN:
@@ -112,29 +112,29 @@ class Reports:
             self._last = error
 
     def log(self, *words: object) -> None:
-        """As a `logging.Logger`: only here librdkafka tells that nodes hang up."""
+        """Act as a `logging.Logger`, because librdkafka reports disconnects only in its log."""
         _, __, text = str(words[-1]).partition("]: ")
-        found, reason = _NODE.match(text), next((why for sign, why in _DOORS.items() if sign.match(text)), "")
-        if found is not None and reason:
-            self._hung_up = f"{found['node']}: it closed the connection and {reason.format(self.names)}"
+        match, reason = _NODE.match(text), next((why for sign, why in _DOORS.items() if sign.match(text)), "")
+        if match is not None and reason:
+            self._hung_up = f"{match['node']}: it closed the connection and {reason.format(self.names)}"
 
     def clear(self) -> None:
-        """Something has worked."""
+        """Forget all errors after a successful request."""
         self.is_down, self._last, self._hung_up = False, None, ""
 
     @property
     def away(self) -> str:
-        """Why nodes cannot be reached; empty when no reason is known."""
+        """Why the brokers are unreachable, or an empty string if no cause is known."""
         if self._last is None:
             return self._hung_up and f"cannot reach the broker at {self._hung_up}"
-        found = _NODE.match(self._last.str())
-        if found is None:
+        match = _NODE.match(self._last.str())
+        if match is None:
             return f"cannot reach the broker: {sentence(self._last.str())}"
-        reason = found["text"].rpartition(" failed: ")[2]
-        return f"cannot reach the broker at {found['node']}: {sentence(reason)}"
+        reason = match["text"].rpartition(" failed: ")[2]
+        return f"cannot reach the broker at {match['node']}: {sentence(reason)}"
 
     def check(self) -> None:
-        """Raise Denied when a node refuses our name or certificate: waiting does not help."""
+        """Raise `Denied` if authentication or certificate verification failed, since retrying would not help."""
         if self._last is None:
             return
         code, text = self._last.code(), self._last.str()

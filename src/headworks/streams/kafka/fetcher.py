@@ -1,10 +1,10 @@
-"""Reads from given offsets, without a group: for `hw topic tail`, exports and data triggers.
+"""Reads from explicit offsets without a group, for `hw topic tail`, exports and data triggers.
 
-librdkafka reads from all nodes at once, and ahead. As long as callers go on where they stopped, nothing is asked for
-twice; otherwise the partitions that differ begin again at the offsets wanted.
+librdkafka prefetches from all brokers in parallel. As long as callers continue where they stopped, nothing is fetched
+twice; otherwise the affected partitions are reassigned at the requested offsets.
 
-`fetch` waits for an answer, `arrived` never does: so a data trigger can look four times a second while each node gets a
-request every five seconds.
+`fetch` waits for a response, whereas `arrived` only drains prefetched records. A data trigger can thus poll four times
+a second while each broker gets one request every five seconds.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ from headworks.streams.kafka.handles import ClusterAccess, OurConsumer, close, m
 from headworks.streams.log.record_batch import Record, pack, read_header, seal
 from headworks.streams.protocol import error_codes
 
-TOGETHER = 1000  # records in one answer
+TOGETHER = 1000  # records per `consume` call
 TICK_S = 0.1
 ANSWER_S = 30.0
 READING = {
     "enable.auto.commit": False,
     "enable.auto.offset.store": False,
-    "enable.partition.eof": True,  # tells where to go on behind the marks of transactions
+    "enable.partition.eof": True,  # reports the position after trailing transaction markers
     "isolation.level": "read_committed",
     "fetch.wait.max.ms": 250,
     "fetch.error.backoff.ms": 50,
-    "queued.max.messages.kbytes": 8192,  # what is read ahead
-    "fetch.queue.backoff.ms": 50,  # until the next look whether there is room for more; else a second
+    "queued.max.messages.kbytes": 8192,  # the prefetch buffer
+    "fetch.queue.backoff.ms": 50,  # the pause while that buffer is full; the default is a second
 }
 SLOW_ANSWER_S = 300.0  # librdkafka's maximum: enough for a batch of 1 MB at 30 kbit/s
 SLOW_LINK = {
@@ -44,9 +44,9 @@ SLOW_LINK = {
     "receive.message.max.bytes": 100_000_000,
     "socket.timeout.ms": int(SLOW_ANSWER_S * 1000),
 }
-LONG_POLL = {"fetch.wait.max.ms": 5000}  # a node answers earlier as soon as there is a record
+LONG_POLL = {"fetch.wait.max.ms": 5000}  # a broker responds as soon as it has a record
 
-# How librdkafka tells that the next leader of a partition lacked the last records, though it may have others there now.
+# librdkafka's message for log truncation: a new leader lacked the last records, and may have reused their offsets.
 _TRUNCATED = re.compile(r"truncation detected .*broker end offset is (\d+)", re.S)
 
 
@@ -60,7 +60,7 @@ class ClusterBatch(NamedTuple):
 
 
 class Fetcher:
-    """Keeps its place in partitions. `close` forgets them.
+    """Reads partitions and tracks its position in each, until `close`.
 
     With `slow_link`, a late response is awaited as long as the cluster answers other requests. Reconnecting would
     discard the partial response and download it again.
@@ -72,40 +72,40 @@ class Fetcher:
         self._client, self._reports, self._slow_link = client, Reports(), slow_link
         self._settings = {**(SLOW_LINK if slow_link else {}), **(settings or {})}
         self._consumer: Consumer | None = None
-        self._next: dict[TopicPartition, int] = {}  # what callers have not got yet
-        self._unheard: set[TopicPartition] = set()  # there may be more to read: their end was not reached
+        self._next: dict[TopicPartition, int] = {}  # the next offset to return
+        self._unheard: set[TopicPartition] = set()  # partitions whose end has not been reached yet
 
     def close(self) -> None:
-        """Give the connections back."""
+        """Close the connections and forget the positions."""
         if self._consumer is not None:
             close(self._consumer)
         self._consumer, self._next, self._unheard = None, {}, set()
 
     def fetch(self, places: Mapping[TopicPartition, int], wait_ms: int) -> list[ClusterBatch]:
-        """What has come of these partitions. Nothing only when there was nothing in any of them for `wait_ms`."""
+        """Return the available batches. The result is empty only if no partition had records for `wait_ms`."""
         consumer = self._at(places)
         now = time.monotonic()
-        until, given_up_at = now + wait_ms / 1000, now + ANSWER_S
+        until, deadline = now + wait_ms / 1000, now + ANSWER_S
         extended_until = now + SLOW_ANSWER_S if self._slow_link else 0.0
-        found: dict[TopicPartition, ClusterBatch] = {}
-        while not found:
+        batches: dict[TopicPartition, ClusterBatch] = {}
+        while not batches:
             now = time.monotonic()
             left_s = TICK_S if self._unheard else max(0.0, until - now)
-            message = consumer.poll(min(TICK_S, left_s))  # without any wait, too: new records may have been read ahead
+            message = consumer.poll(min(TICK_S, left_s))  # even a zero timeout may return prefetched records
             self._reports.check()
             if message is not None:
-                for one in (message, *consumer.consume(TOGETHER, 0)):
-                    self._take(one, found)
+                for polled in (message, *consumer.consume(TOGETHER, 0)):
+                    self._take(polled, batches)
             elif not self._unheard and now >= until:
                 break
-            elif given_up_at < now < extended_until and self._is_reachable():
-                given_up_at = now + ANSWER_S
-            elif self._reports.is_down or now > given_up_at:
+            elif deadline < now < extended_until and self._is_reachable():
+                deadline = now + ANSWER_S
+            elif self._reports.is_down or now > deadline:
                 self.close()
                 raise Unavailable(
                     self._reports.away or "cannot read records: the request timed out", code="broker_away"
                 )
-        return list(found.values())
+        return list(batches.values())
 
     def _is_reachable(self) -> bool:
         try:
@@ -115,18 +115,18 @@ class Fetcher:
         return True
 
     def arrived(self, places: Mapping[TopicPartition, int]) -> list[ClusterBatch]:
-        """What has come of these partitions by now, without waiting for more than what is on its way."""
-        if self._next != places:  # a node would take up a change only once it has answered the last request
+        """Return the batches that have arrived, waiting briefly only for those already in transit."""
+        if self._next != places:  # a change would take effect only after the pending long poll
             self.close()
         consumer, until = self._at(places), time.monotonic() + TICK_S
-        found: dict[TopicPartition, ClusterBatch] = {}
-        while not found:
+        batches: dict[TopicPartition, ClusterBatch] = {}
+        while not batches:
             left_s = until - time.monotonic() if self._is_behind(consumer) else 0.0
             message = consumer.poll(max(0.0, left_s))
             self._reports.check()
             if message is not None:
-                for one in (message, *consumer.consume(TOGETHER, 0)):
-                    self._take(one, found)
+                for polled in (message, *consumer.consume(TOGETHER, 0)):
+                    self._take(polled, batches)
             elif self._reports.is_down:
                 self.close()
                 raise Unavailable(
@@ -134,80 +134,82 @@ class Fetcher:
                 )
             elif left_s <= 0:
                 break
-        return list(found.values())
+        return list(batches.values())
 
     def _is_behind(self, consumer: Consumer) -> bool:
-        """Whether nodes have told of more records than we have got."""
-        ends = (consumer.get_watermark_offsets(KafkaPartition(*place), cached=True)[1] for place in self._next)
+        """Whether any cached high watermark is ahead of the current position."""
+        ends = (consumer.get_watermark_offsets(KafkaPartition(*partition), cached=True)[1] for partition in self._next)
         return any(end > offset for end, offset in zip(ends, self._next.values(), strict=True))
 
-    def _at(self, places: Mapping[TopicPartition, int]) -> Consumer:
-        """The reader, which goes on at these offsets."""
+    def _at(self, positions: Mapping[TopicPartition, int]) -> Consumer:
+        """Return the consumer, positioned at these offsets."""
         if self._consumer is None:
             self._reports = Reports()
             settings = {"group.id": "headworks", "auto.offset.reset": "error", **READING, **self._settings}
             self._consumer = make(OurConsumer, {**self._client.settings(self._reports), **settings})
-        moved = {place for place, offset in places.items() if self._next.get(place) != offset}
-        left = self._next.keys() - places.keys() | self._next.keys() & moved
+        moved = {partition for partition, offset in positions.items() if self._next.get(partition) != offset}
+        unassigned = self._next.keys() - positions.keys() | self._next.keys() & moved
         if moved:
-            self._client.topics({topic for topic, _ in moved})  # NotFound at once: librdkafka would wait for them
-        if left:
-            self._consumer.incremental_unassign([KafkaPartition(*place) for place in left])
+            self._client.topics({topic for topic, _ in moved})  # raises NotFound, where librdkafka would wait
+        if unassigned:
+            self._consumer.incremental_unassign([KafkaPartition(*partition) for partition in unassigned])
         if moved:
-            self._consumer.incremental_assign([KafkaPartition(*place, places[place]) for place in sorted(moved)])
-        self._next = dict(places)
-        self._unheard = self._unheard - left | moved
+            self._consumer.incremental_assign(
+                [KafkaPartition(*partition, positions[partition]) for partition in sorted(moved)]
+            )
+        self._next = dict(positions)
+        self._unheard = self._unheard - unassigned | moved
         return self._consumer
 
-    def _take(self, message: Message, found: dict[TopicPartition, ClusterBatch]) -> None:
-        place = str(message.topic()), int(message.partition() or 0)
+    def _take(self, message: Message, batches: dict[TopicPartition, ClusterBatch]) -> None:
+        partition = str(message.topic()), int(message.partition() or 0)
         error, offset = message.error(), int(message.offset() or 0)
-        if place not in self._next:
+        if partition not in self._next:
             return
         if error is not None and error.code() != KafkaError._PARTITION_EOF:
-            self._fail(error, place)
+            self._fail(error, partition)
             return
         if error is not None:  # the end of the partition
-            self._unheard.discard(place)
+            self._unheard.discard(partition)
         else:
-            self._unheard.add(place)
-            batch = found.setdefault(place, ClusterBatch(*place, [], 0))
+            self._unheard.add(partition)
+            batch = batches.setdefault(partition, ClusterBatch(*partition, [], 0))
             batch.records.append(record_of(message))
             offset += 1
-        if offset > self._next[place]:
-            found[place] = found.get(place, ClusterBatch(*place, [], 0))._replace(following=offset)
-            self._next[place] = offset
+        if offset > self._next[partition]:
+            batches[partition] = batches.get(partition, ClusterBatch(*partition, [], 0))._replace(following=offset)
+            self._next[partition] = offset
 
-    def _fail(self, error: KafkaError, place: TopicPartition) -> None:
-        """Raise what callers must know; librdkafka tries everything else again."""
-        what = f"read {place[0]}-{place[1]} from offset {self._next[place]}"
+    def _fail(self, error: KafkaError, partition: TopicPartition) -> None:
+        """Raise non-retriable errors. librdkafka retries the others."""
+        action = f"read {partition[0]}-{partition[1]} from offset {self._next[partition]}"
         if error.code() == KafkaError._AUTO_OFFSET_RESET:
             self.close()
             code = error_codes.OFFSET_OUT_OF_RANGE
             lost = _TRUNCATED.search(error.str())
-            ends = {str(place[1]): int(lost[1])} if lost else {}
-            raise Refused(f"cannot {what}: the offset is out of range", code=f"kafka_{code}", ends=ends)
-        problem = translate_error(error, what)
+            ends = {str(partition[1]): int(lost[1])} if lost else {}
+            raise Refused(f"cannot {action}: the offset is out of range", code=f"kafka_{code}", ends=ends)
+        problem = translate_error(error, action)
         if not isinstance(problem, Unavailable):
             self.close()
             raise problem
 
 
 def record_of(message: Message) -> Record:
-    """A message as a record."""
+    """Convert a confluent-kafka message to a record."""
     kind, at_ms = message.timestamp()
-    given: Any = message.headers() or ()
-    headers = tuple((name, value) for name, value in given)
+    raw_headers: Any = message.headers() or ()
+    headers = tuple((name, value) for name, value in raw_headers)
     return Record(message.key(), message.value(), headers, at_ms if kind else 0, int(message.offset() or 0))
 
 
 def as_batches(place: TopicPartition, records: Sequence[Record]) -> Iterator[StoredBatch]:
-    """Records as batches, of which each has no gap in its offsets. Pure."""
+    """Pack records into batches of consecutive offsets. Pure."""
     start = 0
     for index in range(1, len(records) + 1):
         if index == len(records) or records[index].offset != records[index - 1].offset + 1:
-            some = records[start:index]
-            data = seal(pack(some), some[0].offset)
+            run = records[start:index]
+            data = seal(pack(run), run[0].offset)
             header = read_header(data)
             assert header is not None
             yield StoredBatch(*place, header, data, True)

@@ -1,7 +1,7 @@
-"""Makes and closes the clients of librdkafka.
+"""Creates and closes librdkafka handles.
 
-Each of them works in threads, and threads do not follow a fork. In a forked process the clients of its parent never
-answer, and even removing one waits for ever: there they are left alone, and a caller that needs one makes a new one.
+Each handle runs threads, which do not survive a fork. In a child process, the parent's handles never respond, and even
+destroying one blocks forever. They are therefore leaked there, and callers create new ones.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from headworks.streams.client.interface import TopicPartition
 from headworks.streams.kafka.errors import Reports, sentence
 
 T = TypeVar("T")
-_alive: WeakSet[Any] = WeakSet()  # of this process
+_alive: WeakSet[Any] = WeakSet()  # the handles that this process created
 
 
 class ClusterAccess(Protocol):
-    """What consumers, fetchers and producers need of the `ClusterClient` that made them (`client.py`)."""
+    """The part of `ClusterClient` (`client.py`) that its consumers, fetchers and producers use."""
 
     patience_s: float
     compression: str
@@ -42,34 +42,35 @@ class ClusterAccess(Protocol):
 
 
 class OurConsumer(Consumer):
-    """A class of Python, so that references to it may be weak."""
+    """A Python subclass, which supports weak references."""
 
 
 class OurProducer(Producer):
-    """A class of Python, so that references to it may be weak."""
+    """A Python subclass, which supports weak references."""
 
 
 def make(kind: type[T], settings: Mapping[str, Any]) -> T:
-    """A client of librdkafka. Refused when a file or a word in its settings cannot be used."""
+    """Create a librdkafka handle. Raise `Refused` if a setting, or a file that it refers to, is invalid."""
     try:
-        made = kind(settings)  # type: ignore[call-arg]
+        handle = kind(settings)  # type: ignore[call-arg]
     except KafkaException as error:
-        told = f"cannot connect to the Kafka cluster: {sentence(error.args[0].str())}"
+        message = f"cannot connect to the Kafka cluster: {sentence(error.args[0].str())}"
         reports: Reports = settings.get("error_cb") or Reports()
-        raise Refused(told, hint=f"check {reports.names.place} and the files it refers to") from error
-    _alive.add(made)
-    return made
+        raise Refused(message, hint=f"check {reports.names.place} and the files it refers to") from error
+    _alive.add(handle)
+    return handle
 
 
 def close(consumer: Consumer) -> None:
-    """Leave the group and hang up; nothing in a forked process, where that is not ours to do."""
+    """Leave the group and disconnect, unless the consumer belongs to a parent process."""
     if consumer in _alive:
         consumer.close()
 
 
 def returns(call: Callable[[], object], limit_s: float) -> bool:
-    """Whether a call that cannot be interrupted ends in time; it raises what the call does. One that does not end is
-    left to its thread.
+    """Run an uninterruptible call in a thread, and return whether it finished within `limit_s`.
+
+    Its exception is re-raised. A call that does not finish is abandoned.
     """
     raised = list[Exception]()
 
@@ -89,11 +90,11 @@ def returns(call: Callable[[], object], limit_s: float) -> bool:
     return True
 
 
-def _leave_alone() -> None:
-    """In a forked process: keep the clients of the parent for ever."""
+def _leak_inherited_handles() -> None:
+    """Leak the parent's handles after a fork."""
     for client in list(_alive):
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(client))
     _alive.clear()
 
 
-os.register_at_fork(after_in_child=_leave_alone)
+os.register_at_fork(after_in_child=_leak_inherited_handles)
