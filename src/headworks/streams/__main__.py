@@ -1,7 +1,7 @@
 """The embedded broker: `python -m headworks.streams <home> [--host HOST] [--port PORT] [--partitions N]`.
 
-It speaks the Kafka protocol over the log of one home, until SIGTERM or SIGINT. Ends with 69 when it cannot start or
-continue; the system process tries again. `--host` and `--port` are remembered. Read `broker/broker.py` next.
+It serves the log of one home over the Kafka protocol until SIGTERM or SIGINT. It exits with status 69 if it cannot
+start or continue, and the system process restarts it. `--host` and `--port` are saved. Read next: `broker/broker.py`.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from headworks.streams.handover import NodeClients
 from headworks.streams.log.log import Log
 from headworks.streams.log.topic_metadata import partitions_max
 
-CLOSE_S = 3.0  # for the last bytes to clients of other machines
+CLOSE_S = 3.0  # for flushing the last responses to external clients
 REUSED_BUFFER_BYTES = 4 << 20
 
 
@@ -42,7 +42,7 @@ class _LogFile(io.FileIO):
 
 
 def main(argv: list[str] | None = None) -> int:
-    """Run a broker; the exit code."""
+    """Run a broker, and return the exit status."""
     parser = argparse.ArgumentParser("headworks.streams", description="Serve the topics of a home to Kafka clients.")
     parser.add_argument("home", type=Path)
     parser.add_argument("--host", help="address to listen on; saved for later starts (initially 127.0.0.1)")
@@ -68,7 +68,7 @@ def _reuse_large_buffers() -> None:
 
 
 def serve(home: Path, host: str | None, port: int, partitions: int = 1) -> None:
-    """Serve until a signal ends it."""
+    """Serve until SIGTERM or SIGINT."""
     notify, loop = Notify(), EventLoop()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: loop.stop())
@@ -78,9 +78,9 @@ def serve(home: Path, host: str | None, port: int, partitions: int = 1) -> None:
         log.partitions_default = partitions
         loop.on_wake.append(log.advance)
         listener, address = listen(home, host, port)
-        with suppress(OSError):  # on a full disk the next start does it
-            if told := secure(home, address):
-                print(told, file=sys.stderr, flush=True)
+        with suppress(OSError):  # on a full disk, the next start retries
+            if problem := secure(home, address):
+                print(problem, file=sys.stderr, flush=True)
         broker = Broker(log, loop, address.cluster)
         server = Server(listener, loop, broker.handle)
         server.on_connect.append(broker.connected)
@@ -90,9 +90,11 @@ def serve(home: Path, host: str | None, port: int, partitions: int = 1) -> None:
         broker.maintenance.others.append(external.refresh)
         broker.maintenance.listener_problems = external.problems
         external.refresh()
-        with suppress(OSError):  # on a full disk; the other nodes say that they cannot use it
-            others = NodeClients(home, server.adopt, lambda: all(one.used < one.limit for one in server.limits()))
-            loop.watch(others.inbox.fileno(), READ, others.take)
+        with suppress(OSError):  # on a full disk; the other nodes report the broker as unusable
+            node_clients = NodeClients(
+                home, server.adopt, lambda: all(limit.used < limit.limit for limit in server.limits())
+            )
+            loop.watch(node_clients.inbox.fileno(), READ, node_clients.take)
         usage = UsageFile(home)
 
         def report_usage() -> None:
@@ -109,7 +111,7 @@ def serve(home: Path, host: str | None, port: int, partitions: int = 1) -> None:
         log.flush()  # so that producers get their responses
         loop.last_turn()
         server.close()
-        log.flush()  # transactions that have begun to end
+        log.flush()  # for transactions that are being completed
         external.close(CLOSE_S)
 
 

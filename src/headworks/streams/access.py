@@ -1,7 +1,7 @@
-"""Who may use the embedded broker with a name and a password, and where it listens for clients of other machines.
+"""The embedded broker's users and their permissions, and its listener for external clients.
 
-The system process writes the file `runtime/broker/access` from `broker:` in platform.yaml; the broker reads it every
-few seconds. It has no passwords, only what `scram.py` needs to check them.
+The system process writes `runtime/broker/access` from `broker:` in platform.yaml, and the broker polls it every few
+seconds. The file holds no passwords, only the keys that `scram.py` needs to verify them.
 """
 
 from __future__ import annotations
@@ -16,22 +16,22 @@ import msgspec
 from headworks.home import Layout
 from headworks.streams.scram import ScramKeys, salt_of
 
-OTHER_NODE = -2  # in place of a uid: a program of the platform on another node
+OTHER_NODE = -2  # a pseudo uid for a program of the platform on another node
 
 
 class BrokerUser(msgspec.Struct, frozen=True):
-    """A user: keys by mechanism, and patterns of what may be read, written and used."""
+    """A user's SCRAM keys by mechanism, and the name patterns that they may read, write and use."""
 
     keys: dict[str, ScramKeys]
     read: tuple[str, ...] = ()
     write: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()  # consumer groups and transactional ids
-    write_rate: int | None = None  # bytes a second
+    write_rate: int | None = None  # bytes per second
     read_rate: int | None = None
     is_edge: bool = False  # an edge node, which also runs stages
 
     def may_use_group(self, name: str) -> bool:
-        """Whether a consumer group or transactional id is this user's."""
+        """Whether this user may use a consumer group or transactional id."""
         return any(fnmatchcase(name, pattern) for pattern in self.groups)
 
 
@@ -46,7 +46,7 @@ class Guest(BrokerUser, frozen=True):
 
 
 class ExternalAddress(msgspec.Struct, frozen=True):
-    """Where clients of other machines connect. `address`: what they are told; None: the address that they used."""
+    """The listener for external clients. `address` is advertised to them; None advertises the one they used."""
 
     host: str
     port: int
@@ -58,27 +58,27 @@ class ExternalAddress(msgspec.Struct, frozen=True):
 class Access(msgspec.Struct, frozen=True):
     """The content of the file."""
 
-    secret: bytes = b""  # of which salts are made
+    secret: bytes = b""  # the seed of the salts
     users: dict[str, BrokerUser] = {}
-    local_login: bool = False  # clients of other users of this machine need a name, too
+    local_login: bool = False  # other local users must log in too
     listener: ExternalAddress | None = None
     problems: tuple[str, ...] = ()  # users that cannot log in, and why
 
     def lookup(self, mechanism: str, user: str) -> tuple[bytes, ScramKeys | None]:
         """The salt and the keys of a user; see `scram.Lookup`."""
-        known = self.users.get(user)
-        return salt_of(self.secret, user), known.keys.get(mechanism) if known is not None else None
+        account = self.users.get(user)
+        return salt_of(self.secret, user), account.keys.get(mechanism) if account is not None else None
 
 
 class ChangingFile:
-    """A file that another process replaces now and then."""
+    """Detects changes to a file that another process occasionally replaces."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._seen = (0, 0)  # its inode and time: two versions may have the same time
+        self._seen = (0, 0)  # inode and mtime, because two versions may have the same mtime
 
     def changed_content(self) -> bytes | None:
-        """The content if it is another one than at the last call; empty once the file is gone."""
+        """Return the content if the file has changed since the last call, else None. A deleted file is empty."""
         try:
             stat = self._path.stat()
             seen, content = (stat.st_ino, stat.st_mtime_ns), b""
@@ -95,7 +95,7 @@ class ChangingFile:
 
 
 class AccessFile:
-    """The current content for the broker."""
+    """The broker's cached copy of the access file."""
 
     def __init__(self, home: Path) -> None:
         self._file = ChangingFile(home / Layout.BROKER_ACCESS)
@@ -103,7 +103,7 @@ class AccessFile:
         self.refresh()
 
     def refresh(self) -> None:
-        """Read the file again when it has changed. A damaged one changes nothing."""
+        """Reload the file if it has changed. A corrupt file is ignored."""
         content = self._file.changed_content()
         if content is not None:
             with suppress(msgspec.DecodeError):

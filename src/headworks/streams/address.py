@@ -1,11 +1,11 @@
-"""The address of the broker: chosen once for a home, and kept in `<home>/runtime/broker/broker.json`.
+"""The broker's address, chosen once per home and stored in `<home>/runtime/broker/broker.json`.
 
-Clients have it in their settings, so it must outlive restarts. The first port is derived from the home's path and
-lies below the range from which the system lends ports to others; if it is taken, the next free one is. Later starts
-insist on the port they have. An address from the configuration takes its place as long as it stands there.
+Clients have it in their settings, so it must survive restarts. The initial port is derived from the home's path and
+lies below the ephemeral range; if it is in use, the next free one is chosen. Later starts require the stored port. A
+configured address overrides it for as long as it is configured.
 
-The id of the cluster stands there as well, and nowhere else: programs that keep their own offsets read everything again
-when it changes. So the broker keeps a copy in a folder of its own, which counts when the file is damaged or gone.
+The file also holds the cluster id, and programs that store their own offsets reread everything if that changes. The
+broker therefore keeps a backup in its own directory, which is used if the file is corrupt or missing.
 """
 
 from __future__ import annotations
@@ -37,8 +37,9 @@ HINT = "set a fixed address with `engines: {streams: 'embedded://HOST:PORT'}`"
 
 
 class Address(Struct, frozen=True):
-    """Where clients connect, and the id of the cluster that they see. `own_port`: what the home has chosen by itself,
-    and uses unless another is named; 0 before it has.
+    """The broker's address and cluster id.
+
+    `own_port` is the automatically chosen port, used unless another is configured. It is 0 until one is chosen.
     """
 
     host: str
@@ -51,22 +52,22 @@ class Address(Struct, frozen=True):
 
 
 def path_of(home: Path) -> Path:
-    """The file with the address."""
+    """The path of the address file."""
     return home / Layout.BROKER_ADDRESS
 
 
 def copy_of(home: Path) -> Path:
-    """The file with its copy."""
+    """The path of the address file's backup."""
     return home / Layout.BROKER_ADDRESS_COPY
 
 
 def damaged_of(home: Path) -> Path:
-    """What `secure` has put aside."""
+    """The path to which `secure` moves a corrupt address file."""
     return path_of(home).with_suffix(".damaged")
 
 
 def read(home: Path) -> Address | None:
-    """The address that the broker of this home has; None when it never had one."""
+    """The stored address of this home's broker, or None if it never had one."""
     try:
         return _read(path_of(home)) or _read_copy(home)
     except Corrupt:
@@ -95,74 +96,72 @@ def _read_copy(home: Path) -> Address | None:
 
 
 def secure(home: Path, address: Address) -> str:
-    """Write the address and its copy where they are missing or damaged; return what was wrong. Called by the broker."""
-    path, told = path_of(home), ""
+    """Restore a missing or corrupt address file or backup, and describe any corruption. Called by the broker."""
+    path, problem = path_of(home), ""
     with folder_lock(home):
         try:
-            there = _read(path)
+            stored = _read(path)
         except Corrupt as error:
             path.replace(damaged_of(home))
-            there, told = (
+            stored, problem = (
                 None,
                 f"{error.message}; restored it from its copy and kept the corrupt file as {damaged_of(home)}",
             )
-        if there is None:
+        if stored is None:
             _write(path, address)
         if _read_copy(home) != address:
             _write(copy_of(home), address)
-    return told
+    return problem
 
 
 def bootstrap_of(home: str, engine: str) -> str:
-    """Where clients connect, for a platform with `engines: {streams: engine}`. The address of an embedded broker
-    is chosen once, before it starts for the first time.
-    """
+    """The bootstrap servers for `engines: {streams: engine}`. Chooses an embedded broker's address on first use."""
     scheme, _, hosts = engine.partition("://")
     if scheme == "kafka":
-        return hosts.partition("?")[0]  # behind it: how to connect
+        return hosts.partition("?")[0]  # the query holds connection settings
     host, _, port = hosts.rpartition(":")
     return str(choose(Path(home), host.strip("[]"), int(port or 0)))
 
 
 def listen(home: Path, host: str | None = None, port: int = 0) -> tuple[socket.socket, Address]:
-    """A listening socket on the home's address. `host` and `port` change it for good."""
-    known = read(home)
-    host = host or (known.host if known else OWN_HOST)
-    wanted = port or (known.port if known else 0)
-    listener = bind(host, wanted) if wanted else _bind_any(host, home)
-    found = listener.getsockname()[1]
-    address = Address(host, found, _cluster(known), known.own_port if known and not port else found)
-    _keep(home, known, address)
+    """Listen on the home's address. `host` and `port` change it permanently."""
+    stored = read(home)
+    host = host or (stored.host if stored else OWN_HOST)
+    desired_port = port or (stored.port if stored else 0)
+    listener = bind(host, desired_port) if desired_port else _bind_any(host, home)
+    bound_port = listener.getsockname()[1]
+    address = Address(host, bound_port, _cluster(stored), stored.own_port if stored and not port else bound_port)
+    _keep(home, stored, address)
     return listener, address
 
 
 def choose(home: Path, host: str = "", port: int = 0) -> Address:
-    """The address that a broker of this home has or will have: the one that is given, else the home's own."""
-    known = read(home)
-    if known is not None and known == _chosen(home, known, host, port):
-        return known
-    with folder_lock(home):  # when a home starts for the first time, several threads ask at once
-        known = read(home)
-        address = _chosen(home, known, host, port)
-        _keep(home, known, address)
+    """Choose and store the broker's address: the given one, or else the home's own."""
+    stored = read(home)
+    if stored is not None and stored == _chosen(home, stored, host, port):
+        return stored
+    with folder_lock(home):  # several threads race here at a home's first start
+        stored = read(home)
+        address = _chosen(home, stored, host, port)
+        _keep(home, stored, address)
         return address
 
 
-def _chosen(home: Path, known: Address | None, host: str, port: int) -> Address:
-    own_port = known.own_port if known else 0
+def _chosen(home: Path, stored: Address | None, host: str, port: int) -> Address:
+    own_port = stored.own_port if stored else 0
     if not port and not own_port:
         listener = _bind_any(OWN_HOST, home)
         own_port = listener.getsockname()[1]
         listener.close()
-    return Address(host if port else OWN_HOST, port or own_port, _cluster(known), own_port)
+    return Address(host if port else OWN_HOST, port or own_port, _cluster(stored), own_port)
 
 
 @contextmanager
 def folder_lock(home: Path) -> Iterator[None]:
-    """The system process and the broker both replace files in the broker's folder: one thread of them at a time."""
-    folder = path_of(home).parent
-    folder.mkdir(parents=True, exist_ok=True)
-    lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    """Lock the broker's directory, in which both the system process and the broker replace files."""
+    directory = path_of(home).parent
+    directory.mkdir(parents=True, exist_ok=True)
+    lock = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield
@@ -170,12 +169,12 @@ def folder_lock(home: Path) -> Iterator[None]:
         os.close(lock)
 
 
-def _cluster(known: Address | None) -> str:
-    return known.cluster if known else uuid.uuid4().hex[:22]
+def _cluster(stored: Address | None) -> str:
+    return stored.cluster if stored else uuid.uuid4().hex[:22]
 
 
-def _keep(home: Path, known: Address | None, address: Address) -> None:
-    if address != known:
+def _keep(home: Path, stored: Address | None, address: Address) -> None:
+    if address != stored:
         _write(path_of(home), address)
 
 
@@ -185,7 +184,7 @@ def _write(path: Path, address: Address) -> None:
 
 
 def bind(host: str, port: int, hint: str = HINT) -> socket.socket:
-    """A listening socket."""
+    """Create a listening socket, or raise `Unavailable`."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     listener = socket.socket(family, socket.SOCK_STREAM)
     try:
@@ -203,12 +202,12 @@ def bind(host: str, port: int, hint: str = HINT) -> socket.socket:
 
 
 def first_port(home: Path) -> int:
-    """The port that a home chooses when it is free."""
+    """The port that a home tries first."""
     return PORT_FIRST + zlib.crc32(os.fsencode(home.resolve())) % PORTS
 
 
 def free_port(home: Path) -> int:
-    """A second port for this home, far from that of its broker."""
+    """A second free port for this home, far from that of its broker."""
     with _bind_any(OWN_HOST, home, PORTS // 2) as listener:
         return int(listener.getsockname()[1])
 

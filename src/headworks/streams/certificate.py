@@ -1,6 +1,6 @@
-"""The certificate of a server, checked before clients see it: a TLS connection with itself, in memory.
+"""Validates a server certificate before clients see it, with an in-memory TLS handshake.
 
-So every reason for which clients would refuse it is found by the library that they use, too.
+This finds problems by the same library checks that would make clients reject the certificate.
 """
 
 from __future__ import annotations
@@ -11,16 +11,16 @@ from contextlib import suppress
 from headworks.errors import Refused
 
 _NAME = "name_of_server"  # an attribute of connections
-STEPS = 3  # after so many turns of both sides a handshake is over
+STEPS = 3  # round trips that complete any handshake
 
 
 def server_context(certificate: str, key: str) -> ssl.SSLContext:
-    """What a server needs for TLS. Raises Refused when the files cannot be used."""
+    """Build a server's TLS context. Raise `Refused` if the files are unusable."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.sni_callback = _remember_name
     try:
-        context.load_cert_chain(certificate, key, password=lambda: b"")  # without it, OpenSSL would ask the terminal
+        context.load_cert_chain(certificate, key, password=lambda: b"")  # otherwise OpenSSL prompts on the terminal
     except FileNotFoundError as error:
         raise Refused(f"cannot read {certificate} or {key}: file not found") from error
     except ssl.SSLError as error:
@@ -38,31 +38,31 @@ def _remember_name(connection: ssl.SSLObject, name: str | None, _: ssl.SSLContex
 
 
 def name_used(connection: object) -> str:
-    """The name under which a client knows the server; empty when it has used an IP address."""
+    """The server name (SNI) that a client sent, or an empty string if it used an IP address."""
     return getattr(connection, _NAME, None) or ""
 
 
 def valid_until(certificate: str, key: str) -> float:
-    """When a certificate ends, in seconds since 1970. Raises Refused when clients would not accept it now."""
+    """The expiry of a certificate, in seconds since the epoch. Raises `Refused` if clients would reject it now."""
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname = False
     client.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
-    served, asked = ssl.MemoryBIO(), ssl.MemoryBIO()
-    server_side = server_context(certificate, key).wrap_bio(asked, served, server_side=True)
+    to_client, to_server = ssl.MemoryBIO(), ssl.MemoryBIO()
+    server_side = server_context(certificate, key).wrap_bio(to_server, to_client, server_side=True)
     try:
         client.load_verify_locations(certificate)
-        client_side = client.wrap_bio(served, asked)
+        client_side = client.wrap_bio(to_client, to_server)
         for _ in range(STEPS):
             for side in (client_side, server_side):
                 with suppress(ssl.SSLWantReadError):
                     side.do_handshake()
-        found = client_side.getpeercert() or {}
+        peer_certificate = client_side.getpeercert() or {}
     except ssl.SSLCertVerificationError as error:
         reason = error.verify_message.removeprefix("certificate ")
         raise Refused(f"clients will reject the certificate {certificate}: it {_plain(reason)}") from error
     except ssl.SSLError as error:
         raise Refused(f"cannot use the certificate {certificate}: {error.reason}") from error
-    return float(ssl.cert_time_to_seconds(str(found["notAfter"])))
+    return float(ssl.cert_time_to_seconds(str(peer_certificate["notAfter"])))
 
 
 def _plain(reason: str) -> str:

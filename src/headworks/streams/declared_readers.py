@@ -17,8 +17,8 @@ from headworks.model.edge_access import GROUP_SEPARATORS
 from headworks.model.stages import READS_NO_MORE, is_of_other_topic, stage_of_group
 from headworks.model.trigger_input import TRIGGER_GROUP
 
-REDRIVE_GROUP = "hw.redrive"  # remembers which dead letters were sent back
-NODE_GROUP = "hw.readers."  # and a node: for each topic, a JSON list of the node's groups that read it
+REDRIVE_GROUP = "hw.redrive"  # tracks which dead letters were redriven
+NODE_GROUP = "hw.readers."  # plus a node name; stores, per topic, a JSON list of the node's groups that read it
 BARRIER_REQUEST, BARRIER_REPLY = ".barrier-request", ".barrier-reply"  # suffixes: `stage/barrier_messages.py`
 _CHAIN_LOCK = ".stages:chain"  # the suffix of a transactional id that the stages of an app share
 
@@ -52,7 +52,7 @@ class DeclaredReaders(msgspec.Struct, frozen=True):
         return self.units.get(f"main.{name}", "")
 
     def is_reserved(self, name: str) -> bool:
-        """Whether a group or transactional id belongs to the platform or to a unit that this node knows."""
+        """Whether a group or transactional id belongs to the platform or to a unit known to this node."""
         is_internal = name == REDRIVE_GROUP or name.startswith(NODE_GROUP) or name.endswith(_CHAIN_LOCK)
         return is_internal or bool(self.unit_of(name)) or self._is_of_edge(name)
 
@@ -62,7 +62,7 @@ class DeclaredReaders(msgspec.Struct, frozen=True):
         return stage is not None and (not stage.groups or any(prefix in stage.groups for prefix in _prefixes(group)))
 
     def reads(self, group: str, topic: str) -> bool:
-        """Whether a declared reader continues at the position that a group has in a topic."""
+        """Whether a declared reader will resume from this group's offsets in a topic."""
         if self._is_of_edge(group):
             return True
         if (stage := self.stages.get(stage_of_group(group))) is not None:
@@ -82,7 +82,7 @@ def is_internal(group: str) -> bool:
 
 
 def is_read_position(group: str, metadata: str, topic_id: str) -> bool:
-    """Whether a group will continue at an offset. A stage also has offsets in its target and in former sources."""
+    """Whether a group will resume from an offset. A stage also has offsets in its target and former sources."""
     has_left = bool(stage_of_group(group)) and metadata.partition(" ")[0] in READS_NO_MORE
     return not (has_left or is_internal(group) or is_of_other_topic(group, metadata, topic_id))
 

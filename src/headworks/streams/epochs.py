@@ -1,4 +1,4 @@
-"""Epochs tell a home from its restored backups and clones, like the timelines of PostgreSQL.
+"""Epochs distinguish a home from its restored backups and clones, like the timelines of PostgreSQL.
 
 Each start of a process appends an epoch with a random id to a file in the home. A copy shares the earlier epochs with
 its original, and none of the later ones. The broker also records its log end offsets, which show where the two diverge.

@@ -1,7 +1,7 @@
-"""Handover: one process of a home passes an open connection to another, with a note, over a Unix socket.
+"""Passes an open connection, with a note, to another process of the home over a Unix socket.
 
-That is how a client of another node comes to the broker (`nodes/topic_link.py`). Only the user of the platform can
-reach these sockets, so the receiver believes the note.
+This is how clients on other nodes reach the broker (`nodes/topic_link.py`). Only the platform's user can access these
+sockets, so the receiver trusts the note.
 """
 
 from __future__ import annotations
@@ -23,8 +23,10 @@ NOTE_BYTES_MAX = 128 * 1024
 
 
 class NodeClient(msgspec.Struct, frozen=True):
-    """A Kafka client of another node. `address`: where it finds the broker there. `is_guest`: neither the platform's
-    user nor that of a unit runs it. `must_log_in`: its node lets no guest in without a password.
+    """A Kafka client on another node.
+
+    `address` is the broker's address on that node. A guest runs as neither the platform's user nor a unit's.
+    `must_log_in` means that its node requires guests to authenticate.
     """
 
     address: tuple[str, int]
@@ -35,7 +37,7 @@ class NodeClient(msgspec.Struct, frozen=True):
 
 
 def listen(path: Path) -> socket.socket:
-    """Where connections arrive. Raises OSError."""
+    """Bind the socket that receives connections. Raises OSError."""
     inbox = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
     try:
         files.remove(path)
@@ -49,7 +51,7 @@ def listen(path: Path) -> socket.socket:
 
 
 def send(path: Path, connection: socket.socket, note: bytes = b"{}") -> None:
-    """Pass a connection on, without waiting. The caller closes its own copy. Raises OSError."""
+    """Hand over a connection without blocking. The caller closes its own copy. Raises OSError."""
     if len(note) > NOTE_BYTES_MAX:
         raise OSError("the note is too long")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as outbox:
@@ -72,14 +74,14 @@ def received(inbox: socket.socket) -> Iterator[tuple[socket.socket, bytes]]:
 
 
 class NodeClients:
-    """The broker's end. `adopt` takes each client, while `has_room`."""
+    """The broker's end of the handover. Passes each client to `adopt`, or drops it unless `has_room()`."""
 
     def __init__(self, home: Path, adopt: Callable[[socket.socket, Peer], None], has_room: Callable[[], bool]) -> None:
         self.inbox = listen(home / Layout.BROKER_SOCKET)
         self._adopt, self._has_room = adopt, has_room
 
     def take(self, _events: int) -> None:
-        """Something has arrived."""
+        """Accept the pending connections. Called when the socket is readable."""
         for connection, note in received(self.inbox):
             if not self._has_room():
                 connection.close()

@@ -1,6 +1,6 @@
-"""Record fields: what a record says, by name, as `where:` and SQL of stages ask for it, and as one line of JSON.
+"""The named fields of a record, for a stage's `where:` and SQL, and their form as one line of JSON.
 
-The line is the same in `hw topic tail --json`, in the input of triggered runs and in that of programs of stages.
+`hw topic tail --json`, the stdin of triggered runs and that of stage programs all use the same line format.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from headworks.streams.typed_records import decode_exact, encode_exact
 
 
 class RecordFields(dict[str, Any]):
-    """What a record says, by the names that predicates use; its value is read when it is needed."""
+    """A record's fields, under the names that predicates use. Key, headers and value are decoded lazily."""
 
     def __init__(self, partition: int, record: Record) -> None:
         super().__init__(partition=partition, offset=record.offset, time=record.timestamp_ms / 1000)
         self._record = record
 
     def get(self, name: str, default: Any = None) -> Any:
-        """The fact; null when a record has none of this name."""
+        """Return a field, decoding it on first access."""
         if name not in self:
             self[name] = self._read(name)
         return self[name]
@@ -43,25 +43,25 @@ class RecordFields(dict[str, Any]):
             return text_of(self._record.value)
 
     def line(self, topic: str) -> bytes:
-        """All of it as JSON. Of headers with the same name `headers` has the last; then `all_headers` has each."""
-        told = {name: self.get(name) for name in ("partition", "offset", "time", "key", "headers", "value")}
-        if len(told["headers"]) < len(self._record.headers):
-            told["all_headers"] = [[name, text_of(value)] for name, value in self._record.headers]
-        if isinstance(told["value"], dict | list | float):  # with all digits
+        """Encode the record as JSON. `headers` keeps the last of duplicate names; `all_headers` then lists them all."""
+        fields = {name: self.get(name) for name in ("partition", "offset", "time", "key", "headers", "value")}
+        if len(fields["headers"]) < len(self._record.headers):
+            fields["all_headers"] = [[name, text_of(value)] for name, value in self._record.headers]
+        if isinstance(fields["value"], dict | list | float):  # preserve all digits
             with suppress(msgspec.DecodeError, ValueError, ArithmeticError, RecursionError):
-                told["value"] = msgspec.Raw(encode_exact(decode_exact(without_schema_id(self._record.value or b""))))
-        return encode_json({"topic": topic, **told})
+                fields["value"] = msgspec.Raw(encode_exact(decode_exact(without_schema_id(self._record.value or b""))))
+        return encode_json({"topic": topic, **fields})
 
 
 def decoding_fault(value: bytes) -> str:
-    """Why a value cannot be read as the text or the JSON that it seems to be; empty when it can."""
+    """Return why a value is not the valid text or JSON that it appears to be, or an empty string."""
     data = without_schema_id(value)
     if data[:1] == b"\0" and len(data) > HEAD and (schema := int.from_bytes(data[1:HEAD])):
         return f"the value looks like Avro or Protobuf with schema id {schema}, but only text and JSON are decoded"
     try:
         data.decode()
         if data.startswith(b"{"):
-            msgspec.json.decode(data, type=msgspec.Raw)  # checks it, and builds nothing
+            msgspec.json.decode(data, type=msgspec.Raw)  # validates without building objects
     except UnicodeDecodeError as error:
         return (
             f"the value is not valid UTF-8 (byte {len(value) - len(data) + error.start} is 0x{data[error.start]:02x})"
@@ -72,7 +72,7 @@ def decoding_fault(value: bytes) -> str:
 
 
 def text_of(data: bytes | None) -> Any:
-    """Text, or `{"base64": …}` for what is none."""
+    """Decode UTF-8, or return `{"base64": …}` for binary data."""
     if data is None:
         return None
     try:

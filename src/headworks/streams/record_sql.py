@@ -1,16 +1,15 @@
-"""Record SQL: what a SELECT makes of records, in an SQLite in memory.
+"""Transforms records with a SELECT, in an in-memory SQLite database.
 
     query = RecordQuery("select *, celsius * 1.8 + 32 as fahrenheit from records where quality = 'good'")
-    query.apply(record)                            # no record, one or several
+    query.apply(record)                            # zero or more records
 
-The table `records` has one row, the record. Its columns are `key`, `time` (seconds since 1970), `headers` (JSON), and
-the fields of the value. A value that is no JSON object is the column `value`. A field that is called `key`, `time` or
+The table `records` has one row, the record. Its columns are `key`, `time` (seconds since the epoch), `headers` (JSON),
+and the fields of the value. A value that is not a JSON object is the column `value`. A field named `key`, `time` or
 `headers` is the column `value_key`, `value_time` or `value_headers`.
 
-The result's columns of these names make the new record; `key`, `time` and `headers` stay as they are when the query
-does not select them. `select *, price / 100 as price` replaces a field. What the query does not change keeps its exact
-value: SQLite has neither true nor false nor lists, so a column of the same name and value is taken from the record.
-`select *` passes a record on byte by byte.
+The result columns form the new record in the same way; `key`, `time` and `headers` are preserved unless selected.
+`select *, price / 100 as price` replaces a field. SQLite has no booleans or lists, so a column with an unchanged name
+and value is copied from the record and stays exact. `select *` passes a record through byte for byte.
 
 The query runs once for each record, so its result never depends on batching. `apply_batch` only decodes and
 encodes uniform records together.
@@ -38,14 +37,14 @@ from headworks.streams.sql_text import normalized
 from headworks.streams.typed_records import NO_TYPES
 
 QUERY_S_MAX = 10.0  # for one record
-BATCH_RECORDS_MIN = 32  # fewer are faster one by one
+BATCH_RECORDS_MIN = 32  # smaller batches are faster record by record
 SKIPPED_BATCHES = 16  # after `apply_batch` has wasted its work
 _STEPS = 100_000  # of SQLite's virtual machine, between two checks of the deadline
 
 
 @dataclass(slots=True)
 class _Prepared:
-    """The statement for one layout. `absent`: columns that only the query has, which are null."""
+    """The statement for one layout. `absent` lists the columns that the query uses and the layout lacks."""
 
     statement: str
     absent: list[str]
@@ -55,8 +54,8 @@ class _Prepared:
 class RecordQuery:
     """Runs a query on single records. Not thread-safe.
 
-    `types`: the field types in the schema of the result; 1 becomes true in a boolean, and 2.0 becomes 2 in an integer.
-    `unknown`: columns that the query names and no record has had so far. `warnings`: see `RowReader`.
+    `types` holds the field types of the result's schema: 1 becomes true in a boolean, and 2.0 becomes 2 in an integer.
+    `unknown` collects the queried columns that no record has had so far. For `warnings`, see `RowReader`.
     """
 
     def __init__(self, sql: str, types: FieldTypes = NO_TYPES) -> None:
@@ -88,8 +87,9 @@ class RecordQuery:
         return [plan.record(row, record, values, fields) for row in rows]
 
     def apply_batch(self, records: Sequence[Record]) -> list[Record] | None:
-        """The results of `apply` for all records, at about half its cost. None unless the records are uniform and none
-        of them fails; the caller then uses `apply`.
+        """Like `apply` on each record, at about half the cost.
+
+        Returns None unless the records are uniform and none fails; the caller then falls back to `apply`.
         """
         if len(records) < BATCH_RECORDS_MIN:
             return None
@@ -115,7 +115,7 @@ class RecordQuery:
         return (prepared.plan or self._plan(prepared, batch.layout)).records(results, batch)
 
     def _plan(self, prepared: _Prepared, layout: Layout) -> ResultPlan:
-        """Call this after the statement has run."""
+        """Build the result plan from the cursor, so the statement must already have run."""
         columns = [column[0] for column in self._cursor.description]
         prepared.plan = ResultPlan(self.sql, columns, layout, prepared.absent, self._types)
         return prepared.plan

@@ -1,6 +1,6 @@
-"""Copies bytes between two connections, for those who put TLS in front of the broker and understand none of them.
+"""Relays bytes between two connections, for the TLS proxies in front of the broker.
 
-Who calls this: `broker/server/tls_proxy.py` and `nodes/topic_link.py`. Each closes its connections in its own way.
+Used by `broker/server/tls_proxy.py` and `nodes/topic_link.py`, which close the connections themselves.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 async def relay(one: Streams, other: Streams) -> None:
-    """Copy in both directions until one side ends or fails. Both stay open, and may still have bytes to send."""
+    """Copy in both directions until one side ends or fails. Both stay open, possibly with unsent data."""
     copies = {asyncio.create_task(_copy(one[0], other[1])), asyncio.create_task(_copy(other[0], one[1]))}
     try:
         await asyncio.wait(copies, return_when=asyncio.FIRST_COMPLETED)

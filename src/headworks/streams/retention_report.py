@@ -1,4 +1,4 @@
-"""What retention and a lack of disk space do to readers: the file `runtime/broker/retention`.
+"""The file `runtime/broker/retention`, which reports how retention and low disk space affect readers.
 
 The broker writes it (`broker/reader_retention.py`, `broker/disk_pressure.py`), and the system process turns it into
 conditions (`system/processes/reader_watch.py`). For an external cluster, that process gathers the same values itself.

@@ -1,14 +1,14 @@
-"""SCRAM (RFC 5802, 7677): how a server checks a password that it does not know. Pure, except for random numbers.
+"""The server side of SCRAM (RFC 5802, 7677). Pure, except for random numbers.
 
-The server keeps two keys for each user, made from the password by `keys_of`. They prove that a client knows the
-password, and do not let anyone log in.
+The server stores two keys per user, which `keys_of` derives from the password. They suffice to verify a client's proof,
+but not to log in.
 
     exchange = ScramExchange("SCRAM-SHA-256", lookup)
     challenge = exchange.challenge(first)     # the client's first message
-    proof = exchange.prove(final)             # its second one; Denied unless it knows the password of `exchange.user`
+    proof = exchange.prove(final)             # its final message; raises Denied unless it authenticates `exchange.user`
 
-An unknown user gets a salt as well, the same one each time, so that a client cannot find out which users there are.
-Used by `broker/login.py`; the keys are made by `system/processes/broker_access.py`.
+An unknown user also gets a stable salt, which prevents user enumeration. Used by `broker/login.py`;
+`system/processes/broker_access.py` derives the keys.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from msgspec import Struct
 from headworks.errors import Denied
 
 HASHES = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}  # by mechanism
-ITERATIONS = 4096  # Kafka's own number; clients refuse less
+ITERATIONS = 4096  # Kafka's default, and the minimum that clients accept
 SALT_BYTES = NONCE_BYTES = 16
 
 
 class ScramKeys(Struct, frozen=True):
-    """What a server knows of a password."""
+    """The StoredKey and ServerKey derived from a password."""
 
     stored: bytes
     server: bytes
@@ -39,12 +39,12 @@ Lookup = Callable[[str], tuple[bytes, ScramKeys | None]]  # by user: the salt, a
 
 
 def salt_of(secret: bytes, user: str) -> bytes:
-    """The salt of a user. `secret` belongs to the server."""
+    """Derive a user's salt from the server's `secret`."""
     return hmac.digest(secret, user.encode(), "sha256")[:SALT_BYTES]
 
 
 def keys_of(mechanism: str, password: str, salt: bytes) -> ScramKeys:
-    """Takes some milliseconds, and lets other threads run meanwhile."""
+    """Derive the keys of a password. Takes a few milliseconds, and releases the GIL."""
     name = HASHES[mechanism]
     salted = hashlib.pbkdf2_hmac(name, password.encode(), salt, ITERATIONS)
     client = hmac.digest(salted, b"Client Key", name)
@@ -52,18 +52,18 @@ def keys_of(mechanism: str, password: str, salt: bytes) -> ScramKeys:
 
 
 class ScramExchange:
-    """One login."""
+    """The state of one authentication exchange."""
 
     def __init__(self, mechanism: str, lookup: Lookup) -> None:
         self._hash, self._lookup = HASHES[mechanism], lookup
         self.user = ""
         self.keys: ScramKeys | None = None
-        self._expected: list[list[str]] = []  # what the last message may begin with
-        self._signed = ""  # both messages before it
+        self._expected: list[list[str]] = []  # the valid prefixes of the client-final message
+        self._signed = ""  # the two preceding messages, which the proofs cover
         self.challenged = False
 
     def challenge(self, first: bytes) -> bytes:
-        """The answer to `n,,n=user,r=nonce`: nonce, salt and iterations."""
+        """Respond to `n,,n=user,r=nonce` with the nonce, salt and iteration count."""
         binding, _, rest = _text(first).partition(",")
         on_behalf_of, _, bare = rest.partition(",")
         fields = _fields(bare)
@@ -75,16 +75,16 @@ class ScramExchange:
         self.user = user
         salt, self.keys = self._lookup(user)
         nonce = fields["r"] + os.urandom(NONCE_BYTES).hex()
-        answer = f"r={nonce},s={b64encode(salt).decode()},i={ITERATIONS}"
+        response = f"r={nonce},s={b64encode(salt).decode()},i={ITERATIONS}"
         header = b64encode(f"{binding},{on_behalf_of},".encode()).decode()
         # librdkafka before 2.6.1, as in Debian's kcat, repeats its own part of the nonce
         self._expected = [[f"c={header}", f"r={own}{nonce}"] for own in ("", fields["r"])]
-        self._signed = f"{bare},{answer}"
+        self._signed = f"{bare},{response}"
         self.challenged = True
-        return answer.encode()
+        return response.encode()
 
     def prove(self, final: bytes) -> bytes:
-        """Check the client's proof, and give the server's."""
+        """Verify the client's proof, and return the server's signature."""
         before, _, proof = _text(final).rpartition(",p=")
         if before.split(",")[:2] not in self._expected:  # extensions may follow
             raise _malformed()
@@ -93,7 +93,7 @@ class ScramExchange:
         signature = hmac.digest(keys.stored, signed, self._hash)
         try:
             given = b64decode(proof, validate=True)
-            client = bytes(one ^ other for one, other in zip(given, signature, strict=True))
+            client = bytes(a ^ b for a, b in zip(given, signature, strict=True))
         except ValueError:
             raise _malformed() from None
         if not hmac.compare_digest(hashlib.new(self._hash, client).digest(), keys.stored):

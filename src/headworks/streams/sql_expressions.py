@@ -205,7 +205,11 @@ def _expression(nodes: Sequence[Node], scope: Scope) -> Origin:
         return Origin(BOOLEAN)
     if operators and _ARITHMETIC.issuperset(operators):
         types = [_expression(operand, scope).type for operand in _split(nodes, _ARITHMETIC)]
-        return Origin(FLOAT64) if any(known and known.kind in FRACTIONAL for known in types) else UNKNOWN
+        return (
+            Origin(FLOAT64)
+            if any(operand_type and operand_type.kind in FRACTIONAL for operand_type in types)
+            else UNKNOWN
+        )
     if not operators and len(nodes) > 1 and isinstance(nodes[0], str):
         return _call(nodes[0], nodes[1], scope)
     return Origin(is_json={*operators} == {"->"})
@@ -232,8 +236,12 @@ def _call(function: str, nodes: Sequence[Node], scope: Scope) -> Origin:
     arguments = [_expression(argument, scope) for argument in _split(nodes, {","})]
     if function in _RETURNED_ARGUMENTS:
         return _either(arguments[_RETURNED_ARGUMENTS[function]])
-    if function in ("sum", "abs") and (known := arguments[0].type) and known.kind in FRACTIONAL:
-        return Origin(decimal_type(max(SUM_PRECISION, known.precision), known.scale) if known.precision else FLOAT64)
+    if function in ("sum", "abs") and (argument_type := arguments[0].type) and argument_type.kind in FRACTIONAL:
+        return Origin(
+            decimal_type(max(SUM_PRECISION, argument_type.precision), argument_type.scale)
+            if argument_type.precision
+            else FLOAT64
+        )
     return Origin(_RETURN_TYPES.get(function), is_json=function == "json")
 
 

@@ -97,16 +97,20 @@ class ResultPlan:
         self._optional = [_field_name(column) for column in absent if column in positions]
         self._is_plain = not layout.is_object and [output.name for output in self._outputs] == [ALONE]
         types = {output.name: output.origin.type for output in self._outputs if output.origin.type}
-        self._required = {name: known for name, known in required.items() if known in (BOOLEAN, INT64, FLOAT64)}
+        self._required = {
+            name: field_type for name, field_type in required.items() if field_type in (BOOLEAN, INT64, FLOAT64)
+        }
         types |= {
-            name: known
-            for name, known in self._required.items()
-            if name in types and (known != FLOAT64 or types[name] == BOOLEAN)
+            name: field_type
+            for name, field_type in self._required.items()
+            if name in types and (field_type != FLOAT64 or types[name] == BOOLEAN)
         }
         self._decimals = {
-            name: known for name, known in types.items() if known.precision and known != layout.types.get(name)
+            name: field_type
+            for name, field_type in types.items()
+            if field_type.precision and field_type != layout.types.get(name)
         }
-        needs_header = self._decimals or any(known != BOOLEAN for known in layout.types.values())
+        needs_header = self._decimals or any(field_type != BOOLEAN for field_type in layout.types.values())
         self._types = types_header(types) if needs_header and not self._is_plain else ()
         self._may_be_identity = layout.is_complete and all(origins.get(name) == scope[name] for name in inputs)
         self._may_be_identity &= tuple(columns) == (*layout.columns, *absent)
@@ -220,7 +224,7 @@ def window_records(
     sql: str, columns: Sequence[str], rows: Iterable[Sequence[Any]], types: FieldTypes, time_ms: int
 ) -> list[Record]:
     """The records for the result of a normalized query over a window. `types`: of the input columns."""
-    types = {name: JSON if known == JSON_NULL else known for name, known in types.items()}
+    types = {name: JSON if field_type == JSON_NULL else field_type for name, field_type in types.items()}
     plan = ResultPlan(sql, columns, Layout(tuple(types), {}, types))
     source, values = Record(None, b"{}", (), time_ms), [None] * len(types)
     return [plan.record(row, source, values, {}) for row in rows]
@@ -294,12 +298,12 @@ def _bytes(value: Any) -> bytes | None:
 
 
 def seconds_of(number: float) -> float:
-    """A time since 1970, whether it is in seconds, milliseconds, microseconds or nanoseconds."""
+    """Convert a Unix timestamp in seconds, milliseconds, microseconds or nanoseconds to seconds."""
     return number / next((per_s for per_s in (1, 10**3, 10**6) if abs(number) < SECONDS_MAX * per_s), 10**9)
 
 
 def milliseconds(value: Any) -> int:
-    """The time of a record, from a number or from a text in ISO 8601, which is in UTC unless it has a zone."""
+    """Parse a record's time from a Unix timestamp or an ISO 8601 string, which defaults to UTC."""
     try:
         if isinstance(value, str):
             parsed = datetime.fromisoformat(value)
@@ -322,7 +326,7 @@ def _headers(value: Any) -> Headers:
 
 
 def _header(value: Any) -> bytes:
-    if isinstance(value, dict) and value.keys() == {"base64"}:  # as the column shows a header that is no text
+    if isinstance(value, dict) and value.keys() == {"base64"}:  # the column's representation of a binary header
         with suppress(TypeError, ValueError):
             return base64.b64decode(value["base64"], validate=True)
     return value.encode() if isinstance(value, str) else encode_exact(value)

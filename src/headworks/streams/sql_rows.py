@@ -180,7 +180,7 @@ class RowReader:
             raise Refused(f"cannot query a record with {len(columns)} fields", hint=f"the limit is {FIELDS_MAX}")
         declared = parse_types(header)
         types = dict(zip(columns_of(declared), declared.values(), strict=True))  # also of missing fields
-        types = {column: known for column, known in types.items() if column not in bound}
+        types = {column: field_type for column, field_type in types.items() if column not in bound}
         types |= {column: declared[name] for column, name in bound.items() if name in declared}
         if len(self._shapes) >= SHAPES_MAX:
             self._shapes.clear()

@@ -19,7 +19,7 @@ _UNKNOWN = re.compile(r"no such column: (?:\w+\.)?(.+)", re.DOTALL)
 
 
 def columns_of(fields: Collection[str]) -> Iterator[str]:
-    """The column of each field. SQLite does not tell `a` from `A`, so the second becomes `A_2`."""
+    """The column name of each field. SQLite is case-insensitive, so an `A` after `a` becomes `A_2`."""
     taken = set(OWN)
     for field in fields:
         column, number = f"value_{field}" if field.casefold() in OWN else field, 2
@@ -30,8 +30,9 @@ def columns_of(fields: Collection[str]) -> Iterator[str]:
 
 
 def query_problem(sql: str, fields: Collection[str] | None = None) -> tuple[str, str | None] | None:
-    """Why SQLite refuses a query, and the unknown column if that is the reason; None when it is right. `fields`: those
-    that a record can have; None: any.
+    """Return SQLite's error for a query, with the unknown column if that is the cause, or None if it is valid.
+
+    `fields` lists the fields that a record can have; None allows any.
     """
     if problem := quoting_problem(sql) if normalized(sql) else "the query is empty":
         return problem, None
@@ -57,7 +58,7 @@ def query_problem(sql: str, fields: Collection[str] | None = None) -> tuple[str,
 
 
 def _unwrapped_error(database: sqlite3.Connection, sql: str, names: Sequence[str]) -> str:
-    """What SQLite says about the query without what we put around it; empty when it has nothing against that."""
+    """SQLite's error for the query without the wrapping SELECT, or an empty string if there is none."""
     if sql[:4].casefold() == "with":
         return ""
     try:
@@ -68,7 +69,7 @@ def _unwrapped_error(database: sqlite3.Connection, sql: str, names: Sequence[str
 
 
 def unknown_column(database: sqlite3.Connection, sql: str, names: Sequence[str]) -> str | None:
-    """A column that the query asks for and that is not among these; None when there is none."""
+    """A column that the query uses and `names` lacks, or None."""
     try:
         database.execute(f"explain {statement_for(sql, names)}", (None,) * len(names)).close()
     except sqlite3.OperationalError as error:
@@ -91,7 +92,7 @@ def missing_columns(sql: str, names: Sequence[str]) -> list[str]:
 
 
 def statement_for(sql: str, names: Sequence[str]) -> str:
-    """The query may begin with a WITH of its own, and end with a comment."""
+    """Wrap a query as a subquery, so that it may begin with its own WITH and end with a comment."""
     return f"{_table(names)} select * from (\n{sql}\n)"
 
 

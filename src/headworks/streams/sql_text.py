@@ -1,7 +1,7 @@
-"""The text of a query as people write it, and as SQLite gets it. Pure.
+"""Normalizes the text of a user's query for SQLite, and checks its quoting. Pure.
 
-SQLite takes `"load-1"` for a text when there is no such column. Records differ in their fields, so one without this
-field would get the name as its value. Therefore double quotes always name a field here, as in standard SQL.
+SQLite treats `"load-1"` as a string if there is no such column, so a record without that field would get the name as
+its value. Here, double quotes therefore always denote a field, as in standard SQL.
 
 Read next: `record_sql.py`.
 """
@@ -14,14 +14,17 @@ from itertools import pairwise, takewhile
 _TOKEN = re.compile(
     r"""--[^\r\n]*|/\*.*?(?:\*/|\Z)|'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]|\w+|\s+|.""", re.DOTALL
 )
-_WORD = re.compile(r'"[\w%*]+"')  # as the name of a field it would hardly have quotes
+_WORD = re.compile(r'"[\w%*]+"')  # a field with such a name would hardly be quoted
 _COMPARING = (["="], ["<", ">"], ["like"], ["glob"], ["in", "("])
 
 
 def _tokens(sql: str) -> list[str]:
-    """With an ordinary space for each comment, and for the spaces of text that was copied from a page."""
-    found = _TOKEN.findall(sql.removeprefix("\ufeff"))
-    return [" " if one.startswith(("--", "/*")) or (one.isspace() and not one.isascii()) else one for one in found]
+    """Tokenize, replacing comments and non-ASCII whitespace, as in pasted text, with plain spaces."""
+    tokens = _TOKEN.findall(sql.removeprefix("\ufeff"))
+    return [
+        " " if token.startswith(("--", "/*")) or (token.isspace() and not token.isascii()) else token
+        for token in tokens
+    ]
 
 
 def _is_quoted(token: str) -> bool:
@@ -29,26 +32,27 @@ def _is_quoted(token: str) -> bool:
 
 
 def normalized(sql: str) -> str:
-    """Without comments and the semicolon at its end, and with quotes that cannot mean a text."""
+    """Strip comments and the trailing semicolon, and turn double quotes into unambiguous backticks."""
     tokens = [
-        "`" + one[1:-1].replace('""', '"').replace("`", "``") + "`" if _is_quoted(one) else one for one in _tokens(sql)
+        "`" + token[1:-1].replace('""', '"').replace("`", "``") + "`" if _is_quoted(token) else token
+        for token in _tokens(sql)
     ]
     return "".join(tokens).strip().rstrip("; \t\r\n")
 
 
 def groups_by_key(sql: str) -> bool:
-    """Whether each row of the result surely comes of records with one key."""
-    words = [one.casefold() for one in _tokens(sql) if one.strip()]
+    """Whether each result row is guaranteed to derive from records with a single key."""
+    words = [word.casefold() for word in _tokens(sql) if word.strip()]
     if words.count("select") != 1 or words.count("group") != 1 or {"over", "join", "limit"} & {*words}:
         return False
     if ("select", "distinct") in pairwise(words):  # unlike `count(distinct …)`, it merges rows of different keys
         return False
-    terms = " ".join(takewhile(lambda one: one not in ("having", "order", ";"), words[words.index("group") + 2 :]))
+    terms = " ".join(takewhile(lambda word: word not in ("having", "order", ";"), words[words.index("group") + 2 :]))
     return "key" in re.sub(r"\(.*\)", "()", terms).split(" , ")
 
 
 def quoting_problem(sql: str) -> str:
-    """What is wrong with double quotes that are meant for a text; empty when there are none."""
+    """Describe double quotes that were probably meant as a string literal, or return an empty string."""
     before: list[str] = []
     for token in filter(str.strip, _tokens(sql)):
         is_compared = _WORD.fullmatch(token) and any(before[-len(words) :] == words for words in _COMPARING)

@@ -29,7 +29,7 @@ _STORAGE_ERRORS = (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CAN
 
 
 class WindowQuery:
-    """Not thread-safe, but other threads may read `warnings`."""
+    """A query over the records of a window. Not thread-safe, but other threads may read `warnings`."""
 
     def __init__(self, sql: str) -> None:
         self._sql, self._reader = normalized(sql), RowReader(sql)
@@ -45,8 +45,9 @@ class WindowQuery:
         return self._reader.warnings
 
     def run(self, records: Iterable[tuple[int, Record]], time_ms: int) -> tuple[list[Record], dict[int, str]]:
-        """The results for numbered records, and by number the error of each record that had to be left out. Results
-        have the timestamp `time_ms` unless the query selects a `time`.
+        """Run the query on numbered records. Return the results, and the error of each excluded record by number.
+
+        Results have the timestamp `time_ms` unless the query selects a `time`.
         """
         self._columns, self._types = {name: name for name in OWN}, {}
         failed, remaining = dict[int, str](), iter(records)
@@ -140,7 +141,11 @@ class WindowQuery:
             if getattr(error, "sqlite_errorcode", 0) & 0xFF in _STORAGE_ERRORS:
                 raise
             raise Refused(f"cannot run the query: {error}", code="sql") from error
-        types = {self._columns.get(name, name): min(known) for name, known in self._types.items() if len(known) == 1}
+        types = {
+            self._columns.get(name, name): min(candidates)
+            for name, candidates in self._types.items()
+            if len(candidates) == 1
+        }
         return window_records(self._sql, columns, rows, types, time_ms)
 
 
