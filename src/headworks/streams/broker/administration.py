@@ -1,7 +1,7 @@
-"""Answers to requests that would move replicas or change quotas, passwords and tokens. They change nothing.
+"""Handlers for requests to move replicas or change quotas, passwords and tokens. None has any effect.
 
-An assignment that is in effect already succeeds, so tools that apply a declared state can run again and again.
-Why these requests are advertised: `protocol/administration.py`.
+Requesting the current assignment succeeds, so that declarative tools can be rerun. `protocol/administration.py`
+explains why these APIs are advertised.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ DECLARED_USERS = "cannot change passwords through the Kafka API: declare users u
 
 
 class AdministrationHandler:
-    """Refuses with the error codes of Apache Kafka."""
+    """Rejects requests with Apache Kafka's error codes."""
 
     def __init__(self, log: Log) -> None:
         self._log = log
 
     def _missing(self, topic: str, number: int) -> int:
-        """Why this client cannot use a partition; 0 when it can."""
+        """The error code for accessing a partition, or 0 if this client can use it."""
         try:
             self._log.partition(topic, number)
         except Error as error:
@@ -48,14 +48,15 @@ class AdministrationHandler:
     @handles(AlterReplicaLogDirs)
     def move_to_folders(self, pending: PendingRequest) -> AlterReplicaLogDirs.Response:
         request: AlterReplicaLogDirs.Request = pending.request
-        own, topics = str(self._log.home / Layout.TOPICS), []
-        for folder in request.folders:
-            error = error_codes.NONE if folder.path == own else error_codes.LOG_DIR_NOT_FOUND
-            for one in folder.topics:
-                found = [
-                    PartitionResult(number=at, error=self._missing(one.name, at) or error) for at in one.partitions
+        log_dir, topics = str(self._log.home / Layout.TOPICS), []
+        for directory in request.folders:
+            error = error_codes.NONE if directory.path == log_dir else error_codes.LOG_DIR_NOT_FOUND
+            for topic in directory.topics:
+                results = [
+                    PartitionResult(number=number, error=self._missing(topic.name, number) or error)
+                    for number in topic.partitions
                 ]
-                topics.append(TopicResult(name=one.name, partitions=found))
+                topics.append(TopicResult(name=topic.name, partitions=results))
         return AlterReplicaLogDirs.Response(topics=topics)
 
     @handles(AlterPartitionReassignments)
@@ -65,7 +66,10 @@ class AdministrationHandler:
             topics=[
                 Reassigned(
                     name=topic.name,
-                    partitions=[self._reassigned(topic.name, one.number, one.replicas) for one in topic.partitions],
+                    partitions=[
+                        self._reassigned(topic.name, partition.number, partition.replicas)
+                        for partition in topic.partitions
+                    ],
                 )
                 for topic in request.topics
             ]
@@ -88,15 +92,15 @@ class AdministrationHandler:
         refused = error_codes.POLICY_VIOLATION
         return AlterClientQuotas.Response(
             entries=[
-                AlterClientQuotas.Response.Entry(error=refused, message=NO_QUOTAS, entities=one.entities)
-                for one in request.entries
+                AlterClientQuotas.Response.Entry(error=refused, message=NO_QUOTAS, entities=entry.entities)
+                for entry in request.entries
             ]
         )
 
     @handles(AlterUserScramCredentials)
     def change_passwords(self, pending: PendingRequest) -> AlterUserScramCredentials.Response:
         request: AlterUserScramCredentials.Request = pending.request
-        users = [one.user for one in request.deletions] + [one.user for one in request.upsertions]
+        users = [change.user for change in request.deletions] + [change.user for change in request.upsertions]
         refused = error_codes.POLICY_VIOLATION
         return AlterUserScramCredentials.Response(
             results=[

@@ -1,14 +1,14 @@
-"""The authorizer: which topics clients of other users or other machines (*guests*) may use.
+"""Decides which topics are accessible to *guests*: clients of other OS users or on other machines.
 
-The platform's own topics hold the output of all units, entries of the store and variables of sessions. So a guest sees
-none of them unless `shared_topics:` in platform.yaml names it. Of the other topics a guest sees those that match a
-pattern there; the default is `*`. The system process writes the list to `runtime/broker/shared`, with the users of
-units that have their own `user:`: these may use all topics except the platform's own.
+Internal topics hold unit output, store entries and session variables, so a guest sees one only if `shared_topics:` in
+platform.yaml names it. Other topics must match a pattern in that list, by default `*`. The system process writes the
+list to `runtime/broker/shared`, along with the UIDs of units that set `user:`, which may use all topics except internal
+ones.
 
-Guests are checked like accounts (`user_permissions.py`), so they administer nothing and cannot use the groups of units.
-All clients of the TLS listener must log in; on the loopback guests must if `broker: {local_login: true}` says so.
+Guests are authorized like accounts (`user_permissions.py`), so they cannot administer anything or use the groups of
+units. TLS clients must always log in; loopback guests only with `broker: {local_login: true}`.
 
-Determines the user: `server/peer_user.py`. Checks each topic: `Log.guard`.
+Read next: `server/peer_user.py` identifies the OS user, and `Log.guard` checks each topic.
 """
 
 from __future__ import annotations
@@ -44,14 +44,14 @@ class Authorizer:
         self._unit_users = frozenset[int]()
 
     def guard(self, connection: Connection) -> Guard | None:
-        """For a client without a `user`. None if it may use everything."""
+        """The topic guard for a client without a `user`, or None if it is unrestricted."""
         if connection.uid in self._own:
             return None
         shared = self._guest.read
         return lambda name, is_own: not is_own or name in shared
 
     def must_log_in(self, connection: Connection) -> bool:
-        """Whether this client may do nothing before it has logged in."""
+        """Whether this client must authenticate before making other requests."""
         is_known = connection.uid in self._own or connection.uid in self._unit_users
         return connection.edge is None and (connection.secure or (self.access.now.local_login and not is_known))
 
@@ -73,10 +73,10 @@ class Authorizer:
         return user
 
     def refresh(self) -> None:
-        """Read the lists again when they have changed."""
+        """Reload the access files if they have changed."""
         self.access.refresh()
         if content := self._file.changed_content():
             with suppress(ValueError, KeyError, TypeError):
-                told = json.loads(content)
-                topics, self._unit_users = tuple(map(str, told["topics"])), frozenset(map(int, told["users"]))
+                shared = json.loads(content)
+                topics, self._unit_users = tuple(map(str, shared["topics"])), frozenset(map(int, shared["users"]))
                 self._guest = replace(self._guest, read=topics, write=topics)

@@ -1,10 +1,10 @@
-"""The broker: which method handles which request. It knows neither sockets nor bytes.
+"""Dispatches requests to their handlers, independently of sockets and wire encoding.
 
-    request ──► handle ──► the method with `@handles(…)` ──► a response, or None when it comes later (`pending.answer`)
+    request ──► handle ──► the method with `@handles(…)` ──► a response, or None if it is deferred (`pending.answer`)
 
 Records: `produce.py`, `fetch.py`, `records.py`. Topics: `topics.py`, `configs.py`. Groups: `group_coordinator.py`.
-Transactions: `transaction_coordinator.py`, `one_phase_commit.py`. Who may do what: `login.py`, `authorizer.py`,
-`user_permissions.py`. What each request means: `protocol/`. Background work: `maintenance.py`.
+Transactions: `transaction_coordinator.py`, `one_phase_commit.py`. Access control: `login.py`, `authorizer.py`,
+`user_permissions.py`. Request semantics: `protocol/`. Background work: `maintenance.py`.
 Declared readers: `reader_positions.py`, `reader_retention.py`, `disk_pressure.py`.
 """
 
@@ -42,7 +42,7 @@ from headworks.streams.protocol.registry import ACCEPTED, APIS
 
 
 class Broker:
-    """Handles requests with one log."""
+    """Serves requests from one log."""
 
     def __init__(self, log: Log, loop: EventLoop, cluster: str) -> None:
         groups = GroupCoordinator(log, loop)
@@ -95,9 +95,9 @@ class Broker:
         self.maintenance.after_retention += [retention.assess, lambda _: pressure.relieve()]
 
     def handle(self, pending: PendingRequest) -> Any:
-        """The response, or None when it comes later."""
+        """Return the response, or None if it is deferred."""
         if pending.api is not produce.Produce:
-            self._produce.write()  # requests are carried out in their order
+            self._produce.write()  # preserve request order
         method, user = self._methods[pending.api], self._authorizer.user(pending)
         if user is None:
             self._log.guard = self._authorizer.guard(pending.connection)
@@ -111,7 +111,7 @@ class Broker:
             self._log.guard = None  # later work was already authorized, or is the broker's own
 
     def connected(self, connection: Connection) -> None:
-        """A client has connected."""
+        """Start the login timeout if a new client must authenticate."""
         if self._authorizer.must_log_in(connection):
             self._logins.expect(connection)
 
@@ -133,12 +133,14 @@ class Broker:
                 FindCoordinator.Response.Coordinator(key=key, error=error, message=message) for key in request.keys
             ]
             return FindCoordinator.Response(error=error, message=message, coordinators=unknown)
-        found = [FindCoordinator.Response.Coordinator(key=key, node=NODE, host=host, port=port) for key in request.keys]
-        return FindCoordinator.Response(node=NODE, host=host, port=port, coordinators=found)
+        coordinators = [
+            FindCoordinator.Response.Coordinator(key=key, node=NODE, host=host, port=port) for key in request.keys
+        ]
+        return FindCoordinator.Response(node=NODE, host=host, port=port, coordinators=coordinators)
 
 
 def unanswered(kinds: Iterable[type[Api]]) -> list[str]:
-    """The names of those that no method answers."""
+    """The names of the APIs that have no handler."""
     return [kind.name for kind in kinds if kind not in HANDLERS]
 
 

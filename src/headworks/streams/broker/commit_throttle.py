@@ -1,10 +1,10 @@
-"""How long a stage should wait after a one-phase commit, so that busy stages leave the broker time for others. Pure.
+"""Computes the delay after a one-phase commit, so that busy stages do not saturate the broker. Pure.
 
-A commit costs about the same for one record as for twenty. Stages that commit as often as they can keep the broker busy
-at any rate of records, and each request then waits for a commit of each stage. So a stage waits while the others have
-their turn, and as long again. A stage that reads what another one has just written has waited with that one already.
+A commit costs about the same for one record as for twenty. Unthrottled stages therefore saturate the broker at any
+record rate, and every request queues behind one commit per stage. The delay is twice the combined commit time of the
+other stages. A stage that reads another busy stage's output is exempt, because its input is already throttled.
 
-The time is advice: a stage with a backlog ignores it (`stage/delivery.py`). Asked by `one_phase_commit.py`.
+The delay is advisory: a stage with a backlog ignores it (`stage/delivery.py`). Called by `one_phase_commit.py`.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 THROTTLE_MS_MAX = 25
-BUSY_MS = 100  # a stage counts for so long after a commit
+BUSY_MS = 100  # how long a stage counts as busy after a commit
 FACTOR = 2
 
 
 class FinishedCommit(NamedTuple):
-    """The topic that it wrote, when its request came, and when it was answered."""
+    """A commit's target topic, and the times of its request and response."""
 
     topic: str
     began_ms: int
@@ -31,15 +31,15 @@ class FinishedCommit(NamedTuple):
 
 
 class CommitThrottle:
-    """Knows the last commit of each busy stage."""
+    """Tracks the last commit of each busy stage."""
 
     def __init__(self) -> None:
         self._last: OrderedDict[str, FinishedCommit] = OrderedDict()  # by transactional id, oldest first
         self._writers: Counter[str] = Counter()  # by topic
-        self._took_ms = 0  # all together
+        self._took_ms = 0  # sum over `_last`
 
     def throttle_ms(self, name: str, commit: FinishedCommit, sources: Iterable[str]) -> int:
-        """Count the commit of a transactional id, which has read these topics; how long its next one should wait."""
+        """Record a commit by a transactional id that reads `sources`, and return the delay before its next one."""
         if name in self._last:
             self._forget(name)
         while (oldest := next(iter(self._last.items()), None)) and oldest[1].ended_ms < commit.ended_ms - BUSY_MS:

@@ -1,7 +1,6 @@
-"""The broker's answers about settings: DescribeConfigs, AlterConfigs, IncrementalAlterConfigs.
+"""Handlers for DescribeConfigs, AlterConfigs and IncrementalAlterConfigs.
 
-What can be set for a topic is the table in `streams/log/topic_settings.py`. Of the broker there are a few to read and
-none to set.
+Topic settings are defined in `streams/log/topic_settings.py`. The few broker settings are read-only.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ from headworks.streams.protocol.error_codes import code_of
 from headworks.streams.protocol.topics import CreateTopics
 
 PARTITIONS = "num.partitions"
-# Of the broker, under Kafka's names, since clients and tools look for them.
+# These use Kafka's names, which clients and tools look up.
 BROKER_CONFIGS = {
     "auto.create.topics.enable": ("true", "boolean", "create a topic automatically when a client requests it"),
     "default.replication.factor": ("1", "int", "always 1, because there is a single broker"),
@@ -55,12 +54,12 @@ class ShownSetting(NamedTuple):
     read_only: bool
 
 
-def _of_topic(configs: Mapping[str, str]) -> Iterator[ShownSetting]:
+def _topic_settings(configs: Mapping[str, str]) -> Iterator[ShownSetting]:
     settings, standard = settings_of(configs), TopicSettings()
     for setting in SETTINGS.values():
         source = FROM_TOPIC if setting.name in configs else FROM_DEFAULT
         value = setting.show(settings)
-        default = setting.show(standard) if setting.name in configs else value  # some follow from others
+        default = setting.show(standard) if setting.name in configs else value  # some defaults depend on other settings
         yield ShownSetting(setting.name, value, default, source, setting.kind, setting.doc, False)
     for name, default in FIXED.items():
         kind = "boolean" if default in {"true", "false"} else "int" if default.isdigit() else "string"
@@ -73,15 +72,15 @@ def _of_topic(configs: Mapping[str, str]) -> Iterator[ShownSetting]:
 
 
 def configs_of_new(configs: Mapping[str, str]) -> list[CreateTopics.Response.Topic.Config]:
-    """The settings of a topic that was just made."""
+    """The settings to report for a newly created topic."""
     return [
-        CreateTopics.Response.Topic.Config(name=one.name, value=one.value, source=one.source)
-        for one in _of_topic(configs)
+        CreateTopics.Response.Topic.Config(name=setting.name, value=setting.value, source=setting.source)
+        for setting in _topic_settings(configs)
     ]
 
 
 class ConfigHandler:
-    """Settings of topics, and a few of the broker."""
+    """Describes and alters topic settings, and describes broker settings."""
 
     def __init__(self, log: Log) -> None:
         self._log = log
@@ -89,42 +88,46 @@ class ConfigHandler:
     @handles(DescribeConfigs)
     def describe(self, pending: PendingRequest) -> DescribeConfigs.Response:
         request: DescribeConfigs.Request = pending.request
-        return DescribeConfigs.Response(resources=[self._describe(one, request) for one in request.resources])
+        return DescribeConfigs.Response(resources=[self._describe(resource, request) for resource in request.resources])
 
     def _describe(
         self, resource: DescribeConfigs.Request.Resource, request: DescribeConfigs.Request
     ) -> DescribeConfigs.Response.Resource:
-        answer = DescribeConfigs.Response.Resource(type=resource.type, name=resource.name)
+        response = DescribeConfigs.Response.Resource(type=resource.type, name=resource.name)
         try:
             if resource.type == TOPIC:
-                shown = list(_of_topic(self._log.topic(resource.name).configs))
+                shown = list(_topic_settings(self._log.topic(resource.name).configs))
             elif resource.type == BROKER:
-                shown = list(self._of_broker())
+                shown = list(self._broker_settings())
             else:
                 raise Refused(f"cannot describe resources of type {resource.type}", code="malformed")
         except Error as error:
-            answer.error, answer.message = code_of(error), str(error)
-            return answer
-        answer.configs = [_config(one, request) for one in shown if resource.keys is None or one.name in resource.keys]
-        return answer
+            response.error, response.message = code_of(error), str(error)
+            return response
+        response.configs = [
+            _config(setting, request) for setting in shown if resource.keys is None or setting.name in resource.keys
+        ]
+        return response
 
-    def _of_broker(self) -> Iterator[ShownSetting]:
+    def _broker_settings(self) -> Iterator[ShownSetting]:
         for name, (value, kind, doc) in BROKER_CONFIGS.items():
-            now = str(self._log.partitions_default) if name == PARTITIONS else value
-            yield ShownSetting(name, now, value, FROM_BROKER, kind, doc, True)
+            current = str(self._log.partitions_default) if name == PARTITIONS else value
+            yield ShownSetting(name, current, value, FROM_BROKER, kind, doc, True)
 
     @handles(AlterConfigs)
     def alter(self, pending: PendingRequest) -> AlterConfigs.Response:
         request: AlterConfigs.Request = pending.request
         return AlterConfigs.Response(
-            resources=[self._alter(one, _all_of(one), request.validate_only) for one in request.resources]
+            resources=[
+                self._alter(resource, _configs_of(resource), request.validate_only) for resource in request.resources
+            ]
         )
 
     @handles(IncrementalAlterConfigs)
     def alter_some(self, pending: PendingRequest) -> AlterConfigs.Response:
         request: IncrementalAlterConfigs.Request = pending.request
         return AlterConfigs.Response(
-            resources=[self._alter(one, None, request.validate_only) for one in request.resources]
+            resources=[self._alter(resource, None, request.validate_only) for resource in request.resources]
         )
 
     def _alter(
@@ -133,7 +136,7 @@ class ConfigHandler:
         configs: dict[str, str] | None,
         only_check: bool,
     ) -> AlterConfigs.Response.Resource:
-        answer = AlterConfigs.Response.Resource(type=resource.type, name=resource.name)
+        response = AlterConfigs.Response.Resource(type=resource.type, name=resource.name)
         try:
             if resource.type != TOPIC:
                 raise Refused("cannot change broker settings at run time", code="malformed")
@@ -145,11 +148,11 @@ class ConfigHandler:
             assert configs is not None
             settings_of(configs)
             if not only_check:
-                gone: dict[str, str | None] = dict.fromkeys(topic.configs)
-                self._log.configure(resource.name, {**gone, **configs})
+                cleared: dict[str, str | None] = dict.fromkeys(topic.configs)
+                self._log.configure(resource.name, {**cleared, **configs})
         except Error as error:
-            answer.error, answer.message = code_of(error), str(error)
-        return answer
+            response.error, response.message = code_of(error), str(error)
+        return response
 
 
 def _config(shown: ShownSetting, request: DescribeConfigs.Request) -> DescribeConfigs.Response.Resource.Config:
@@ -173,12 +176,12 @@ def _config(shown: ShownSetting, request: DescribeConfigs.Request) -> DescribeCo
     )
 
 
-def _all_of(resource: AlterConfigs.Request.Resource) -> dict[str, str]:
+def _configs_of(resource: AlterConfigs.Request.Resource) -> dict[str, str]:
     return {config.name: config.value for config in resource.configs if config.value is not None}
 
 
 def _changed(configs: Mapping[str, str], resource: IncrementalAlterConfigs.Request.Resource) -> dict[str, str]:
-    """The settings after these single changes."""
+    """Apply incremental changes to a copy of the settings."""
     new = dict(configs)
     for config in resource.configs:
         if config.operation == DELETE:

@@ -32,7 +32,7 @@ REPORTED_MS = 24 * 3600 * 1000  # after the last trim
 
 
 class DiskPressure:
-    """Runs in each round of maintenance, and whenever a segment is full."""
+    """Runs in each maintenance round and after each segment roll."""
 
     def __init__(self, log: Log, loop: EventLoop, positions: ReaderPositions, retention: ReaderRetention) -> None:
         self._log, self._loop, self._positions, self._retention = log, loop, positions, retention
@@ -57,7 +57,11 @@ class DiskPressure:
             space = self._space()
         refusing = self._refuse_writes(needed, space)
         since_ms, has_recovered = self._loop.now_ms() - REPORTED_MS, space.free_bytes > RECOVERED * space.low_bytes
-        self._trimmed_ms = {name: at for name, at in self._trimmed_ms.items() if at > since_ms and not has_recovered}
+        self._trimmed_ms = {
+            name: trimmed_ms
+            for name, trimmed_ms in self._trimmed_ms.items()
+            if trimmed_ms > since_ms and not has_recovered
+        }
         self._retention.report = replace(self._retention.report, trimmed=sorted(self._trimmed_ms), refusing=refusing)
         self._retention.store()
 
@@ -80,32 +84,34 @@ class DiskPressure:
                 self._trimmed_ms[topic_of(partition)] = self._loop.now_ms()
 
     def _refuse_writes(self, needed: dict[Partition, dict[str, int]], space: DiskSpace) -> dict[str, list[str]]:
-        """Other partitions keep accepting writes, so that a stage can move the backlog on."""
+        """Other partitions keep accepting writes, so that a stage can drain the backlog."""
         for partition in self._refusing:
             partition.refusal = ""
         self._refusing, readers = [], dict[str, set[str]]()
         for partition, offsets in needed.items() if space.free_bytes < REFUSE_BELOW * space.low_bytes else ():
-            if late := [name for name, at in offsets.items() if _backlog(partition, at) >= BACKLOG * space.low_bytes]:
+            if lagging := [
+                name for name, offset in offsets.items() if _backlog(partition, offset) >= BACKLOG * space.low_bytes
+            ]:
                 partition.refusal = "the disk is nearly full, and its readers have not consumed the older records"
                 self._refusing.append(partition)
-                readers.setdefault(topic_of(partition), set()).update(late)
+                readers.setdefault(topic_of(partition), set()).update(lagging)
         return {topic: sorted(names) for topic, names in sorted(readers.items())}
 
 
 def _consumed_segments(partition: Partition, offset: int) -> dict[int, int]:
-    """The end of each segment before an offset, by its base. Ends an active segment that holds consumed records."""
+    """Map the base of each segment before `offset` to its end. Rolls a partly consumed active segment."""
     segments = partition.segments
     if partition.cleaning or offset <= partition.log_start:
         return {}
     if segments.active.base_offset < offset < partition.end and segments.active.size >= SEGMENT_BYTES_MIN:
-        with suppress(Error):  # the older segments can still go
+        with suppress(Error):  # older segments can still be deleted
             partition.roll()
     ends = dict(zip(segments.bases, [*segments.bases[1:], partition.end], strict=True))
-    if segments.active.size < SEGMENT_BYTES_MIN:  # not worth new files
+    if segments.active.size < SEGMENT_BYTES_MIN:  # too small to be worth rolling
         del ends[segments.active.base_offset]
     return {base: end for base, end in ends.items() if partition.log_start < end <= offset}
 
 
 def _backlog(partition: Partition, offset: int) -> int:
-    """The bytes of the segments after the one that a reader is in."""
+    """The total size of the segments after the one that contains `offset`."""
     return sum(map(partition.segments.size_of, segments_from(partition, offset)[1:]))

@@ -1,8 +1,9 @@
-"""The broker's answers to Fetch.
+"""The Fetch handler.
 
-A Fetch that finds too little becomes a `DelayedFetch`, which the partitions wake. The memory that responses use is
-limited: `response_memory.py`. Partitions without new records are not read again: `IdlePartitions`. How records come
-in: `produce.py`. Behaviour: `protocol/fetch.py`.
+A Fetch that finds too little data becomes a `DelayedFetch`, which is woken when a partition advances. `IdlePartitions`
+avoids rereading partitions that have no new records.
+
+Read next: `response_memory.py` for memory limits, `produce.py` for writes, `protocol/fetch.py` for semantics.
 """
 
 from __future__ import annotations
@@ -23,16 +24,16 @@ from headworks.streams.protocol import error_codes, fetch
 from headworks.streams.protocol.error_codes import code_for_reader
 
 FETCH_BYTES_MAX = 50 * 1024 * 1024
-WAIT_MS_MAX = 5 * 60 * 1000  # a client may ask for more, and is answered earlier
+WAIT_MS_MAX = 5 * 60 * 1000  # caps the wait that a client requests
 COORDINATORS = {"__consumer_offsets", "__transaction_state"}
-REFRESH_MS = 50  # how often mounted topics are looked at while a client waits for them
+REFRESH_MS = 50  # poll interval for mounted topics while a client waits on them
 IDLE_PARTITIONS_MIN = 8  # a request for fewer reads them all
 IDLE_MS_MAX = 5000  # how long empty responses are reused
 _RECORDS = attrgetter("records")
 
 
 class IdlePartitions:
-    """The empty responses of the partitions in which one connection is at the end, so that a Fetch reads only the rest.
+    """Caches a connection's empty responses for the partitions it has caught up on, so that a Fetch skips them.
 
     librdkafka has no fetch sessions: it lists all its partitions in each request, in rotating order. A response stays
     valid until its partition advances or closes. Retention moves the log start without notice, hence `IDLE_MS_MAX`.
@@ -41,7 +42,7 @@ class IdlePartitions:
     def __init__(self, isolation: int, now_ms: int) -> None:
         self.isolation, self.created_ms = isolation, now_ms
         self.responses: dict[fetch.TopicKey, dict[fetch.RequestedPartition, fetch.FetchedPartition]] = {}
-        self.on_advance: Callable[[], None] | None = None  # of the Fetch that is waiting
+        self.on_advance: Callable[[], None] | None = None  # wakes the delayed Fetch
         self._watched: dict[Partition, tuple[fetch.TopicKey, fetch.RequestedPartition, Callable[[], None]]] = {}
 
     def add(
@@ -81,7 +82,7 @@ class FetchHandler:
         self.memory = ResponseMemory(loop)
         self._idle: dict[Connection, IdlePartitions] = {}
         self._waiting_for_mounted = 0
-        self._refreshing = False  # a next look is planned
+        self._refreshing = False  # a refresh is scheduled
 
     @handles(fetch.Fetch)
     def fetch_records(self, pending: PendingRequest) -> fetch.FetchResponse | None:
@@ -114,7 +115,7 @@ class FetchHandler:
         return idle
 
     def _fetch_again(self, pending: PendingRequest, guard: Guard | None) -> None:
-        """For a client that had to wait: its permissions still apply."""
+        """Retry a Fetch that waited for memory, with the client's permissions."""
         self._log.guard = guard
         try:
             response = self.fetch_records(pending)
@@ -124,23 +125,29 @@ class FetchHandler:
             pending.answer(response)
 
     def read(self, request: fetch.FetchRequest, idle: IdlePartitions | None) -> tuple[fetch.FetchResponse, bool]:
-        """What there is now, and whether it is worth an answer. No Python code runs for an idle partition."""
-        left = min(request.bytes_max, FETCH_BYTES_MAX, self.memory.share)
+        """Read the available records, and report whether they suffice. No Python code runs for an idle partition."""
+        budget = min(request.bytes_max, FETCH_BYTES_MAX, self.memory.share)
         size, failed = 0, False
         topics: list[tuple[fetch.TopicKey, list[fetch.FetchedPartition]]] = []
         for topic, partitions in request.topics:
             responses: list[Any] = list(map(self._idle_responses(topic, idle).get, partitions))
             for index in compress(count(), map(not_, responses)):
-                one = partitions[index]
-                got = responses[index] = self._read(topic, one, min(one.bytes_max, left - size), request.isolation)
-                size += len(got.records)
-                failed = failed or got.error != 0
-                if idle and not got.error and one.offset == (got.stable if request.isolation else got.high_watermark):
-                    partition = self._partition(topic, one.number)
+                requested = partitions[index]
+                fetched = responses[index] = self._read(
+                    topic, requested, min(requested.bytes_max, budget - size), request.isolation
+                )
+                size += len(fetched.records)
+                failed = failed or fetched.error != 0
+                if (
+                    idle
+                    and not fetched.error
+                    and requested.offset == (fetched.stable if request.isolation else fetched.high_watermark)
+                ):
+                    partition = self._partition(topic, requested.number)
                     if isinstance(partition, Partition):  # a journal advances only when it is read
-                        idle.add(partition, topic, one, got)
+                        idle.add(partition, topic, requested, fetched)
             topics.append((topic, responses))
-        return fetch.FetchResponse(topics), failed or size >= min(request.bytes_min, left)
+        return fetch.FetchResponse(topics), failed or size >= min(request.bytes_min, budget)
 
     def _idle_responses(
         self, topic: fetch.TopicKey, idle: IdlePartitions | None
@@ -171,29 +178,29 @@ class FetchHandler:
             error = epoch_error(request.leader_epoch, partition)
             if error:
                 return fetch.FetchedPartition(request.number, error)
-            if bytes_max <= 0:  # others have filled the answer; this one is first the next time
+            if bytes_max <= 0:  # the response is full; the client lists this partition first next time
                 ends = partition.high_watermark, partition.last_stable_offset, partition.log_start
                 return fetch.FetchedPartition(request.number, 0, *ends)
-            got = partition.read(request.offset, bytes_max, isolation=isolation)
+            result = partition.read(request.offset, bytes_max, isolation=isolation)
         except Error as failure:
             return fetch.FetchedPartition(request.number, code_for_reader(failure))
-        aborted = got.aborted if isolation else None
-        ends = got.high_watermark, got.last_stable_offset, got.log_start
-        return fetch.FetchedPartition(request.number, 0, *ends, aborted, got.records)
+        aborted = result.aborted if isolation else None
+        ends = result.high_watermark, result.last_stable_offset, result.log_start
+        return fetch.FetchedPartition(request.number, 0, *ends, aborted, result.records)
 
     def partitions_of(
         self, request: fetch.FetchRequest, idle: IdlePartitions | None
     ) -> Iterator[Partition | JournalPartition]:
         """The requested partitions that exist, except those that `idle` watches."""
         for topic, partitions in request.topics:
-            for one in filterfalse(self._idle_responses(topic, idle).__contains__, partitions):
+            for requested in filterfalse(self._idle_responses(topic, idle).__contains__, partitions):
                 try:
-                    yield self._partition(topic, one.number)
+                    yield self._partition(topic, requested.number)
                 except Error:
                     continue
 
     def wait_for_mounted(self, more: int) -> None:
-        """A client waits for journals of other processes (or, with -1, no longer does)."""
+        """Adjust the number of waits on other processes' journals, which are polled while it is positive."""
         self._waiting_for_mounted += more
         self._refresh_later()
 
@@ -214,14 +221,14 @@ def size_of(response: fetch.FetchResponse) -> int:
 
 
 def epoch_error(epoch: int, partition: Partition | JournalPartition) -> int:
-    """Whether the leader that a client knows is the one there is."""
+    """The error code for a client's leader epoch, or 0 if it is current or unspecified."""
     if epoch in {-1, partition.leader_epoch}:
         return error_codes.NONE
     return error_codes.UNKNOWN_LEADER_EPOCH if epoch > partition.leader_epoch else error_codes.FENCED_LEADER_EPOCH
 
 
 class DelayedFetch:
-    """A Fetch that waits: until there is enough, or until its time is over. Nothing runs meanwhile."""
+    """A Fetch that waits, without polling, until there is enough data or it times out."""
 
     def __init__(
         self, records: FetchHandler, pending: PendingRequest, loop: EventLoop, idle: IdlePartitions | None
@@ -245,7 +252,7 @@ class DelayedFetch:
         self._cancels = [partition.on_advance(self._wake) for partition in partitions]
 
     def _wake(self) -> None:
-        """Several partitions may grow in one turn: look once, at its end."""
+        """Several partitions may advance in one loop iteration, so check once at its end."""
         if not self._woken:
             self._woken = True
             self._loop.soon(lambda: self._check(late=False))

@@ -1,11 +1,10 @@
-"""The group coordinator: answers requests about groups, and stores their state.
+"""The group coordinator: handles consumer group requests and persists group state.
 
-What a group decides is `broker/coordinator/group.py`; here its answers are carried, its timer is set, and its state and
-positions are written to `__consumer_offsets` before the client is told. A commit counts from the moment it is on the
-disk.
+`broker/coordinator/group.py` makes the decisions. This module delivers the responses, sets the timers, and writes state
+and offsets to `__consumer_offsets` before responding. A commit takes effect once it is durable.
 
-When a record of that memory is damaged, the group that it belongs to gets an error instead of an older position, until
-it has a new one; the others do not notice.
+If a stored offset is corrupt, its group gets an error rather than an older offset, until it commits a new one. Other
+groups are unaffected.
 """
 
 from __future__ import annotations
@@ -66,8 +65,10 @@ Positions = dict[tuple[str, int], CommittedOffset]
 
 
 class GroupCoordinator:
-    """`unstable(group, topic, partition)`: whether an open transaction is about to change that position.
-    `when_synced(group, then)`: continues when no restart can repeat a transaction, and so overwrite a position.
+    """Coordinates all consumer groups.
+
+    `unstable(group, topic, partition)` reports whether an open transaction is about to change that offset.
+    `when_synced(group, then)` calls `then` once no restart can replay a transaction and so overwrite an offset.
     """
 
     def __init__(self, log: Log, loop: EventLoop) -> None:
@@ -79,19 +80,17 @@ class GroupCoordinator:
         self.on_join: Callable[[str], None] = lambda _group: None
         self._groups: dict[str, ConsumerGroup] = {}
         self._positions: dict[str, Positions] = {}
-        self._coming: dict[
-            int, list[CommittedOffset]
-        ] = {}  # written and not on the disk yet; each list is of one group
-        self._connections: dict[Connection, set[str]] = {}  # and the groups that were joined over them
+        self._coming: dict[int, list[CommittedOffset]] = {}  # written but not yet durable; one group per list
+        self._connections: dict[Connection, set[str]] = {}  # the groups joined over each connection
         self._timers: dict[str, tuple[int, Timer]] = {}
-        self._damaged: set[tuple[str, str, int]] = set()  # positions (group, topic, partition) that were damaged
+        self._damaged: set[tuple[str, str, int]] = set()  # corrupt offsets, as (group, topic, partition)
         self._loaded = False
         self._expiry_starts_ms = loop.now_ms() + STARTUP_GRACE_MS
 
-    # --- memory -----------------------------------------------------------------------------------------------------
+    # --- persistence --------------------------------------------------------------------------------------------------
 
     def load(self) -> None:
-        """Read what is kept; before the first answer."""
+        """Load the stored groups and offsets, unless already loaded."""
         if self._loaded:
             return
         if OFFSETS_TOPIC not in self._log.topics:
@@ -120,28 +119,28 @@ class GroupCoordinator:
         position = read_committed_offset(record.key, record.value or value_of(CommittedOffset("", "", 0, 0)))
         if position is None:
             return
-        place = position.topic, position.partition
-        self._damaged.discard((position.group, *place))
+        key = position.topic, position.partition
+        self._damaged.discard((position.group, *key))
         if record.value is None:
-            self._positions.get(position.group, {}).pop(place, None)
+            self._positions.get(position.group, {}).pop(key, None)
         else:
-            self._positions.setdefault(position.group, {})[place] = position
+            self._positions.setdefault(position.group, {})[key] = position
 
     def _write(
         self, group: str, records: list[tuple[bytes, bytes | None]], then: Callable[[], None] | None
     ) -> Partition:
-        """Write to the group's partition, and continue when that is on the disk. Without `then` it is not synced."""
+        """Append to the group's partition, and call `then` once durable. Without `then`, nothing is synced."""
         now_ms, count = self._loop.wall_ms(), self._log.topic(OFFSETS_TOPIC).partitions
         partition = self._log.partition(OFFSETS_TOPIC, group_partition(group, count))
         assert isinstance(partition, Partition)
-        made = [Record(key, value, (), now_ms) for key, value in records]
-        written = partition.write(made, now_ms=now_ms, coordinator=True, sync=then is not None)
+        batch = [Record(key, value, (), now_ms) for key, value in records]
+        written = partition.write(batch, now_ms=now_ms, coordinator=True, sync=then is not None)
         if then is not None:
             partition.when(written.last_offset + 1, lambda: self.when_synced(group, then))
         return partition
 
     def _group(self, name: str) -> ConsumerGroup:
-        """The group; one without any member so far is not remembered."""
+        """Return the group, or a new empty one that is not registered yet."""
         self.load()
         return self._groups.get(name) or ConsumerGroup(name, empty_since_ms=self._loop.now_ms())
 
@@ -170,10 +169,10 @@ class GroupCoordinator:
         return None
 
     def _watch(self, connection: Connection, group: str) -> None:
-        """Tell the group when this connection ends."""
+        """Notify the group when this connection closes."""
         if connection not in self._connections:
             self._connections[connection] = set()
-            # Later: it may end while a group is at work. When the broker stops, the groups stay as they are.
+            # Deferred, since it may close in the middle of a group operation. Broker shutdown leaves groups unchanged.
             connection.on_close(lambda ended: self._loop.soon(lambda: self._disconnected(ended)))
         self._connections[connection].add(group)
 
@@ -213,9 +212,9 @@ class GroupCoordinator:
         leaving = request.members if pending.version >= 3 else [LeaveGroup.Request.Member(member=request.member)]
         left = [
             LeaveGroup.Response.Member(
-                member=one.member, instance=one.instance, error=group.leave(one, self._loop.now_ms())
+                member=member.member, instance=member.instance, error=group.leave(member, self._loop.now_ms())
             )
-            for one in leaving
+            for member in leaving
         ]
         self._carry(group)
         if pending.version < 3:
@@ -223,7 +222,7 @@ class GroupCoordinator:
         return LeaveGroup.Response(members=left)
 
     def _carry(self, group: ConsumerGroup) -> None:
-        """Send the answers of a group; if it has changed, after writing it down."""
+        """Send a group's pending responses, after persisting the group if it has changed."""
         responses = group.take_responses()
 
         def send() -> None:
@@ -235,30 +234,30 @@ class GroupCoordinator:
             value = stored_records.group_value(group, self._loop.wall_ms())
             try:
                 self._write(group.name, [(stored_records.group_key(group.name), value)], send)
-            except Error:  # the disk is full: the group works, and is an older one after a restart
+            except Error:  # disk full: the group keeps working, but a restart restores an older state
                 send()
         else:
             send()
         self._arm(group)
 
     def _arm(self, group: ConsumerGroup) -> None:
-        """Wake the group when it wants to. A timer that rings too early does no harm."""
+        """Schedule the group's next tick. A timer that fires early is harmless."""
         due_ms = group.due_ms()
         set_ms, timer = self._timers.get(group.name, (None, None))
         if due_ms is None or (set_ms is not None and set_ms <= due_ms):
             return
         if timer:
             timer.cancel()
-        self._timers[group.name] = due_ms, self._loop.at(due_ms, lambda: self._ring(group.name))
+        self._timers[group.name] = due_ms, self._loop.at(due_ms, lambda: self._on_timer(group.name))
 
-    def _ring(self, name: str) -> None:
+    def _on_timer(self, name: str) -> None:
         self._timers.pop(name, None)
-        group = self._groups.get(name)  # perhaps another one than then
+        group = self._groups.get(name)  # may have been replaced since the timer was set
         if group is not None:
             group.tick(self._loop.now_ms())
             self._carry(group)
 
-    # --- positions --------------------------------------------------------------------------------------------------
+    # --- offsets ------------------------------------------------------------------------------------------------------
 
     @handles(OffsetCommit)
     def commit(self, pending: PendingRequest) -> OffsetCommit.Response | None:
@@ -268,38 +267,38 @@ class GroupCoordinator:
         positions: list[CommittedOffset] = []
         response = OffsetCommit.Response(topics=[])
         for topic in request.topics:
-            done = TopicResult(name=topic.name, partitions=[])
-            response.topics.append(done)
-            for one in topic.partitions:
-                wrong = error or self.check(topic.name, one.number, one.metadata)
-                done.partitions.append(PartitionResult(number=one.number, error=wrong))
-                if not wrong:
-                    positions.append(self.position(request.group, topic.name, one))
+            result = TopicResult(name=topic.name, partitions=[])
+            response.topics.append(result)
+            for requested in topic.partitions:
+                partition_error = error or self.check(topic.name, requested.number, requested.metadata)
+                result.partitions.append(PartitionResult(number=requested.number, error=partition_error))
+                if not partition_error:
+                    positions.append(self.position(request.group, topic.name, requested))
         try:
             self.apply(positions, lambda: pending.answer(response))
         except Error as failure:
-            for done in response.topics:
-                for partition in done.partitions:
+            for result in response.topics:
+                for partition in result.partitions:
                     partition.error = partition.error or code_of(failure)
             return response
         return None
 
     def may_commit(self, request: TxnOffsetCommit.Request) -> int:
-        """Whether the sender of positions in a transaction is a member of the group, if it says so."""
+        """Validate the sender's group membership, if the request claims one. Returns an error code."""
         if request.generation < 0 and not request.member:
             return error_codes.NONE
         group = self._group(request.group)
         return group.may_commit(request.member, request.instance, request.generation, self._loop.now_ms())
 
     def position(self, group: str, topic: str, request: Any) -> CommittedOffset:
-        """What a commit says about one partition."""
+        """Build the committed offset for one partition of a request."""
         now_ms = self._loop.wall_ms()
         return CommittedOffset(
             group, topic, request.number, request.offset, request.metadata or "", now_ms, request.leader_epoch
         )
 
     def check(self, topic: str, number: int, metadata: str | None) -> int:
-        """Whether a position there can be kept."""
+        """Validate an offset commit for a partition. Returns an error code."""
         if not self._log.may_use(topic):
             return error_codes.TOPIC_AUTHORIZATION_FAILED
         if topic not in self._log.topics or not 0 <= number < self._log.topic(topic).partitions:
@@ -309,35 +308,37 @@ class GroupCoordinator:
         )
 
     def apply(self, positions: Iterable[CommittedOffset], then: Callable[[], None]) -> None:
-        """Write positions, all of one group; they count when `then` is called."""
-        all_ = list(positions)
+        """Write the offsets of one group, and call `then` once they have taken effect."""
+        batch = list(positions)
 
         def done() -> None:
-            del self._coming[id(all_)]
-            for position in all_:
+            del self._coming[id(batch)]
+            for position in batch:
                 self._damaged.discard(position[:3])
                 self._positions.setdefault(position.group, {})[position.topic, position.partition] = position
             then()
 
-        if not all_:
+        if not batch:
             then()
             return
         self.load()
-        self._coming[id(all_)] = all_
+        self._coming[id(batch)] = batch
         try:
-            self._write(all_[0].group, [(key_of(*position[:3]), value_of(position)) for position in all_], done)
+            self._write(batch[0].group, [(key_of(*position[:3]), value_of(position)) for position in batch], done)
         except Error:
-            del self._coming[id(all_)]
+            del self._coming[id(batch)]
             raise
 
     def apply_decided(self, positions: list[CommittedOffset]) -> Partition:
-        """Positions of one group count at once, because a start of the broker writes them again; where they are."""
+        """Apply one group's offsets at once, since recovery would replay them. Returns the partition written to."""
         self.load()
         group, keys = positions[0].group, {position[:3] for position in positions}
-        self._positions.setdefault(group, {}).update({(one.topic, one.partition): one for one in positions})
+        self._positions.setdefault(group, {}).update(
+            {(position.topic, position.partition): position for position in positions}
+        )
         self._damaged -= keys
         for earlier in self._coming.values():
-            earlier[:] = [one for one in earlier if one[:3] not in keys]
+            earlier[:] = [position for position in earlier if position[:3] not in keys]
         return self._write(group, [(key_of(*position[:3]), value_of(position)) for position in positions], None)
 
     @handles(OffsetFetch)
@@ -345,34 +346,34 @@ class GroupCoordinator:
         request: OffsetFetch.Request = pending.request
         self.load()
         if pending.version >= 8:
-            return OffsetFetch.Response(groups=[self._positions_of(one, request.stable) for one in request.groups])
-        found = self._positions_of(
+            return OffsetFetch.Response(groups=[self._positions_of(group, request.stable) for group in request.groups])
+        result = self._positions_of(
             OffsetFetch.Request.Group(group=request.group, topics=request.topics), request.stable
         )
-        return OffsetFetch.Response(topics=found.topics, error=found.error)
+        return OffsetFetch.Response(topics=result.topics, error=result.error)
 
     def _positions_of(self, request: OffsetFetch.Request.Group, stable: bool) -> OffsetFetch.Response.Group:
         known: Mapping[tuple[str, int], CommittedOffset] = self._positions.get(request.group, {})
         if request.topics is None:
-            wanted: dict[str, list[int]] = {}
+            by_topic: dict[str, list[int]] = {}
             for topic, number in sorted({*known, *(key[1:] for key in self._damaged if key[0] == request.group)}):
-                wanted.setdefault(topic, []).append(number)
+                by_topic.setdefault(topic, []).append(number)
         else:
-            wanted = {one.name: one.partitions for one in request.topics}
+            by_topic = {requested.name: requested.partitions for requested in request.topics}
         topics = []
-        for name, numbers in wanted.items():
+        for name, numbers in by_topic.items():
             partitions = []
             for number in numbers:
-                answer = OffsetFetch.Response.Group.Topic.Partition(number=number)
+                result = OffsetFetch.Response.Group.Topic.Partition(number=number)
                 position = known.get((name, number))
                 if stable and self.unstable(request.group, name, number):
-                    answer.error = error_codes.UNSTABLE_OFFSETS
+                    result.error = error_codes.UNSTABLE_OFFSETS
                 elif (request.group, name, number) in self._damaged:
-                    answer.error = error_codes.CORRUPT_MESSAGE
+                    result.error = error_codes.CORRUPT_MESSAGE
                 elif position:
-                    answer.offset, answer.metadata = position.offset, position.metadata
-                    answer.leader_epoch = position.leader_epoch
-                partitions.append(answer)
+                    result.offset, result.metadata = position.offset, position.metadata
+                    result.leader_epoch = position.leader_epoch
+                partitions.append(result)
             topics.append(OffsetFetch.Response.Group.Topic(name=name, partitions=partitions))
         return OffsetFetch.Response.Group(group=request.group, topics=topics)
 
@@ -386,9 +387,9 @@ class GroupCoordinator:
         """The committed offsets of all groups in a partition. A corrupt one counts as 0."""
         if not self._loaded and OFFSETS_TOPIC in self._log.topics:
             self.load()
-        place = topic, number
-        corrupt = [CommittedOffset(*key, 0) for key in self._damaged if key[1:] == place]
-        return [*(known[place] for known in self._positions.values() if place in known), *corrupt]
+        topic_partition = topic, number
+        corrupt = [CommittedOffset(*key, 0) for key in self._damaged if key[1:] == topic_partition]
+        return [*(known[topic_partition] for known in self._positions.values() if topic_partition in known), *corrupt]
 
     def has_members(self, name: str) -> bool:
         """Whether a consumer is in the group now."""
@@ -403,53 +404,53 @@ class GroupCoordinator:
         return {topic for group in exporting for topic, _ in self._positions[group]}
 
     def forget_topic(self, topic: str) -> None:
-        """Positions in a topic that is gone would be wrong for a new one of the same name."""
+        """Delete the offsets of a deleted topic, which would be wrong for a new topic of the same name."""
         self.load()
         for group in {*self._positions, *(coming[0].group for coming in self._coming.values() if coming)}:
-            self._forget(group, lambda place: place[0] == topic)
+            self._forget(group, lambda key: key[0] == topic)
 
-    def _forget(self, group: str, is_over: Callable[[tuple[str, int]], bool]) -> None:
-        """Also what is still on its way to the disk: it would count as soon as it is there."""
+    def _forget(self, group: str, matches: Callable[[tuple[str, int]], bool]) -> None:
+        """Delete matching offsets, including unsynced ones, which would otherwise take effect when synced."""
         known = self._positions.get(group, {})
-        coming = [one for one in self._coming.values() if one and one[0].group == group]
-        written = {(position.topic, position.partition) for positions in coming for position in positions}
-        places = [place for place in sorted({*known, *written}) if is_over(place)]
-        if places:
-            self._write(group, [(key_of(group, *place), None) for place in places], lambda: None)
-            for place in places:
-                known.pop(place, None)
-            for positions in coming:
-                positions[:] = [one for one in positions if (one.topic, one.partition) not in places]
+        unsynced = [batch for batch in self._coming.values() if batch and batch[0].group == group]
+        written = {(position.topic, position.partition) for positions in unsynced for position in positions}
+        keys = [key for key in sorted({*known, *written}) if matches(key)]
+        if keys:
+            self._write(group, [(key_of(group, *key), None) for key in keys], lambda: None)
+            for key in keys:
+                known.pop(key, None)
+            for positions in unsynced:
+                positions[:] = [position for position in positions if (position.topic, position.partition) not in keys]
 
-    # --- looking after groups ---------------------------------------------------------------------------------------
+    # --- group administration -----------------------------------------------------------------------------------------
 
     def _names(self) -> list[str]:
         self.load()
-        known = {name for name, all_ in self._positions.items() if all_}
+        known = {name for name, positions in self._positions.items() if positions}
         return sorted({*known, *self._groups, *(key[0] for key in self._damaged)})
 
     @handles(ListGroups)
     def list(self, pending: PendingRequest) -> ListGroups.Response:
         request: ListGroups.Request = pending.request
         states = {state.lower() for state in request.states}
-        found, topics = [], set(request.topics)
+        groups, topics = [], set(request.topics)
         for name in self._names():
             if topics and topics.isdisjoint(topic for topic, _ in self._positions.get(name, ())):
                 continue
             group = self._groups.get(name) or ConsumerGroup(name)
-            wanted = not states or group.state.value.lower() in states
-            if wanted and (not request.types or "classic" in {kind.lower() for kind in request.types}):
+            matches = not states or group.state.value.lower() in states
+            if matches and (not request.types or "classic" in {kind.lower() for kind in request.types}):
                 protocol_type = group.protocol_type or ""
-                found.append(
+                groups.append(
                     ListGroups.Response.Group(group=name, protocol_type=protocol_type, state=group.state.value)
                 )
-        return ListGroups.Response(groups=found)
+        return ListGroups.Response(groups=groups)
 
     @handles(DescribeGroups)
     def describe(self, pending: PendingRequest) -> DescribeGroups.Response:
         request: DescribeGroups.Request = pending.request
         known = set(self._names())
-        answer = DescribeGroups.Response(
+        response = DescribeGroups.Response(
             groups=[
                 described(self._groups.get(name) or ConsumerGroup(name))
                 if name in known
@@ -458,9 +459,9 @@ class GroupCoordinator:
             ]
         )
         if request.operations:
-            for group in answer.groups:
+            for group in response.groups:
                 group.operations = OPERATIONS_OF_GROUPS
-        return answer
+        return response
 
     @handles(DeleteGroups)
     def delete(self, pending: PendingRequest) -> DeleteGroups.Response:
@@ -471,7 +472,7 @@ class GroupCoordinator:
         )
 
     def _refusal(self, name: str) -> int:
-        """A declared reader would take a missing position for its first start."""
+        """Protect a declared reader, which would mistake a missing offset for its first start."""
         is_needed = self.is_declared(name) and self.positions_of(name) and not self.has_members(name)
         return error_codes.GROUP_AUTHORIZATION_FAILED if is_needed else error_codes.NONE
 
@@ -498,41 +499,43 @@ class GroupCoordinator:
             return OffsetDelete.Response(error=error_codes.GROUP_NOT_FOUND)
         if self.is_stage(request.group):
             return OffsetDelete.Response(error=error_codes.GROUP_AUTHORIZATION_FAILED)
-        read = self._group(request.group).topics()
+        subscribed = self._group(request.group).topics()
         response = OffsetDelete.Response(topics=[])
-        places = []
+        keys = []
         for topic in request.topics:
-            error = error_codes.GROUP_SUBSCRIBED if topic.name in read else error_codes.NONE
-            numbers = [one.number for one in topic.partitions]
-            done = [PartitionResult(number=number, error=error) for number in numbers]
-            response.topics.append(TopicResult(name=topic.name, partitions=done))
+            error = error_codes.GROUP_SUBSCRIBED if topic.name in subscribed else error_codes.NONE
+            numbers = [partition.number for partition in topic.partitions]
+            results = [PartitionResult(number=number, error=error) for number in numbers]
+            response.topics.append(TopicResult(name=topic.name, partitions=results))
             if not error:
-                places += [(topic.name, number) for number in numbers]
-        self._forget(request.group, lambda place: place in places)
+                keys += [(topic.name, number) for number in numbers]
+        self._forget(request.group, lambda key: key in keys)
         return response
 
     def expire(self) -> None:
-        """Forget groups that were not used for long; never those of declared readers and stages."""
+        """Delete long-unused groups, except those of declared readers and stages."""
         if not self._loaded or self._loop.now_ms() < self._expiry_starts_ms:
             return
         now, names = timeline_of(self._log.home).now(), self._names()
         unused: list[tuple[float, str]] = []
         for name in set(names) - {key[0] for key in self._damaged}:
             group, positions = self._groups.get(name), self._positions.get(name, {}).values()
-            idle_ms = [now.age_s(one.committed_ms / 1000) * 1000 for one in positions]
+            idle_ms = [now.age_s(position.committed_ms / 1000) * 1000 for position in positions]
             if group is not None:
                 idle_ms.append(0 if group.members else self._loop.now_ms() - group.empty_since_ms)
-            if min(idle_ms) >= RETENTION_MS and not any(is_position(name, one.metadata) for one in positions):
+            if min(idle_ms) >= RETENTION_MS and not any(is_position(name, position.metadata) for position in positions):
                 unused.append((min(idle_ms), name))
         excess = len(names) - GROUPS_MAX
         for unused_ms, name in sorted(unused, reverse=True):
             positions = self._positions.get(name, {}).values()
-            is_due = excess > 0 or (unused_ms >= OFFSETS_RETENTION_MS and not any(map(self._would_repeat, positions)))
+            is_due = excess > 0 or (
+                unused_ms >= OFFSETS_RETENTION_MS and not any(map(self._would_redeliver, positions))
+            )
             if not positions or (is_due and not self.is_declared(name)):
                 self._delete(name)
                 excess -= 1
 
-    def _would_repeat(self, position: CommittedOffset) -> bool:
+    def _would_redeliver(self, position: CommittedOffset) -> bool:
         """Whether a topic still has records that the group has read."""
         try:
             return self._log.partition(position.topic, position.partition).log_start < position.offset

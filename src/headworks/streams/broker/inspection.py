@@ -1,6 +1,4 @@
-"""Answers to tools that inspect a cluster: about producers and transactions, and about features that a single node
-without access lists lacks. They change nothing.
-"""
+"""Read-only handlers for inspection tools: producers, transactions, and features that this broker lacks."""
 
 from __future__ import annotations
 
@@ -31,18 +29,18 @@ from headworks.streams.protocol.inspection import (
 )
 from headworks.streams.scram import HASHES, ITERATIONS
 
-STATES = {stage: stage.name.title().replace("_", "") for stage in TransactionState}  # PrepareCommit, as Kafka calls it
-ANY_NAME = 2  # how a request for quotas matches users
+STATES = {stage: stage.name.title().replace("_", "") for stage in TransactionState}  # Kafka's names: PrepareCommit
+ANY_NAME = 2  # a match type of DescribeClientQuotas
 NO_ACCESS_LISTS = "this broker does not support ACLs"
 
 
 def _bits(number: float) -> int:
-    """Those of a float64."""
+    """The bit pattern of a float64."""
     return int.from_bytes(struct.pack(">d", number))
 
 
 class InspectionHandler:
-    """`transactions`: all known ones, by transactional id."""
+    """Handles inspection requests. `transactions` is keyed by transactional id."""
 
     def __init__(self, log: Log, loop: EventLoop, transactions: Mapping[str, Transaction], access: AccessFile) -> None:
         self._log, self._loop, self._transactions, self._access = log, loop, transactions, access
@@ -53,9 +51,9 @@ class InspectionHandler:
         return DescribeProducers.Response(
             topics=[
                 DescribeProducers.Response.Topic(
-                    name=one.name, partitions=[self._producers_of(one.name, number) for number in one.partitions]
+                    name=topic.name, partitions=[self._producers_of(topic.name, number) for number in topic.partitions]
                 )
-                for one in request.topics
+                for topic in request.topics
             ]
         )
 
@@ -64,10 +62,10 @@ class InspectionHandler:
             partition = self._log.partition(topic, number)
         except Error as error:
             return DescribeProducers.Response.Topic.Partition(number=number, error=code_of(error), message=str(error))
-        if not isinstance(partition, Partition):  # a topic of the platform itself, written without the broker
+        if not isinstance(partition, Partition):  # an internal topic that is written without the broker
             return DescribeProducers.Response.Topic.Partition(number=number)
-        starts = {one.producer_id: one.first_offset for one in partition.transactions()}
-        found = [
+        starts = {transaction.producer_id: transaction.first_offset for transaction in partition.transactions()}
+        producers = [
             DescribeProducers.Response.Topic.Partition.Producer(
                 producer_id=producer_id,
                 epoch=producer.epoch,
@@ -78,7 +76,7 @@ class InspectionHandler:
             )
             for producer_id, producer in partition.state.producers.known.items()
         ]
-        return DescribeProducers.Response.Topic.Partition(number=number, producers=found)
+        return DescribeProducers.Response.Topic.Partition(number=number, producers=producers)
 
     @handles(ListTransactions)
     def list(self, pending: PendingRequest) -> ListTransactions.Response:
@@ -88,12 +86,12 @@ class InspectionHandler:
             unknown_states=[state for state in request.states if state not in STATES.values()],
             transactions=[
                 ListTransactions.Response.Transaction(
-                    transaction=one.name, producer_id=one.producer_id, state=STATES[one.stage]
+                    transaction=transaction.name, producer_id=transaction.producer_id, state=STATES[transaction.stage]
                 )
-                for one in self._transactions.values()
-                if (not request.states or STATES[one.stage] in request.states)
-                and (not request.producer_ids or one.producer_id in request.producer_ids)
-                and (request.older_than_ms < 0 or 0 <= one.started_ms < now_ms - request.older_than_ms)
+                for transaction in self._transactions.values()
+                if (not request.states or STATES[transaction.stage] in request.states)
+                and (not request.producer_ids or transaction.producer_id in request.producer_ids)
+                and (request.older_than_ms < 0 or 0 <= transaction.started_ms < now_ms - request.older_than_ms)
             ],
         )
 
@@ -103,19 +101,19 @@ class InspectionHandler:
         return DescribeTransactions.Response(transactions=[self._described(name) for name in request.transactions])
 
     def _described(self, name: str) -> DescribeTransactions.Response.Transaction:
-        one = self._transactions.get(name)
-        if one is None:
+        transaction = self._transactions.get(name)
+        if transaction is None:
             return DescribeTransactions.Response.Transaction(transaction=name, error=error_codes.TRANSACTION_NOT_FOUND)
         topics: dict[str, list[int]] = {}
-        for topic, number in sorted(one.partitions):
+        for topic, number in sorted(transaction.partitions):
             topics.setdefault(topic, []).append(number)
         return DescribeTransactions.Response.Transaction(
             transaction=name,
-            state=STATES[one.stage],
-            timeout_ms=one.timeout_ms,
-            started_ms=one.started_ms,
-            producer_id=one.producer_id,
-            epoch=one.epoch,
+            state=STATES[transaction.stage],
+            timeout_ms=transaction.timeout_ms,
+            started_ms=transaction.started_ms,
+            producer_id=transaction.producer_id,
+            epoch=transaction.epoch,
             topics=[TopicPartitions(name=topic, partitions=numbers) for topic, numbers in topics.items()],
         )
 
@@ -126,24 +124,24 @@ class InspectionHandler:
         return ElectLeaders.Response(
             topics=[
                 ElectLeaders.Response.Topic(
-                    name=one.name, partitions=[self._elected(one.name, number) for number in one.partitions]
+                    name=topic.name, partitions=[self._elected(topic.name, number) for number in topic.partitions]
                 )
-                for one in request.topics or ()
+                for topic in request.topics or ()
             ]
         )
 
     def _elected(self, topic: str, number: int) -> ElectLeaders.Response.Topic.Partition:
         known = self._log.topics.get(topic)
-        there = known is not None and 0 <= number < known.partitions
+        exists = known is not None and 0 <= number < known.partitions
         return ElectLeaders.Response.Topic.Partition(
-            number=number, error=error_codes.ELECTION_NOT_NEEDED if there else error_codes.UNKNOWN_TOPIC
+            number=number, error=error_codes.ELECTION_NOT_NEEDED if exists else error_codes.UNKNOWN_TOPIC
         )
 
     @handles(ListPartitionReassignments)
     def reassignments(self, _: PendingRequest) -> ListPartitionReassignments.Response:
         return ListPartitionReassignments.Response()
 
-    # --- access lists, quotas, passwords ----------------------------------------------------------------------------
+    # --- ACLs, quotas, passwords --------------------------------------------------------------------------------------
 
     @handles(DescribeAcls)
     def describe_acls(self, _: PendingRequest) -> DescribeAcls.Response:
@@ -163,15 +161,18 @@ class InspectionHandler:
 
     @handles(DescribeClientQuotas)
     def quotas(self, pending: PendingRequest) -> DescribeClientQuotas.Response:
-        """Those of users; a user sees only its own."""
-        asked, login = pending.request.components, pending.connection.login
+        """Report user quotas. A logged-in user sees only its own."""
+        filters, login = pending.request.components, pending.connection.login
         entry = DescribeClientQuotas.Response.Entry
         entries = []
         for name, user in sorted(self._access.now.users.items()):
             rates = {"producer_byte_rate": user.write_rate, "consumer_byte_rate": user.read_rate}
             values = [entry.Quota(key=key, value=_bits(rate)) for key, rate in rates.items() if rate is not None]
-            fits = all(one.type == "user" and (one.match_type == ANY_NAME or one.match == name) for one in asked)
-            if values and fits and (login is None or login.user == name):
+            matches = all(
+                component.type == "user" and (component.match_type == ANY_NAME or component.match == name)
+                for component in filters
+            )
+            if values and matches and (login is None or login.user == name):
                 entries.append(entry(entities=[entry.Entity(type="user", name=name)], values=values))
         return DescribeClientQuotas.Response(entries=entries)
 

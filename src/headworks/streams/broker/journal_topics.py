@@ -1,13 +1,13 @@
-"""Journal topics: journals that other processes of the home write, as topics that clients can read and not write.
+"""Exposes the journals that other processes of the home write as read-only topics.
 
-    runtime.<process>.requests    runtime/<process>/requests     what a runtime process was asked; <process> is boot,
-    runtime.<process>.data        runtime/<process>/data         system, or sessions.<id> as long as that one lasts
-    events                        runtime/system/data            what happened on the platform
+    runtime.<process>.requests    runtime/<process>/requests     requests to a runtime process; <process> is boot,
+    runtime.<process>.data        runtime/<process>/data         system, or sessions.<id> while the session lasts
+    events                        runtime/system/data            platform events
     logs                          runtime/units/<app>/<unit>/<instance>/log    a partition for each instance
-    store.changes                 runtime/store/changes          entries of the store that users have changed
+    store.changes                 runtime/store/changes          store entries changed by users
 
-The names are reserved, whether the journals are there or not. New journals are found every few seconds. The list in
-`runtime/broker/logs` keeps the numbers of instances.
+The names are reserved even if the journals do not exist. New journals are discovered every few seconds.
+`runtime/broker/logs` stores the partition number of each instance.
 """
 
 from __future__ import annotations
@@ -33,49 +33,53 @@ def is_reserved(name: str) -> bool:
 
 
 class JournalTopics:
-    """Finds journals, and has the log show them as topics."""
+    """Discovers journals and mounts them as topics."""
 
     def __init__(self, log: Log) -> None:
         self._log = log
         self._mounted: dict[str, list[Path]] = {}
 
     def refresh(self) -> None:
-        """Mount what is new, forget what is gone."""
-        there = self._found()
-        for name in self._mounted.keys() - there.keys():
+        """Mount new journals and unmount removed ones."""
+        journals = self._found()
+        for name in self._mounted.keys() - journals.keys():
             self._log.unmount(name)
             del self._mounted[name]
-        for name, folders in there.items():
-            if self._mounted.get(name) != folders:
+        for name, directories in journals.items():
+            if self._mounted.get(name) != directories:
                 try:
-                    self._log.mount(name, *folders)
-                except Error:  # a journal that cannot be read now may be readable at the next look
+                    self._log.mount(name, *directories)
+                except Error:  # retry at the next refresh
                     continue
-                self._mounted[name] = folders
+                self._mounted[name] = directories
 
     def _found(self) -> dict[str, list[Path]]:
         home, runtime = self._log.home, self._log.home / Layout.RUNTIME
         processes = [runtime / "boot", runtime / "system"]
-        processes += [one for one in sorted(runtime.glob("sessions/*")) if not (one / "ended").exists()]
-        found = {
+        processes += [session for session in sorted(runtime.glob("sessions/*")) if not (session / "ended").exists()]
+        journals = {
             f"runtime.{'.'.join(process.relative_to(runtime).parts)}.{kind}": [process / kind]
             for process in processes
             for kind in ("requests", "data")
             if _is_journal(process / kind)
         }
-        for name, folder in (("events", home / Layout.EVENTS), ("store.changes", home / Layout.STORE_CHANGES)):
-            if _is_journal(folder):
-                found[name] = [folder]
+        for name, directory in (("events", home / Layout.EVENTS), ("store.changes", home / Layout.STORE_CHANGES)):
+            if _is_journal(directory):
+                journals[name] = [directory]
         if logs := self._logs(runtime):
-            found["logs"] = logs
-        return found
+            journals["logs"] = logs
+        return journals
 
     def _logs(self, runtime: Path) -> list[Path]:
-        """One folder for each instance, in the order in which they were first seen."""
+        """The log directory of each instance, in order of discovery."""
         path = self._log.home / Layout.BROKER_INSTANCES
         known = path.read_text().splitlines() if path.exists() else []
-        there = [str(folder.relative_to(runtime)) for folder in runtime.glob("units/*/*/*/log") if _is_journal(folder)]
-        new = sorted(set(there) - set(known))
+        existing = [
+            str(directory.relative_to(runtime))
+            for directory in runtime.glob("units/*/*/*/log")
+            if _is_journal(directory)
+        ]
+        new = sorted(set(existing) - set(known))
         if new:
             try:
                 path.parent.mkdir(parents=True, exist_ok=True)
@@ -85,5 +89,5 @@ class JournalTopics:
         return [runtime / name for name in known + new]
 
 
-def _is_journal(folder: Path) -> bool:
-    return folder.is_dir() and bool(base_offsets(folder))
+def _is_journal(directory: Path) -> bool:
+    return directory.is_dir() and bool(base_offsets(directory))

@@ -1,7 +1,7 @@
-"""The broker's answers to clients that log in: with SCRAM, or over TLS also with PLAIN.
+"""SASL authentication: SCRAM, and over TLS also PLAIN.
 
-A client that must log in has LOGIN_S for it, and sends small frames until then. A failed login is answered late, and
-ends the connection. Who must log in: `authorizer.py`.
+A client that must log in has LOGIN_S to do so, and is limited to small frames until then. A failed login gets a delayed
+response and is disconnected. `authorizer.py` decides which clients must log in.
 """
 
 from __future__ import annotations
@@ -24,30 +24,30 @@ if TYPE_CHECKING:
     from concurrent.futures import ThreadPoolExecutor
 
 PLAIN = "PLAIN"
-CHECKED_AS = "SCRAM-SHA-256"  # the keys that a password of PLAIN is compared with
+CHECKED_AS = "SCRAM-SHA-256"  # the keys against which PLAIN passwords are verified
 LOGIN_S = 10
 LOGIN_FRAME_BYTES_MAX = 64 * 1024
-FAILURE_MS = 300  # before a failed login is answered: slows down those who guess
-TOLD_MS = 10_000  # failed logins are reported together, at most so often
+FAILURE_MS = 300  # delays the response to a failed login, to slow down guessing
+TOLD_MS = 10_000  # minimum interval between reports of failed logins
 
 
 class Login(NamedTuple):
-    """Who has logged in. Another password ends the connection."""
+    """An authenticated user. The connection is closed if the password changes."""
 
     user: str
     keys: dict[str, ScramKeys]
 
 
 class LoginHandler:
-    """Sets `login` of connections."""
+    """Authenticates connections and sets their `login`."""
 
     def __init__(self, access: AccessFile, loop: EventLoop) -> None:
         self._access, self._loop = access, loop
-        self._checks: ThreadPoolExecutor | None = None  # of passwords: each takes milliseconds
+        self._checks: ThreadPoolExecutor | None = None  # for password checks, which take milliseconds each
         self._failed, self._told_ms = 0, -TOLD_MS
 
     def expect(self, connection: Connection) -> None:
-        """A connection has begun whose client must log in."""
+        """Limit the frame size and start the login timeout of a new connection."""
         connection.limit_frames(LOGIN_FRAME_BYTES_MAX)
         self._loop.at(self._loop.now_ms() + LOGIN_S * 1000, partial(self._expire, connection))
 
@@ -77,8 +77,8 @@ class LoginHandler:
         request: SaslAuthenticate.Request = pending.request
         exchange = pending.connection.exchange
         if exchange is None:
-            told = "cannot log in: no SASL mechanism was negotiated"
-            return SaslAuthenticate.Response(error=error_codes.ILLEGAL_SASL_STATE, message=told)
+            message = "cannot log in: no SASL mechanism was negotiated"
+            return SaslAuthenticate.Response(error=error_codes.ILLEGAL_SASL_STATE, message=message)
         if exchange == PLAIN:
             pending.connection.exchange = None
             self._check_plain(pending, request.data)
@@ -95,7 +95,7 @@ class LoginHandler:
         return None
 
     def _check_plain(self, pending: PendingRequest, data: bytes) -> None:
-        """`data`: for whom (empty, or the user), the user and the password, with zeros between them."""
+        """`data` holds the authorization identity (empty, or the user), user and password, separated by NUL."""
         parts = data.decode(errors="replace").split("\0")
         if len(parts) != 3 or parts[0] not in ("", parts[1]):
             self._refuse(pending, "", "malformed SASL/PLAIN message")
@@ -104,9 +104,9 @@ class LoginHandler:
         salt, keys = self._access.now.lookup(CHECKED_AS, user)
 
         def check() -> None:
-            found = keys_of(CHECKED_AS, password, salt)
-            is_right = keys is not None and compare_digest(found.stored, keys.stored)
-            self._loop.call(lambda: self._finish(pending, user, keys if is_right else None, b""))
+            derived = keys_of(CHECKED_AS, password, salt)
+            is_valid = keys is not None and compare_digest(derived.stored, keys.stored)
+            self._loop.call(lambda: self._finish(pending, user, keys if is_valid else None, b""))
 
         if self._checks is None:
             from concurrent.futures import ThreadPoolExecutor  # a megabyte that most brokers do not need
@@ -133,8 +133,8 @@ class LoginHandler:
         connection.exchange = None
         self._failed += 1
         if self._loop.now_ms() - self._told_ms >= TOLD_MS:
-            told = f"{self._failed} failed logins, most recently as {user[:100]!r} from {connection.host}: {reason}"
-            print(told, file=sys.stderr, flush=True)
+            message = f"{self._failed} failed logins, most recently as {user[:100]!r} from {connection.host}: {reason}"
+            print(message, file=sys.stderr, flush=True)
             self._failed, self._told_ms = 0, self._loop.now_ms()
 
         def answer() -> None:

@@ -1,8 +1,8 @@
-"""What the broker does by itself every few seconds: retention, compaction, expired groups, new journals, reports.
+"""Periodic background work: retention, compaction, group expiry, journal discovery and problem reports.
 
-Compactions read and write whole segments, so they run in a thread; only their last step runs in the broker's loop.
+Compaction rewrites whole segments, so it runs in a thread; only its last step runs in the event loop.
 
-What is done for each partition: `log/retention.py`, `log/compaction_jobs.py`.
+Read next: `log/retention.py` and `log/compaction_jobs.py` for the work on each partition.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from headworks.streams.log.log import Log
 from headworks.timeline import Moment, timeline_of
 
 EVERY_MS, BETWEEN_MS = 5000, 250  # between rounds, and within one when there are many partitions
-SWITCH_S = 0.0001  # after each system call the loop waits so long for a compaction; Python's 5 ms add up to 70
+SWITCH_S = 0.0001  # bounds the loop's wait for the GIL after each system call; the default 5 ms adds up to 70
 
 
 class Maintenance:
-    """Begins with the broker, and runs in its loop. `others`: what to do besides in each round."""
+    """Runs maintenance rounds in the event loop. `others` are additional tasks for each round."""
 
     def __init__(self, log: Log, loop: EventLoop, others: Sequence[Callable[[], None]]) -> None:
         self._log, self._loop, self.others = log, loop, [*others]
@@ -37,7 +37,7 @@ class Maintenance:
         self.rejected_clients: Callable[[], list[str]] = list
         self._reports = ProblemReports(log.home)
         loop.on_wake.append(self._finish_jobs)
-        self._schedule(BETWEEN_MS)  # so that damage is known soon after a start
+        self._schedule(BETWEEN_MS)  # detect damage soon after startup
 
     def _schedule(self, after_ms: int) -> None:
         self._loop.at(self._loop.now_ms() + after_ms, self._round)
@@ -45,7 +45,7 @@ class Maintenance:
     def _round(self) -> None:
         for other in self.others:
             self._attempt(other)
-        self._finish_jobs()  # the thread was still ending when it woke us for the last time
+        self._finish_jobs()  # the thread may still have been alive at its last wakeup
         if self._thread is None:
             self._attempt(self._maintain_log)
         self._schedule(EVERY_MS if self._log.round_complete else BETWEEN_MS)
@@ -60,7 +60,7 @@ class Maintenance:
             thread = threading.Thread(target=self._run, args=(jobs,), name="compaction", daemon=True)
             try:
                 thread.start()
-            except RuntimeError as error:  # the machine has no more threads: the same jobs are repeated
+            except RuntimeError as error:  # out of threads: a later round retries these jobs
                 for job in jobs:
                     self._attempt(job.finish)
                 raise Unavailable(f"cannot run topic maintenance: {error}") from error
@@ -70,11 +70,11 @@ class Maintenance:
         damaged = [f"{name}: {error.message}" for name, error in sorted(self._log.undescribed.items())]
         damaged += [f"{topic}-{number}: {problem}" for (topic, number), problem in sorted(self._log.problems.items())]
         damaged += [f"redo-log: {self._log.redo.damage}"] if self._log.redo.damage else []
-        missing = [told for shortage in self.shortages if (told := shortage())]
+        missing = [resource for shortage in self.shortages if (resource := shortage())]
         self._reports.write(damaged, missing, self.listener_problems(), self.rejected_clients())
 
     def _run(self, jobs: list[MaintenanceJob]) -> None:
-        """In the thread."""
+        """Runs in the compaction thread."""
         usual_s = sys.getswitchinterval()
         sys.setswitchinterval(SWITCH_S)
         try:
@@ -93,7 +93,7 @@ class Maintenance:
 
     @staticmethod
     def _attempt(work: Callable[[], object]) -> None:
-        """A full disk, a damaged segment or a lack of memory must not end the broker; the next check tries again."""
+        """A full disk, a corrupt segment or lack of memory must not crash the broker; the next round retries."""
         try:
             work()
         except (Error, OSError, MemoryError) as error:

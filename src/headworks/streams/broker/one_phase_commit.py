@@ -5,15 +5,15 @@
 The decision is a conditional batch (`log/partition_sync.py`), so no power cut leaves it without its records. Records
 that do not fit the redo log are synced before the decision is written.
 
-Nothing is stored before the records. So the decision names the offset at which its records begin in each partition:
-after a crash, an open transaction that begins elsewhere was never decided, and is aborted.
+Nothing is stored before the records, so the decision includes their first offset in each partition. After a crash, an
+open transaction that begins at any other offset was never decided, and is aborted.
 
-Markers and offsets count at once, because a broker that starts writes them again from the decision. So every later
-record of the transactional id repeats what is not synced yet. They are *flushed* (synced, and taken out of the record)
-every ten seconds, and before another offset of the group is confirmed, which a start would overwrite.
+Markers and offsets take effect immediately, because recovery replays them from the decision. Every later record of the
+transactional id must therefore repeat those not yet synced. They are *flushed* (synced, and dropped from the record)
+every ten seconds, and before acknowledging another offset of the group, which recovery would overwrite.
 
-Ordinary transactions: `transaction_coordinator.py`. The request: `protocol/transactions.py`. How often stages
-should commit: `commit_throttle.py`.
+Read next: `transaction_coordinator.py` for ordinary transactions, `protocol/transactions.py` for the request,
+`commit_throttle.py` for the commit rate.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ Positions = dict[tuple[str, str, int], PendingOffset]
 
 
 class Commit(NamedTuple):
-    """A request on its way. `firsts`: where its records begin, as far as they are written."""
+    """A commit in progress. `firsts` holds its first offset in each partition written so far."""
 
     pending: PendingRequest
     transaction: Transaction
@@ -57,34 +57,38 @@ class Commit(NamedTuple):
 
 
 class Unflushed:
-    """What the commits of one transactional id have written, and no sync is known to have covered."""
+    """The markers and offsets of one transactional id that are not known to be synced."""
 
     def __init__(self, transaction: Transaction) -> None:
         self.transaction = transaction
-        self.ends: dict[Partition, int] = {}  # up to which each must be synced
+        self.ends: dict[Partition, int] = {}  # the offset up to which each must be synced
         self.positions: Positions = {}
-        self._places: dict[Partition, PartitionKey] = {}  # of those with markers
+        self._places: dict[Partition, PartitionKey] = {}  # partitions with markers
 
     def add(self, marked: dict[PartitionKey, Partition], logs: list[Partition], positions: Positions) -> None:
-        """`logs`: where the positions were written."""
+        """Track new writes. `logs` are the partitions to which the offsets were written."""
         self.ends |= {partition: partition.end for partition in (*marked.values(), *logs)}
         self.positions |= positions
-        self._places |= {partition: place for place, partition in marked.items()}
+        self._places |= {partition: key for key, partition in marked.items()}
 
     def markers(self) -> list[PartitionKey]:
-        """The partitions whose markers are not on the disk."""
-        return [place for one, place in self._places.items() if not one.closed and one.synced_end < self.ends[one]]
+        """The partitions whose markers are not yet durable."""
+        return [
+            key
+            for partition, key in self._places.items()
+            if not partition.closed and partition.synced_end < self.ends[partition]
+        ]
 
     def remove(self, ends: dict[Partition, int], positions: Positions) -> bool:
-        """These were synced. Whether that was all."""
-        self.ends = {one: end for one, end in self.ends.items() if ends.get(one) != end}
+        """Drop the writes that were synced, and return whether none remain."""
+        self.ends = {partition: end for partition, end in self.ends.items() if ends.get(partition) != end}
         self.positions = _without(self.positions, positions)
-        self._places = {one: place for one, place in self._places.items() if one in self.ends}
+        self._places = {partition: key for partition, key in self._places.items() if partition in self.ends}
         return not self.ends and not self.positions
 
 
 class OnePhaseCommits:
-    """Of all transactional ids."""
+    """Handles the one-phase commits of all transactional ids."""
 
     def __init__(self, log: Log, loop: EventLoop, stored: TransactionLog, groups: GroupCoordinator) -> None:
         self._log, self._loop, self._stored, self._groups = log, loop, stored, groups
@@ -93,7 +97,7 @@ class OnePhaseCommits:
         self._throttle = CommitThrottle()
 
     def load(self) -> None:
-        """Write again what may not have reached the disk."""
+        """Replay the markers and offsets that may not have reached the disk."""
         for transaction in self._stored.known.values():
             if transaction.firsts or transaction.moved:
                 transaction.is_committing = True
@@ -105,17 +109,18 @@ class OnePhaseCommits:
     def commit(self, pending: PendingRequest) -> OnePhaseCommit.Response | None:
         request: OnePhaseCommit.Request = pending.request
         transaction = self._stored.known.get(request.transaction) or Transaction(request.transaction)
-        faults = (self._groups.check(one.topic, one.number, one.metadata) for one in request.offsets)
-        if error := transaction.may_commit(request.producer_id, request.producer_epoch) or max(faults, default=0):
+        errors = (self._groups.check(offset.topic, offset.number, offset.metadata) for offset in request.offsets)
+        if error := transaction.may_commit(request.producer_id, request.producer_epoch) or max(errors, default=0):
             return OnePhaseCommit.Response(error=error)
         positions = {
-            (request.group, one.topic, one.number): PendingOffset(one.offset, one.metadata) for one in request.offsets
+            (request.group, offset.topic, offset.number): PendingOffset(offset.offset, offset.metadata)
+            for offset in request.offsets
         }
         stage = transaction.stage
         try:
             commit = Commit(pending, transaction, self._validated(request), positions, {}, self._loop.now_ms())
             transaction.stage, transaction.is_committing = TransactionState.EMPTY, True
-            if stage is not TransactionState.EMPTY:  # after a crash that stage would commit our records
+            if stage is not TransactionState.EMPTY:  # after a crash, the stored state would commit our records
                 self._stored.write(transaction, lambda: self._append(commit))
                 return None
         except Error as failure:
@@ -125,28 +130,28 @@ class OnePhaseCommits:
         return None
 
     def _validated(self, request: OnePhaseCommit.Request) -> dict[PartitionKey, tuple[Partition, ValidatedBatches]]:
-        found, now_ms = dict[PartitionKey, tuple[Partition, ValidatedBatches]](), self._loop.wall_ms()
-        for one in request.batches:
-            partition = self._log.partition(request.topic, one.number)
-            batches = partition.validate(one.records, now_ms=now_ms)
-            assert isinstance(partition, Partition)  # others refuse
+        validated, now_ms = dict[PartitionKey, tuple[Partition, ValidatedBatches]](), self._loop.wall_ms()
+        for batch in request.batches:
+            partition = self._log.partition(request.topic, batch.number)
+            batches = partition.validate(batch.records, now_ms=now_ms)
+            assert isinstance(partition, Partition)  # other types fail validation
             header = batches.headers[0]
             is_ours = (header.producer_id, header.producer_epoch) == (request.producer_id, request.producer_epoch)
-            if not is_ours or not header.attributes & TRANSACTIONAL or (request.topic, one.number) in found:
+            if not is_ours or not header.attributes & TRANSACTIONAL or (request.topic, batch.number) in validated:
                 raise Refused("cannot accept a batch that does not belong to the transaction", code="invalid_record")
-            found[request.topic, one.number] = partition, batches
-        return found
+            validated[request.topic, batch.number] = partition, batches
+        return validated
 
     def _append(self, commit: Commit) -> None:
         try:
-            for place, (partition, batches) in commit.batches.items():
-                self.end_left_open(commit.transaction, place, partition)
+            for key, (partition, batches) in commit.batches.items():
+                self.end_left_open(commit.transaction, key, partition)
                 (written,) = partition.append_all([batches], now_ms=self._loop.wall_ms())
                 if isinstance(written, Error):
                     raise written
-                if written.duplicate:  # the first one may have been aborted
+                if written.duplicate:  # the original may have been aborted
                     raise Refused("cannot repeat a one-phase commit", code="out_of_order_sequence")
-                commit.firsts[place] = written.base_offset
+                commit.firsts[key] = written.base_offset
         except Error as error:
             self._abort(commit, error)
             return
@@ -159,16 +164,18 @@ class OnePhaseCommits:
             partition.when(partition.end, synced)
 
     def end_left_open(self, transaction: Transaction, place: PartitionKey, partition: Partition) -> None:
-        """End what a crash has left open for this producer, or its next records would share their fate."""
-        if (left := partition.state.producers.open_of(transaction.producer_id)) is not None:
-            commit = transaction.has_committed(place, left.producer_epoch, left.first_offset)
-            partition.end_transaction(left.producer_id, left.producer_epoch, commit=commit, now_ms=self._loop.wall_ms())
+        """End a transaction of this producer that a crash left open, or its next records would become part of it."""
+        if (leftover := partition.state.producers.open_of(transaction.producer_id)) is not None:
+            commit = transaction.has_committed(place, leftover.producer_epoch, leftover.first_offset)
+            partition.end_transaction(
+                leftover.producer_id, leftover.producer_epoch, commit=commit, now_ms=self._loop.wall_ms()
+            )
 
     def _abort(self, commit: Commit, error: Error) -> None:
         transaction = commit.transaction
-        for place in commit.firsts:
-            with suppress(Error):  # the coordinator finds it again
-                partition, now_ms = commit.batches[place][0], self._loop.wall_ms()
+        for key in commit.firsts:
+            with suppress(Error):  # the coordinator ends it later
+                partition, now_ms = commit.batches[key][0], self._loop.wall_ms()
                 partition.end_transaction(transaction.producer_id, transaction.epoch, commit=False, now_ms=now_ms)
         transaction.is_committing = False
         commit.pending.answer(OnePhaseCommit.Response(error=code_of(error), message=str(error)))
@@ -196,25 +203,35 @@ class OnePhaseCommits:
             partition.when(partition.end, durable)
 
     def _unsynced(self, transaction: Transaction) -> dict[PartitionKey, int]:
-        """Earlier commits whose markers a power failure may still take."""
+        """The first offsets of earlier commits whose markers could still be lost in a power failure."""
         unflushed = self._unflushed.get(transaction.name)
-        places = set(unflushed.markers() if unflushed else ())
-        return {place: first for place, first in transaction.firsts.items() if place in places}
+        keys = set(unflushed.markers() if unflushed else ())
+        return {key: first for key, first in transaction.firsts.items() if key in keys}
 
     # --- after the decision -----------------------------------------------------------------------------------------
 
     def _carry_out(
-        self, transaction: Transaction, places: Iterable[PartitionKey], positions: Positions, then: Callable[[], None]
+        self,
+        transaction: Transaction,
+        partitions: Iterable[PartitionKey],
+        positions: Positions,
+        then: Callable[[], None],
     ) -> None:
-        """Offsets and markers, however long the disk is full; continue when readers see them."""
+        """Write offsets and markers, retrying while the disk is full. Call `then` once readers can see them."""
         now_ms, by_group = self._loop.wall_ms(), dict[str, list[CommittedOffset]]()
         for key, (offset, metadata, _) in positions.items():
             by_group.setdefault(key[0], []).append(CommittedOffset(*key, offset, metadata, now_ms))
         try:
             logs = [self._groups.apply_decided(offsets) for offsets in by_group.values()]
-            marked = {place: one for place in places if (one := self._mark(transaction, place)) is not None}
+            marked = {
+                target: marked_partition
+                for target in partitions
+                if (marked_partition := self._mark(transaction, target)) is not None
+            }
         except Error:
-            self._loop.at(self._loop.now_ms() + RETRY_MS, lambda: self._carry_out(transaction, places, positions, then))
+            self._loop.at(
+                self._loop.now_ms() + RETRY_MS, lambda: self._carry_out(transaction, partitions, positions, then)
+            )
             return
         unflushed = self._unflushed.setdefault(transaction.name, Unflushed(transaction))
         unflushed.add(marked, logs, positions)
@@ -222,25 +239,25 @@ class OnePhaseCommits:
         if not self._will_flush:
             self._will_flush = True
             self._loop.at(self._loop.now_ms() + FLUSH_MS, self._flush_all)
-        shown = countdown(len(marked), then)
+        visible = countdown(len(marked), then)
         for partition in marked.values():
-            partition.when(partition.end, shown)
+            partition.when(partition.end, visible)
 
     def _answer(self, commit: Commit) -> None:
         finished = FinishedCommit(commit.pending.request.topic, commit.began_ms, self._loop.now_ms())
         wait_ms = self._throttle.throttle_ms(commit.transaction.name, finished, [key[1] for key in commit.positions])
         commit.pending.answer(OnePhaseCommit.Response(throttle_ms=wait_ms))
 
-    def _mark(self, transaction: Transaction, place: PartitionKey) -> Partition | None:
-        """Write the marker unless it is there. None when the topic is gone."""
+    def _mark(self, transaction: Transaction, key: PartitionKey) -> Partition | None:
+        """Write the commit marker if it is missing. Returns None if the topic was deleted."""
         try:
-            partition = self._log.partition(*place)
+            partition = self._log.partition(*key)
         except NotFound:
             return None
         assert isinstance(partition, Partition)
-        left = partition.state.producers.open_of(transaction.producer_id)
-        if left is not None and left.first_offset == transaction.firsts[place]:
-            partition.commit_decided(left.producer_id, left.producer_epoch, now_ms=self._loop.wall_ms())
+        ongoing = partition.state.producers.open_of(transaction.producer_id)
+        if ongoing is not None and ongoing.first_offset == transaction.firsts[key]:
+            partition.commit_decided(ongoing.producer_id, ongoing.producer_epoch, now_ms=self._loop.wall_ms())
         return partition
 
     # --- flushing ---------------------------------------------------------------------------------------------------
@@ -252,18 +269,20 @@ class OnePhaseCommits:
             self.flush(unflushed.transaction, lambda: None)
 
     def flush_group(self, group: str, then: Callable[[], None]) -> None:
-        """Continue when no start of the broker would write earlier offsets of this group again."""
-        moving = [one for one in self._unflushed.values() if any(key[0] == group for key in one.positions)]
-        done = countdown(len(moving), lambda: self._stored.when_synced(then))
-        for unflushed in moving:
+        """Call `then` once recovery would no longer replay earlier offsets of this group."""
+        affected = [
+            unflushed for unflushed in self._unflushed.values() if any(key[0] == group for key in unflushed.positions)
+        ]
+        done = countdown(len(affected), lambda: self._stored.when_synced(then))
+        for unflushed in affected:
             self.flush(unflushed.transaction, done)
 
     def is_flushed(self, transaction: Transaction) -> bool:
-        """Whether the markers and offsets of all its commits are on the disk."""
+        """Whether the markers and offsets of all its commits are durable."""
         return transaction.name not in self._unflushed
 
     def flush(self, transaction: Transaction, then: Callable[[], None]) -> None:
-        """Sync the markers and offsets that are written by now, then write the transaction without these offsets."""
+        """Sync the markers and offsets written so far, then store the transaction without those offsets."""
         if (unflushed := self._unflushed.get(transaction.name)) is None:
             then()
             return
@@ -290,5 +309,5 @@ class OnePhaseCommits:
 
 
 def _without(positions: Positions, others: Positions) -> Positions:
-    """A later commit of an equal offset stays."""
-    return {key: one for key, one in positions.items() if others.get(key) is not one}
+    """Compares by identity, so that a later commit of an equal offset is kept."""
+    return {key: offset for key, offset in positions.items() if others.get(key) is not offset}

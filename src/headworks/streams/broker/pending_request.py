@@ -1,5 +1,6 @@
-"""A pending request: one request on its way through the broker, with the connection that its response goes to; and the
-registry of the methods that handle requests.
+"""Requests in progress, and the registry of request handlers.
+
+To register a handler:
 
     @handles(DeleteRecords)
     def delete_records(self, pending: PendingRequest) -> DeleteRecords.Response: …
@@ -18,9 +19,7 @@ HANDLERS: dict[type[Api], Callable[..., Any]] = {}
 
 
 def handles(api: type[Api]) -> Callable[[Method], Method]:
-    """Mark the method that answers a kind of request. It returns the response, or None when that comes later through
-    `PendingRequest.answer`.
-    """
+    """Register a handler, which returns the response, or None to respond later with `PendingRequest.answer`."""
 
     def mark(method: Method) -> Method:
         HANDLERS[api] = method
@@ -30,7 +29,7 @@ def handles(api: type[Api]) -> Callable[[Method], Method]:
 
 
 def handlers_of(*parts: object) -> dict[type[Api], Callable[[PendingRequest], Any]]:
-    """The marked methods of these objects."""
+    """The registered handlers of these objects, as bound methods."""
     return {
         api: getattr(part, method.__name__)
         for part in parts
@@ -40,38 +39,38 @@ def handlers_of(*parts: object) -> dict[type[Api], Callable[[PendingRequest], An
 
 
 class Connection(Protocol):
-    """What a pending request uses of its connection."""
+    """The interface of a connection, as handlers see it."""
 
     closed: bool
     host: str  # of the client
-    uid: int | None  # the user of the client; None: unknown, or on another machine
-    address: tuple[str, int]  # where clients find the broker: in general, where this one has connected to
-    secure: bool  # it came over TLS
+    uid: int | None  # of the client; None if unknown or remote
+    address: tuple[str, int]  # the advertised broker address; usually the one that this client connected to
+    secure: bool  # uses TLS
     edge: Any  # the permissions of an edge node, an `access.BrokerUser`, or None
-    login: Any  # who has logged in, a `login.Login`, or None
-    exchange: Any  # the login that is under way
+    login: Any  # a `login.Login` once authenticated, otherwise None
+    exchange: Any  # the SASL exchange in progress
 
     def answered(self, pending: PendingRequest) -> None:
         """Send the response of this request. Call `pending.sent()` once it is sent or cannot be sent."""
 
     def fail(self, error: Exception) -> None:
-        """Hang up because of this."""
+        """Close the connection because of an error."""
 
     def on_close(self, call: Callable[[Any], None]) -> None:
-        """Call this with the connection when it has ended."""
+        """Register a callback that receives the connection when it closes."""
 
     def limit_frames(self, bytes_max: int) -> None:
         """Refuse larger requests from now on."""
 
     def pause(self, wait_ms: int) -> None:
-        """Begin no further request for so long."""
+        """Start no further requests for `wait_ms`."""
 
     def close(self) -> None:
-        """End it."""
+        """Close the connection."""
 
 
 class PendingRequest:
-    """`chunks` is None until there is an answer; an empty list means that none is wanted."""
+    """A request in progress. `chunks` is None until there is a response, and empty if none is to be sent."""
 
     __slots__ = ("api", "chunks", "client", "connection", "correlation", "on_answer", "on_sent", "request", "version")
 
@@ -86,10 +85,10 @@ class PendingRequest:
         self.request: Any = None
         self.chunks: Chunks | None = None
         self.on_sent: Callable[[], None] | None = None
-        self.on_answer: Callable[[int], None] | None = None  # gets the size of the response
+        self.on_answer: Callable[[int], None] | None = None  # called with the size of the response
 
     def answer(self, response: Any) -> None:
-        """Send this as soon as all earlier requests of the connection are answered."""
+        """Send the response once all earlier requests on the connection have been answered."""
         if not self.connection.closed:
             body = self.api.write(response, self.version)
             self.chunks = response_frame(self.api, self.version, self.correlation, body)
@@ -100,13 +99,13 @@ class PendingRequest:
             self.sent()
 
     def sent(self) -> None:
-        """Its response no longer uses memory."""
+        """Signal that the response no longer occupies memory."""
         call, self.on_sent = self.on_sent, None
         if call:
             call()
 
     def drop(self) -> None:
-        """Nothing is sent."""
+        """Complete the request without a response."""
         if not self.connection.closed:
             self.chunks = []
             self.connection.answered(self)

@@ -1,8 +1,7 @@
-"""The broker's reports of damaged topics and missing resources, one a line, for `hw status`, `hw topic` and `hw
-doctor`.
+"""The broker's problem reports for `hw status`, `hw topic` and `hw doctor`, with one problem per line.
 
-`runtime/broker/troubles` names what is damaged, `runtime/broker/shortages` what the broker lacks now,
-`runtime/broker/listener` what keeps users of other machines out. `runtime/broker/rejected` lists incompatible clients.
+In `runtime/broker/`, `troubles` lists corrupt data, `shortages` exhausted resources, `listener` problems with the
+external listener, and `rejected` incompatible clients.
 """
 
 from __future__ import annotations
@@ -17,17 +16,19 @@ from headworks.streams.log.open_files import SpareDescriptors
 
 
 def damages(home: Path) -> dict[str, str]:
-    """What the broker has found damaged: by partition (`orders-0`), or by topic when its description is."""
-    return {place: told for place, _, told in (line.partition(": ") for line in lines_of(home / Layout.BROKER_DAMAGES))}
+    """Detected corruption, by partition (`orders-0`), or by topic if its metadata is corrupt."""
+    return {
+        name: problem for name, _, problem in (line.partition(": ") for line in lines_of(home / Layout.BROKER_DAMAGES))
+    }
 
 
 def shortages(home: Path) -> list[str]:
-    """The resources that this home's broker lacks now, so that clients have to wait: open files, memory."""
+    """Exhausted resources that currently make clients wait, such as file descriptors or memory."""
     return lines_of(home / Layout.BROKER_SHORTAGES)
 
 
 def listener_problems(home: Path) -> list[str]:
-    """What keeps users of other machines out: a taken port, an expired certificate, a missing password."""
+    """Problems that block remote users, such as a port in use, an expired certificate or a missing password."""
     return lines_of(home / Layout.BROKER_LISTENER)
 
 
@@ -37,7 +38,7 @@ def rejected_clients(home: Path) -> list[str]:
 
 
 class ProblemReports:
-    """Writes the files when their content changes, and prints what is new."""
+    """Rewrites the report files when they change, and logs new problems."""
 
     def __init__(self, home: Path) -> None:
         self._home = home

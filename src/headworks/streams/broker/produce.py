@@ -1,11 +1,10 @@
-"""The broker's answers to Produce: what arrives together is written together.
+"""The Produce handler, which coalesces the writes of requests that arrive together.
 
-Each request is examined when it arrives. At the end of the loop's turn, or as soon as it is much, all that was gathered
-is written, small batches to the same partition with one call; the answers leave when the high watermark has passed the
-records. Before anything else is answered, what was gathered is written: a client that does not wait for its answers
-finds everything done in the order in which it has asked.
+Each request is validated on arrival and buffered. The buffer is written at the end of the loop iteration, or once it is
+large, with one call for small batches to the same partition. Responses are sent when the high watermark passes the
+records. Any other request flushes the buffer first, so pipelined requests take effect in order.
 
-How a partition writes them: `streams/log/joined_writes.py`. How records are read again: `records.py`.
+Read next: `streams/log/joined_writes.py` for the writes, `fetch.py` for reads.
 """
 
 from __future__ import annotations
@@ -27,25 +26,25 @@ Check = Callable[[str, TopicPartition, tuple[int, int]], None]
 
 
 class PendingProduce:
-    """A request on its way to the disk. `left`: how many of its outcomes are not final yet."""
+    """A Produce request in progress. `left` counts the outcomes that are not final yet."""
 
     __slots__ = ("acks", "left", "outcomes", "pending", "transaction")
 
     def __init__(self, pending: PendingRequest) -> None:
         self.pending = pending
         self.transaction, self.acks, batches = pending.request
-        self.outcomes = [PartitionOutcome(place) for place, _ in batches]
+        self.outcomes = [PartitionOutcome(topic_partition) for topic_partition, _ in batches]
         self.left = len(batches)
 
     def arrived(self) -> None:
-        """One more outcome is final; the last one makes the answer."""
+        """Count an outcome as final, and respond after the last one."""
         self.left -= 1
         if self.left > 0:
             return
         if self.acks:
             self.pending.answer(self.outcomes)
             return
-        # With acks=0 there is no response, so only a closed connection reports the error: the client connects again.
+        # With acks=0 there is no response, so report the error by closing the connection. The client reconnects.
         for (name, number), error, _, _, _, message, _ in self.outcomes:
             if error:
                 self.pending.connection.fail(Refused(f"cannot write to {name}-{number}: {message}"))
@@ -55,11 +54,11 @@ class PendingProduce:
 
 Part = tuple[
     PendingProduce, int, ValidatedBatches
-]  # what a request has for one partition, and which of its outcomes that is
+]  # a request, the index of one of its outcomes, and that partition's batches
 
 
 class ProduceHandler:
-    """`check(transaction, (topic, partition), (producer id, epoch))` refuses what no transaction may write there."""
+    """`check(transaction, (topic, partition), (producer id, epoch))` raises for an invalid transactional write."""
 
     def __init__(self, log: Log, loop: EventLoop, check: Check) -> None:
         self._log, self._loop, self._check = log, loop, check
@@ -73,80 +72,80 @@ class ProduceHandler:
             error = (
                 error_codes.INVALID_ACKS if pending.version >= produce.FIRST_USABLE else error_codes.UNSUPPORTED_VERSION
             )
-            return [PartitionOutcome(place, error) for place, _ in request.batches]
+            return [PartitionOutcome(topic_partition, error) for topic_partition, _ in request.batches]
         if not request.batches:
             return []
-        sending = PendingProduce(pending)
+        in_flight = PendingProduce(pending)
         self._size_bytes += sum([len(records) for _, records in request.batches])
-        is_much = self._size_bytes >= WRITE_BYTES_MAX
+        is_full = self._size_bytes >= WRITE_BYTES_MAX
         parts: list[tuple[Partition, Part]] = []
-        for index, (place, records) in enumerate(request.batches):
+        for index, (topic_partition, records) in enumerate(request.batches):
             try:
-                partition = self._log.partition(*place)
-                offer = partition.validate(records if is_much else bytearray(records), now_ms=self._loop.wall_ms())
+                partition = self._log.partition(*topic_partition)
+                batches = partition.validate(records if is_full else bytearray(records), now_ms=self._loop.wall_ms())
             except Error as error:
-                _failed(sending, index, error)
+                _failed(in_flight, index, error)
                 continue
-            assert isinstance(partition, Partition)  # others refuse
-            parts.append((partition, (sending, index, offer)))
+            assert isinstance(partition, Partition)  # other types fail validation
+            parts.append((partition, (in_flight, index, batches)))
         if not self._gathered:
             self._loop.soon(self.write)
-        for partition, part in parts:  # all or, if something went wrong above, nothing
+        for partition, part in parts:  # buffer nothing if the loop above raised
             self._gathered.setdefault(partition, []).append(part)
-        pending.request = None  # its bytes are not needed until the answer
-        if is_much:
+        pending.request = None  # release the request's bytes before the response
+        if is_full:
             self.write()
         return None
 
     def write(self) -> None:
-        """Write what was gathered."""
+        """Write the buffered batches."""
         gathered, self._gathered, self._size_bytes = self._gathered, {}, 0
         for partition, parts in gathered.items():
             self._write(partition, [part for part in parts if self._may_write(part)])
 
     def _write(self, partition: Partition, parts: list[Part]) -> None:
         written: list[tuple[PendingProduce, int]] = []
-        outcomes = partition.append_all([offer for _, _, offer in parts], now_ms=self._loop.wall_ms())
-        for (sending, index, _), outcome in zip(parts, outcomes, strict=True):
+        outcomes = partition.append_all([batches for _, _, batches in parts], now_ms=self._loop.wall_ms())
+        for (in_flight, index, _), outcome in zip(parts, outcomes, strict=True):
             if isinstance(outcome, Error):
-                _failed(sending, index, outcome)
+                _failed(in_flight, index, outcome)
                 continue
             first, _, append_time_ms, log_start, _ = outcome
-            sending.outcomes[index] = PartitionOutcome(
-                sending.outcomes[index].place, 0, first, append_time_ms, log_start
+            in_flight.outcomes[index] = PartitionOutcome(
+                in_flight.outcomes[index].place, 0, first, append_time_ms, log_start
             )
-            if sending.acks:
-                written.append((sending, index))
+            if in_flight.acks:
+                written.append((in_flight, index))
             else:
-                sending.arrived()
+                in_flight.arrived()
 
         end = partition.end
 
         def synced() -> None:
-            for sending, index in written:
+            for in_flight, index in written:
                 if partition.high_watermark >= end:
-                    sending.arrived()
-                else:  # it was closed before that
-                    told = f"cannot confirm the write to {partition.folder.name}: the partition was closed"
-                    _failed(sending, index, Unavailable(told))
+                    in_flight.arrived()
+                else:  # closed before the sync
+                    message = f"cannot confirm the write to {partition.folder.name}: the partition was closed"
+                    _failed(in_flight, index, Unavailable(message))
 
         if written:
             partition.when(end, synced)
 
     def _may_write(self, part: Part) -> bool:
-        """Records of a transaction need one that will write its marker there: else they would hide all later ones."""
-        sending, index, (_, headers) = part
+        """Transactional records need a transaction that will write a marker here, or they would block later ones."""
+        in_flight, index, (_, headers) = part
         if headers[0].attributes & TRANSACTIONAL:
             try:
                 ids = headers[0].producer_id, headers[0].producer_epoch
-                self._check(sending.transaction or "", sending.outcomes[index].place, ids)
+                self._check(in_flight.transaction or "", in_flight.outcomes[index].place, ids)
             except Error as error:
-                _failed(sending, index, error)
+                _failed(in_flight, index, error)
                 return False
         return True
 
 
-def _failed(sending: PendingProduce, index: int, error: Error) -> None:
-    place, faults = sending.outcomes[index].place, error.detail.get("records", ())
-    sending.outcomes[index] = PartitionOutcome(place, code_of(error), message=str(error), faults=faults)
-    sending.arrived()
+def _failed(in_flight: PendingProduce, index: int, error: Error) -> None:
+    topic_partition, faults = in_flight.outcomes[index].place, error.detail.get("records", ())
+    in_flight.outcomes[index] = PartitionOutcome(topic_partition, code_of(error), message=str(error), faults=faults)
+    in_flight.arrived()

@@ -1,9 +1,9 @@
-"""Quotas: how many bytes a second a user of the embedded broker may write and read, on all its connections together.
+"""Per-user limits on the bytes written and read per second, across all of a user's connections.
 
-A user may use a second's worth at once. After a request that took more, its connection waits until the average is
-right again. Nothing is refused, so clients only get slower, as with the quotas of Apache Kafka.
+A user may burst one second's worth. After a larger request, the connection is paused until the average is back within
+the quota. As in Apache Kafka, clients are throttled and never rejected.
 
-Read next: `usage.py`, where people find what is used of quotas and limits.
+Read next: `usage.py`, which reports the usage of quotas and limits.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ BURST_MS = 1000
 
 @dataclass
 class Account:
-    """What one user has written, or read. `paid_ms`: at this time the average will be that of the quota."""
+    """One user's traffic in one direction. `paid_ms` is the time at which the average drops to the quota."""
 
     bytes: int = 0
     paid_ms: float = float("-inf")
     delayed_ms: float = 0.0
 
     def charge(self, size: int, rate: int | None, now_ms: int) -> int:
-        """Count bytes; how long the user must wait now."""
+        """Count the bytes, and return the delay to impose in milliseconds."""
         self.bytes += size
         if rate is None:
             return 0
@@ -41,12 +41,12 @@ class Account:
 
 
 def rates_of(user: BrokerUser) -> dict[str, int | None]:
-    """Bytes a second by direction; None: any number."""
+    """Bytes per second by direction; None means unlimited."""
     return {"write": user.write_rate, "read": user.read_rate}
 
 
 class Quotas:
-    """Counts the bytes of all users, also of those without a quota."""
+    """Meters all users, including those without a quota."""
 
     def __init__(self, access: AccessFile, loop: EventLoop) -> None:
         self._access, self._loop = access, loop
@@ -54,14 +54,14 @@ class Quotas:
         self._measured: tuple[int, dict[tuple[str, str], int]] = (loop.now_ms(), {})
 
     def count(self, user: BrokerUser, pending: PendingRequest) -> None:
-        """A user's request is about to be answered."""
+        """Charge a request to its user's quota. Called before the handler."""
         if user.is_edge:
             return
         if pending.api is Produce:
             size = sum(len(records) for _, records in pending.request.batches)
             self._charge(pending.connection, "write", user.write_rate, size)
         elif pending.api is Fetch:
-            if user.read_rate is not None and pending.request.bytes_max > user.read_rate:  # no pause of minutes
+            if user.read_rate is not None and pending.request.bytes_max > user.read_rate:  # avoid pausing for minutes
                 pending.request = pending.request._replace(bytes_max=user.read_rate)
             pending.on_answer = partial(self._charge, pending.connection, "read", user.read_rate)
 
@@ -71,13 +71,13 @@ class Quotas:
             connection.pause(wait_ms)
 
     def usage(self) -> list[Quota]:
-        """Of all users, with the speed since the last call."""
+        """The usage of all users, with rates measured since the last call."""
         (then_ms, before), now_ms = self._measured, self._loop.now_ms()
         self._measured = now_ms, {key: account.bytes for key, account in self._accounts.items()}
-        found = []
+        quotas = []
         for name, user in sorted(self._access.now.users.items()):
             for direction, rate in rates_of(user).items():
                 account = self._accounts.get((name, direction), Account())
                 speed = (account.bytes - before.get((name, direction), 0)) * 1000 // max(1, now_ms - then_ms)
-                found.append(Quota(name, direction, rate, speed, account.bytes, round(account.delayed_ms / 1000, 3)))
-        return found
+                quotas.append(Quota(name, direction, rate, speed, account.bytes, round(account.delayed_ms / 1000, 3)))
+        return quotas

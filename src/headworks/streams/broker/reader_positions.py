@@ -19,7 +19,7 @@ from headworks.streams.log.partition import Partition
 
 
 class ReaderPositions:
-    """Combines the file of the system process with the committed offsets."""
+    """Combines the readers that the system process declares with their committed offsets."""
 
     def __init__(self, log: Log, groups: GroupCoordinator) -> None:
         self._log, self._groups = log, groups
@@ -28,7 +28,7 @@ class ReaderPositions:
         self.refresh()
 
     def refresh(self) -> None:
-        """Read the file again if it has changed. A corrupt one changes nothing."""
+        """Reload the file if it has changed. A corrupt file is ignored."""
         if content := self._file.changed_content():
             with suppress(msgspec.DecodeError):
                 self.declared = msgspec.json.decode(content, type=DeclaredReaders)
@@ -40,7 +40,7 @@ class ReaderPositions:
         )
 
     def is_stage(self, group: str) -> bool:
-        """Whether a local stage reads with a group."""
+        """Whether a group belongs to a local stage."""
         return self.declared.is_current_stage(group)
 
     def is_kept(self, group: str) -> bool:

@@ -1,4 +1,4 @@
-"""Retention as readers see it: which records must stay, which are at risk, and which were deleted unread.
+"""Retention from the readers' perspective: records that must be kept, are at risk, or were deleted unread.
 
 Only the broker can detect a loss for every kind of client, because a client silently resets a position that is out of
 range. A loss is stored before the records are deleted. Stages are the exception: their position may be in the target,
@@ -29,13 +29,13 @@ from headworks.streams.log.retention import Readers, count_records, segment_age_
 from headworks.streams.retention_report import RISK_SHARE, Loss, RetentionReport, Risk, read_report
 from headworks.timeline import Moment
 
-LOSSES_MAX = 1000  # pairs of group and topic; those that were reported longest ago are forgotten first
+LOSSES_MAX = 1000  # (group, topic) pairs; the least recently reported are evicted first
 RISK_BATCHES_MAX = 10  # enough to tell unread records from trailing transaction markers
 DEAD_LETTER_SUFFIX = ".dlq"
 
 
 class ReaderRetention(Readers):
-    """Answers the questions of retention, and maintains the report."""
+    """Supplies reader positions to retention, and maintains the retention report."""
 
     def __init__(self, log: Log, groups: GroupCoordinator, positions: ReaderPositions) -> None:
         self._log, self._groups, self._positions = log, groups, positions
@@ -45,14 +45,14 @@ class ReaderRetention(Readers):
         self.report = self._stored
 
     def needed_from(self, partition: Partition) -> int | None:
-        """See `Readers`."""
+        """The first offset that a declared reader needs, if the topic has the default retention."""
         if not self._log.topic(topic_of(partition)).has_default_retention:
             return None
         self._positions.refresh()
         return min(self._positions.needed_in(partition).values(), default=None)
 
     def before_deletion(self, partition: Partition, start: int) -> None:
-        """See `Readers`. Corrupt offsets must not disable a size limit."""
+        """Record the unread records before `start` as lost. Corrupt offsets must not disable a size limit."""
         topic = topic_of(partition)
         with suppress(Error):
             offsets = self._positions.all_in(partition)
@@ -73,7 +73,7 @@ class ReaderRetention(Readers):
         self.report = replace(self.report, losses=[*losses.values(), loss][-LOSSES_MAX:])
 
     def group_joined(self, group: str) -> None:
-        """A group that has missed records is in use after all."""
+        """Mark a group's losses as due for reporting, since the group is still in use."""
         if any(loss.group == group and not loss.is_due for loss in self.report.losses):
             losses = [replace(loss, is_due=True) if loss.group == group else loss for loss in self.report.losses]
             self.report = replace(self.report, losses=losses)

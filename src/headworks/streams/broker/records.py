@@ -1,4 +1,4 @@
-"""The broker's answers to ListOffsets, DeleteRecords and OffsetForLeaderEpoch. Behaviour: `protocol/records.py`."""
+"""Handlers for ListOffsets, DeleteRecords and OffsetForLeaderEpoch. See `protocol/records.py` for semantics."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class RecordHandler:
             topics=[
                 ListOffsets.Response.Topic(
                     name=topic.name,
-                    partitions=[self._find(topic.name, one, request.isolation) for one in topic.partitions],
+                    partitions=[self._find(topic.name, partition, request.isolation) for partition in topic.partitions],
                 )
                 for topic in request.topics
             ]
@@ -33,28 +33,28 @@ class RecordHandler:
     def _find(
         self, name: str, request: ListOffsets.Request.Topic.Partition, isolation: int
     ) -> ListOffsets.Response.Topic.Partition:
-        answer = ListOffsets.Response.Topic.Partition(number=request.number)
+        response = ListOffsets.Response.Topic.Partition(number=request.number)
         try:
             partition = self._log.partition(name, request.number)
-            answer.error = epoch_error(request.leader_epoch, partition)
-            if answer.error:
-                return answer
+            response.error = epoch_error(request.leader_epoch, partition)
+            if response.error:
+                return response
             if request.timestamp_ms == ListOffsets.END:
-                answer.offset = partition.last_stable_offset if isolation else partition.high_watermark
+                response.offset = partition.last_stable_offset if isolation else partition.high_watermark
             elif request.timestamp_ms in {ListOffsets.START, ListOffsets.LOCAL_START}:
-                answer.offset = partition.log_start
+                response.offset = partition.log_start
             elif request.timestamp_ms == ListOffsets.COUNT:
-                answer.offset = partition.count()
+                response.offset = partition.count()
             else:
                 newest = request.timestamp_ms == ListOffsets.NEWEST
-                found = partition.newest() if newest else partition.offset_at(request.timestamp_ms, isolation=isolation)
-                if found:
-                    answer.timestamp_ms, answer.offset = found
-            if answer.offset >= 0:
-                answer.leader_epoch = partition.leader_epoch
+                match = partition.newest() if newest else partition.offset_at(request.timestamp_ms, isolation=isolation)
+                if match:
+                    response.timestamp_ms, response.offset = match
+            if response.offset >= 0:
+                response.leader_epoch = partition.leader_epoch
         except Error as error:
-            answer.error = code_for_reader(error)
-        return answer
+            response.error = code_for_reader(error)
+        return response
 
     @handles(DeleteRecords)
     def forget_records(self, pending: PendingRequest) -> DeleteRecords.Response:
@@ -62,7 +62,7 @@ class RecordHandler:
         return DeleteRecords.Response(
             topics=[
                 DeleteRecords.Response.Topic(
-                    name=topic.name, partitions=[self._delete(topic.name, one) for one in topic.partitions]
+                    name=topic.name, partitions=[self._delete(topic.name, partition) for partition in topic.partitions]
                 )
                 for topic in request.topics
             ]
@@ -87,7 +87,8 @@ class RecordHandler:
         return OffsetForLeaderEpoch.Response(
             topics=[
                 OffsetForLeaderEpoch.Response.Topic(
-                    name=topic.name, partitions=[self._end_of_epoch(topic.name, one) for one in topic.partitions]
+                    name=topic.name,
+                    partitions=[self._end_of_epoch(topic.name, partition) for partition in topic.partitions],
                 )
                 for topic in request.topics
             ]
@@ -96,13 +97,13 @@ class RecordHandler:
     def _end_of_epoch(
         self, name: str, request: OffsetForLeaderEpoch.Request.Topic.Partition
     ) -> OffsetForLeaderEpoch.Response.Topic.Partition:
-        answer = OffsetForLeaderEpoch.Response.Topic.Partition(number=request.number)
+        response = OffsetForLeaderEpoch.Response.Topic.Partition(number=request.number)
         try:
             partition = self._log.partition(name, request.number)
         except Error as error:
-            answer.error = code_of(error)
-            return answer
-        answer.error = epoch_error(request.current_epoch, partition)
-        if not answer.error and request.epoch == partition.leader_epoch:
-            answer.epoch, answer.end = partition.leader_epoch, partition.high_watermark
-        return answer
+            response.error = code_of(error)
+            return response
+        response.error = epoch_error(request.current_epoch, partition)
+        if not response.error and request.epoch == partition.leader_epoch:
+            response.epoch, response.end = partition.leader_epoch, partition.high_watermark
+        return response

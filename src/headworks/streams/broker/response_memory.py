@@ -1,9 +1,9 @@
-"""Limits the memory for responses: the records that are being sent, for all connections together.
+"""Limits the total memory of the Fetch responses that are being sent on all connections.
 
-A client may request 50 MB and read them slowly, and there may be thousands of clients. So a response gets a part of the
-free share of ANSWERS_BYTES_MAX, and at least one batch: a single reader gets much, and many readers each get some. When
-nothing is free, further responses wait in order of arrival. A client that has not received its response after SLOW_MS
-while others wait is disconnected; it may reconnect and continue.
+A client may request 50 MB and read it slowly, and there may be thousands of clients. Each response therefore gets a
+fraction of the unused ANSWERS_BYTES_MAX, but at least one batch: a lone reader gets large responses, and many readers
+all make progress. When the budget is exhausted, responses wait in FIFO order. A client that takes longer than SLOW_MS
+to receive its response while others wait is disconnected; it may reconnect and continue.
 
 Called by `fetch.py`.
 """
@@ -19,17 +19,17 @@ from headworks.streams.broker.server.event_loop import EventLoop
 
 ANSWERS_BYTES_MAX = 32 * 1024 * 1024
 ANSWER_BYTES_MIN = 64 * 1024
-PART = 4  # one response gets a fourth of the free bytes
+PART = 4  # one response gets a quarter of the free bytes
 SLOW_MS = 10_000
 
 
 class ResponseMemory:
-    """Used only by the thread of the loop."""
+    """The memory budget for responses. Use only from the event loop's thread."""
 
     def __init__(self, loop: EventLoop) -> None:
         self._loop = loop
         self._bytes = 0
-        self._leaving: dict[PendingRequest, int] = {}  # the time since when, oldest first
+        self._leaving: dict[PendingRequest, int] = {}  # the time at which sending began, oldest first
         self._waiting: deque[tuple[PendingRequest, Callable[[], None]]] = deque()
         self._looking = False  # a check for slow clients is scheduled
 
@@ -78,10 +78,10 @@ class ResponseMemory:
         )
         for pending in slow:
             if not pending.connection.closed:
-                told = (
+                message = (
                     f"cannot buffer the response for {pending.client or 'a client'} any longer: other clients are "
                     "waiting for memory"
                 )
-                pending.connection.fail(Unavailable(told))
+                pending.connection.fail(Unavailable(message))
         self._serve()
         self._look_later()

@@ -1,7 +1,6 @@
-"""The broker's answers about topics and itself: Metadata, Create-, DeleteTopics, CreatePartitions, DescribeCluster,
--LogDirs.
+"""Handlers for Metadata, CreateTopics, DeleteTopics, CreatePartitions, DescribeCluster and DescribeLogDirs.
 
-There is one node, so everything that speaks of leaders and replicas names it. Settings: `configs.py`.
+The single node is the leader and only replica of every partition. Topic settings are in `configs.py`.
 """
 
 from __future__ import annotations
@@ -48,30 +47,30 @@ class TopicHandler:
         self._log, self._loop, self._cluster, self._forget, self._journals = log, loop, cluster, forget, journals
         self.epochs = EpochHistory(log)
 
-    # --- what there is ----------------------------------------------------------------------------------------------
+    # --- metadata -----------------------------------------------------------------------------------------------------
 
     @handles(Metadata)
     def describe(self, pending: PendingRequest) -> Metadata.Response:
         request: Metadata.Request = pending.request
         if request.topics is None or (pending.version == 0 and not request.topics):
-            found = [_described(topic) for topic in self._log.topics.values()]
+            topics = [_described(topic) for topic in self._log.topics.values()]
         else:
-            found = [self._look_up(one, request.may_create) for one in request.topics]
+            topics = [self._look_up(requested, request.may_create) for requested in request.topics]
         host, port = pending.connection.address
-        answer = Metadata.Response(
+        response = Metadata.Response(
             nodes=[Metadata.Response.Node(id=NODE, host=host, port=port)],
             cluster=self._cluster,
             controller=NODE,
-            topics=found,
+            topics=topics,
         )
         if request.topic_operations:
-            for topic in found:
+            for topic in topics:
                 topic.operations = OPERATIONS_OF_TOPICS if not topic.error else OPERATIONS_UNKNOWN
         if request.cluster_operations:
-            answer.cluster_operations = OPERATIONS_OF_CLUSTERS
+            response.cluster_operations = OPERATIONS_OF_CLUSTERS
         if request.epochs > 0:
-            answer.epochs = self.epochs.latest(request.epochs, found)
-        return answer
+            response.epochs = self.epochs.latest(request.epochs, topics)
+        return response
 
     def _look_up(self, request: Metadata.Request.Topic, may_create: bool) -> Metadata.Response.Topic:
         if request.name is None:
@@ -95,29 +94,29 @@ class TopicHandler:
             return DescribeCluster.Response(error=error_codes.MISMATCHED_ENDPOINT, endpoints=request.endpoints)
         host, port = pending.connection.address
         node = DescribeCluster.Response.Node(id=NODE, host=host, port=port)
-        answer = DescribeCluster.Response(cluster=self._cluster, controller=NODE, nodes=[node])
+        response = DescribeCluster.Response(cluster=self._cluster, controller=NODE, nodes=[node])
         if request.operations:
-            answer.operations = OPERATIONS_OF_CLUSTERS
-        return answer
+            response.operations = OPERATIONS_OF_CLUSTERS
+        return response
 
     @handles(DescribeLogDirs)
     def describe_sizes(self, pending: PendingRequest) -> DescribeLogDirs.Response:
         request: DescribeLogDirs.Request = pending.request
         if request.topics is None:
-            wanted = {name: list(range(topic.partitions)) for name, topic in self._log.topics.items()}
+            requested = {name: list(range(topic.partitions)) for name, topic in self._log.topics.items()}
         else:
-            wanted = {one.name: one.partitions for one in request.topics if one.name in self._log.topics}
+            requested = {topic.name: topic.partitions for topic in request.topics if topic.name in self._log.topics}
         space = shutil.disk_usage(self._log.home)
-        folder = DescribeLogDirs.Response.Folder(
+        log_dir = DescribeLogDirs.Response.Folder(
             path=str(self._log.home / Layout.TOPICS),
             topics=[
                 DescribeLogDirs.Response.Folder.Topic(name=name, partitions=list(self._sizes(name, numbers)))
-                for name, numbers in wanted.items()
+                for name, numbers in requested.items()
             ],
             total_bytes=space.total,
             free_bytes=space.free,
         )
-        return DescribeLogDirs.Response(folders=[folder])
+        return DescribeLogDirs.Response(folders=[log_dir])
 
     def _sizes(self, name: str, numbers: Iterable[int]) -> Iterable[DescribeLogDirs.Response.Folder.Topic.Partition]:
         for number in numbers:
@@ -141,36 +140,36 @@ class TopicHandler:
     @handles(CreateTopics)
     def create(self, pending: PendingRequest) -> CreateTopics.Response:
         request: CreateTopics.Request = pending.request
-        times = Counter(one.name for one in request.topics)
+        counts = Counter(topic.name for topic in request.topics)
         topics = []
-        for one in request.topics:
-            if times[one.name] > 1:
+        for topic in request.topics:
+            if counts[topic.name] > 1:
                 message = "cannot create a topic twice in one request"
                 topics.append(
-                    CreateTopics.Response.Topic(name=one.name, error=error_codes.INVALID_REQUEST, message=message)
+                    CreateTopics.Response.Topic(name=topic.name, error=error_codes.INVALID_REQUEST, message=message)
                 )
             else:
-                topics.append(self._create_one(one, request.validate_only))
+                topics.append(self._create_one(topic, request.validate_only))
         return CreateTopics.Response(topics=topics)
 
     def _create_one(self, request: CreateTopics.Request.Topic, only_check: bool) -> CreateTopics.Response.Topic:
-        answer = CreateTopics.Response.Topic(name=request.name)
+        response = CreateTopics.Response.Topic(name=request.name)
         try:
             partitions = _partitions_of(request, self._log.partitions_default)
             configs = {config.name: config.value for config in request.configs if config.value is not None}
             topic = self._create(request.name, partitions, configs, only_check=only_check)
         except Error as error:
-            answer.error, answer.message = code_of(error), str(error)
-            return answer
-        answer.id, answer.partitions, answer.replication = topic.id, partitions, 1
-        answer.configs = configs_of_new(configs)
-        return answer
+            response.error, response.message = code_of(error), str(error)
+            return response
+        response.id, response.partitions, response.replication = topic.id, partitions, 1
+        response.configs = configs_of_new(configs)
+        return response
 
     @handles(DeleteTopics)
     def delete(self, pending: PendingRequest) -> DeleteTopics.Response:
         request: DeleteTopics.Request = pending.request
-        wanted = request.topics or [DeleteTopics.Request.Topic(name=name) for name in request.names]
-        return DeleteTopics.Response(topics=[self._delete_one(one) for one in wanted])
+        requested = request.topics or [DeleteTopics.Request.Topic(name=name) for name in request.names]
+        return DeleteTopics.Response(topics=[self._delete_one(topic) for topic in requested])
 
     def _delete_one(self, request: DeleteTopics.Request.Topic) -> DeleteTopics.Response.Topic:
         name = request.name
@@ -182,8 +181,8 @@ class TopicHandler:
             topic = self._log.topic(name)
             if topic.internal:
                 raise Refused(f"cannot delete {name!r}: it is an internal topic", code="read_only")
-            with suppress(Error):  # a full disk: the removal below makes room
-                self._forget(name)  # first, so that a crash in between leaves no old positions for a new topic
+            with suppress(Error):  # disk full: the deletion below frees space
+                self._forget(name)  # first, so that a crash leaves no stale offsets for a new topic
             self._log.delete(name)
             self._forget(name)
         except Error as error:
@@ -193,12 +192,14 @@ class TopicHandler:
     @handles(CreatePartitions)
     def grow(self, pending: PendingRequest) -> CreatePartitions.Response:
         request: CreatePartitions.Request = pending.request
-        return CreatePartitions.Response(topics=[self._grow_one(one, request.validate_only) for one in request.topics])
+        return CreatePartitions.Response(
+            topics=[self._grow_one(topic, request.validate_only) for topic in request.topics]
+        )
 
     def _grow_one(self, request: CreatePartitions.Request.Topic, only_check: bool) -> CreatePartitions.Response.Topic:
         try:
             topic = self._log.topic(request.name)
-            if any(one.nodes != [NODE] for one in request.assignments or ()):
+            if any(assignment.nodes != [NODE] for assignment in request.assignments or ()):
                 raise Refused(
                     f"cannot assign partitions to other brokers: the only broker is {NODE}", code="invalid_assignment"
                 )
@@ -212,13 +213,13 @@ class TopicHandler:
 
 
 def _partitions_of(request: CreateTopics.Request.Topic, default: int) -> int:
-    """How many partitions a new topic gets."""
+    """The partition count of a new topic."""
     if request.assignments:
-        if any(one.nodes != [NODE] for one in request.assignments):
+        if any(assignment.nodes != [NODE] for assignment in request.assignments):
             raise Refused(
                 f"cannot assign partitions to other brokers: the only broker is {NODE}", code="invalid_assignment"
             )
-        if {one.number for one in request.assignments} != set(range(len(request.assignments))):
+        if {assignment.number for assignment in request.assignments} != set(range(len(request.assignments))):
             raise Refused("cannot use a replica assignment that omits a partition", code="invalid_assignment")
         return len(request.assignments)
     if request.replication not in {-1, 1}:

@@ -1,18 +1,18 @@
-"""The transaction coordinator: answers requests about producers and transactions.
+"""The transaction coordinator: handles producer and transaction requests.
 
-What a transaction decides is `broker/coordinator/transaction.py`. Here it is written to `transaction_log.py` and then
-done:
+`broker/coordinator/transaction.py` makes the decisions. This module persists them in `transaction_log.py` and then
+applies them:
 
-    end → the decision is on the disk → markers into all partitions, positions into `__consumer_offsets`
-        → all of that is on the disk → "complete" is written, and the client hears of it
+    end → sync the decision → write markers to all partitions, and offsets to `__consumer_offsets`
+        → sync those → write "complete" and respond
 
-"Complete" shares the next sync, mostly that of the next transaction. Until then a power failure would repeat the steps,
-so no later offset of a group is confirmed before it: `TransactionLog.when_synced`.
+"Complete" shares the next sync, usually that of the next transaction. Until then a power failure would replay the
+steps, so later offsets of a group are not acknowledged before it (`TransactionLog.when_synced`).
 
-A broker that dies between any two steps finds the decision when it starts, and takes all steps again; a second marker
-does no harm. What is open in partitions and belongs to no transaction is ended.
+After a crash at any step, recovery finds the decision and replays all steps; duplicate markers are harmless.
+Transactions that are open in a partition but unknown to the coordinator are ended.
 
-Stages have a shorter way: `one_phase_commit.py`.
+Stages use a faster path: `one_phase_commit.py`.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ KEPT_MS = 7 * 24 * 3600 * 1000
 
 
 class TransactionCoordinator:
-    """All transactional ids."""
+    """Coordinates all transactional ids."""
 
     def __init__(self, log: Log, loop: EventLoop, groups: GroupCoordinator) -> None:
         self._log, self._loop, self._groups = log, loop, groups
@@ -61,7 +61,7 @@ class TransactionCoordinator:
         self._looking = False
 
     def load(self) -> None:
-        """Read what is kept, and continue with what was decided."""
+        """Load the stored transactions, and complete those that were decided."""
         self._stored.load()
         self.one_phase.load()
         for transaction in list(self.known.values()):
@@ -69,7 +69,7 @@ class TransactionCoordinator:
                 self._carry_out(transaction, lambda: None)
         self._look_later()
 
-    # --- identities -------------------------------------------------------------------------------------------------
+    # --- producer ids -------------------------------------------------------------------------------------------------
 
     @handles(InitProducerId)
     def init(self, pending: PendingRequest) -> InitProducerId.Response | None:
@@ -96,7 +96,7 @@ class TransactionCoordinator:
     def _init(self, pending: PendingRequest, transaction: Transaction) -> None:
         request: InitProducerId.Request = pending.request
         transaction.is_committing = not self.one_phase.is_flushed(transaction)
-        if transaction.is_committing:  # the successor may use another id for the same offsets
+        if transaction.is_committing:  # the successor may commit the same offsets under another id
             self.one_phase.flush(transaction, lambda: self._init(pending, transaction))
             return
         now_ms = self._loop.wall_ms()
@@ -110,40 +110,40 @@ class TransactionCoordinator:
         except Error as error:
             pending.answer(InitProducerId.Response(error=code_of(error)))
 
-    # --- what belongs to a transaction ------------------------------------------------------------------------------
+    # --- adding to a transaction --------------------------------------------------------------------------------------
 
     @handles(AddPartitionsToTxn)
     def add_partitions(self, pending: PendingRequest) -> AddPartitionsToTxn.Response | None:
         request: AddPartitionsToTxn.Request = pending.request
         transaction, error = self._find(request.transaction, request.producer_id, request.producer_epoch)
-        places = [(topic.name, number) for topic in request.topics for number in topic.partitions]
-        missing = {place: fault for place in places if (fault := self._missing(*place))}
+        keys = [(topic.name, number) for topic in request.topics for number in topic.partitions]
+        missing = {key: code for key in keys if (code := self._missing(*key))}
         if not error and not missing:
-            error = self._add(transaction, places)
-            error = error or self._go_on(transaction, lambda: pending.answer(_added(request, 0, missing)))
+            error = self._add(transaction, keys)
+            error = error or self._store_ongoing(transaction, lambda: pending.answer(_added(request, 0, missing)))
             if not error:
                 return None
         return _added(request, _fenced(error, pending.version, 2), missing)
 
-    def _add(self, transaction: Transaction, places: list[tuple[str, int]]) -> int:
+    def _add(self, transaction: Transaction, keys: list[tuple[str, int]]) -> int:
         try:
-            for place in places:
-                if place not in transaction.partitions:
-                    partition = self._log.partition(*place)
+            for key in keys:
+                if key not in transaction.partitions:
+                    partition = self._log.partition(*key)
                     assert isinstance(partition, Partition)
-                    self.one_phase.end_left_open(transaction, place, partition)
+                    self.one_phase.end_left_open(transaction, key, partition)
         except Error as error:
             return code_of(error)
-        transaction.partitions.update(places)
+        transaction.partitions.update(keys)
         return error_codes.NONE
 
     def _missing(self, topic: str, number: int) -> int:
-        """Why a transaction cannot write there; 0 when it can."""
+        """The error code for a transactional write to a partition, or 0 if it is allowed."""
         if not self._log.may_use(topic):
             return error_codes.TOPIC_AUTHORIZATION_FAILED
         known = self._log.topics.get(topic)
-        there = known is not None and 0 <= number < known.partitions and not known.internal
-        return error_codes.NONE if there else error_codes.UNKNOWN_TOPIC
+        is_writable = known is not None and 0 <= number < known.partitions and not known.internal
+        return error_codes.NONE if is_writable else error_codes.UNKNOWN_TOPIC
 
     @handles(AddOffsetsToTxn)
     def add_offsets(self, pending: PendingRequest) -> AddOffsetsToTxn.Response | None:
@@ -151,18 +151,18 @@ class TransactionCoordinator:
         transaction, error = self._find(request.transaction, request.producer_id, request.producer_epoch)
         if not error and transaction.stage is TransactionState.ONGOING:  # groups are stored with their offsets
             return AddOffsetsToTxn.Response()
-        error = error or self._go_on(transaction, lambda: pending.answer(AddOffsetsToTxn.Response()))
+        error = error or self._store_ongoing(transaction, lambda: pending.answer(AddOffsetsToTxn.Response()))
         return AddOffsetsToTxn.Response(error=_fenced(error, pending.version, 2)) if error else None
 
     def _find(self, name: str, producer_id: int, epoch: int) -> tuple[Transaction, int]:
-        """The transaction, and whether this producer may add to it."""
+        """Return the transaction, and an error code if this producer may not add to it."""
         transaction = self.known.get(name)
         if transaction is None:
             return Transaction(name), error_codes.INVALID_PRODUCER_ID_MAPPING
         return transaction, transaction.may_add(producer_id, epoch)
 
-    def _go_on(self, transaction: Transaction, then: Callable[[], None]) -> int:
-        """Something was added: write it down."""
+    def _store_ongoing(self, transaction: Transaction, then: Callable[[], None]) -> int:
+        """Begin the transaction if necessary, and persist what was added. Returns an error code."""
         transaction.begin(self._loop.wall_ms())
         self._look_later()
         try:
@@ -180,23 +180,25 @@ class TransactionCoordinator:
         error = _fenced(error, 0, 1) or self._groups.may_commit(request)
         response = TxnOffsetCommit.Response(topics=[])
         for topic in request.topics:
-            done = TopicResult(name=topic.name, partitions=[])
-            response.topics.append(done)
-            for one in topic.partitions:
-                wrong = error or self._groups.check(topic.name, one.number, one.metadata)
-                done.partitions.append(PartitionResult(number=one.number, error=wrong))
-                if not wrong:
-                    place = request.group, topic.name, one.number
-                    transaction.positions[place] = PendingOffset(one.offset, one.metadata or "", one.leader_epoch)
+            result = TopicResult(name=topic.name, partitions=[])
+            response.topics.append(result)
+            for requested in topic.partitions:
+                partition_error = error or self._groups.check(topic.name, requested.number, requested.metadata)
+                result.partitions.append(PartitionResult(number=requested.number, error=partition_error))
+                if not partition_error:
+                    key = request.group, topic.name, requested.number
+                    transaction.positions[key] = PendingOffset(
+                        requested.offset, requested.metadata or "", requested.leader_epoch
+                    )
         if error:
             return response
-        error = self._go_on(transaction, lambda: pending.answer(response))
-        for partition in [partition for done in response.topics for partition in done.partitions]:
+        error = self._store_ongoing(transaction, lambda: pending.answer(response))
+        for partition in [partition for result in response.topics for partition in result.partitions]:
             partition.error = partition.error or error
         return response if error else None
 
     def check(self, name: str, place: tuple[str, int], producer: tuple[int, int]) -> None:
-        """Refuse records of this (id, epoch) for a partition where the transaction will not write a marker."""
+        """Reject records from this (id, epoch) for a partition in which the transaction will not write a marker."""
         transaction = self.known.get(name)
         if transaction is not None and transaction.has_fenced(*producer):
             raise Refused(f"cannot write as {name!r}: fenced by a newer producer", code="invalid_producer_epoch")
@@ -211,17 +213,17 @@ class TransactionCoordinator:
             )
 
     def unstable(self, group: str, topic: str, number: int) -> bool:
-        """Whether an open transaction is about to change this position."""
+        """Whether an open transaction is about to change this offset."""
         return any((group, topic, number) in transaction.positions for transaction in self.known.values())
 
-    # --- the end ----------------------------------------------------------------------------------------------------
+    # --- commit and abort ---------------------------------------------------------------------------------------------
 
     @handles(EndTxn)
     def end(self, pending: PendingRequest) -> EndTxn.Response | None:
         request: EndTxn.Request = pending.request
         transaction = self.known.get(request.transaction) or Transaction(request.transaction)
-        error, now = transaction.end(request.producer_id, request.producer_epoch, commit=request.commit)
-        if not now:
+        error, must_end = transaction.end(request.producer_id, request.producer_epoch, commit=request.commit)
+        if not must_end:
             return EndTxn.Response(error=_fenced(error, pending.version, 2))
         self._end(transaction, lambda: pending.answer(EndTxn.Response()), commit=request.commit)
         return None
@@ -231,14 +233,14 @@ class TransactionCoordinator:
         self._decide(transaction, then)
 
     def _decide(self, transaction: Transaction, then: Callable[[], None]) -> None:
-        """Write the decision, however long the disk is full."""
+        """Persist the decision, retrying while the disk is full."""
         try:
             self._stored.write(transaction, lambda: self._carry_out(transaction, then))
         except Error:
             self._loop.at(self._loop.now_ms() + RETRY_MS, lambda: self._decide(transaction, then))
 
     def _carry_out(self, transaction: Transaction, then: Callable[[], None]) -> None:
-        """Markers and positions; then the transaction is complete."""
+        """Write the markers and offsets, then complete the transaction."""
         by_group: dict[str, list[CommittedOffset]] = {}
         if transaction.stage is TransactionState.PREPARE_COMMIT:
             for (group, topic, number), (offset, metadata, epoch) in transaction.positions.items():
@@ -246,14 +248,14 @@ class TransactionCoordinator:
                 by_group.setdefault(group, []).append(position)
         steps = [*sorted(transaction.partitions), *by_group.values()]
         done = countdown(len(steps), lambda: self._finish(transaction, then))
-        for place in sorted(transaction.partitions):
-            self._mark(transaction, place, done)
+        for key in sorted(transaction.partitions):
+            self._mark(transaction, key, done)
         for positions in by_group.values():
             self._apply(positions, done)
 
-    def _mark(self, transaction: Transaction, place: tuple[str, int], done: Callable[[], None]) -> None:
+    def _mark(self, transaction: Transaction, key: tuple[str, int], done: Callable[[], None]) -> None:
         try:
-            partition = self._log.partition(*place)
+            partition = self._log.partition(*key)
             marker = partition.end_transaction(
                 transaction.producer_id,
                 transaction.epoch,
@@ -261,10 +263,10 @@ class TransactionCoordinator:
                 now_ms=self._loop.wall_ms(),
             )
             partition.when(marker.last_offset + 1, done)
-        except (NotFound, Refused):  # the topic is gone, or a newer epoch has ended this already
+        except (NotFound, Refused):  # the topic was deleted, or a newer epoch already ended the transaction
             done()
         except Error:
-            self._loop.at(self._loop.now_ms() + RETRY_MS, lambda: self._mark(transaction, place, done))
+            self._loop.at(self._loop.now_ms() + RETRY_MS, lambda: self._mark(transaction, key, done))
 
     def _apply(self, positions: list[CommittedOffset], done: Callable[[], None]) -> None:
         try:
@@ -276,15 +278,17 @@ class TransactionCoordinator:
         transaction.finish(self._loop.wall_ms())
         try:
             self._stored.write(transaction, None)
-        except Error:  # after a restart the markers are written once more
+        except Error:  # recovery rewrites the markers
             pass
         then()
 
-    # --- time -------------------------------------------------------------------------------------------------------
+    # --- timeouts -----------------------------------------------------------------------------------------------------
 
     def _look_later(self) -> None:
-        """Look for transactions whose time is over, as long as there are open ones."""
-        if not self._looking and any(one.stage is TransactionState.ONGOING for one in self.known.values()):
+        """Schedule a timeout check if any transaction is open."""
+        if not self._looking and any(
+            transaction.stage is TransactionState.ONGOING for transaction in self.known.values()
+        ):
             self._looking = True
             self._loop.at(self._loop.now_ms() + LOOK_EVERY_MS, self._check_timeouts)
 
@@ -299,25 +303,26 @@ class TransactionCoordinator:
         self._look_later()
 
     def end_forgotten(self) -> None:
-        """End what is open in partitions and belongs to no transaction: what was written about it, or its marker,
-        is damaged or gone, or the broker died before the decision of a one-phase commit. Readers of committed records
-        would wait there for ever.
+        """End orphaned transactions, which would block read-committed consumers forever.
+
+        A transaction is orphaned if its state or marker is corrupt or lost, or if the broker crashed before deciding a
+        one-phase commit.
         """
-        by_producer = {one.producer_id: one for one in self.known.values()}
-        for place, (producer_id, epoch, first_offset, *_) in self._log.open_transactions():
+        by_producer = {transaction.producer_id: transaction for transaction in self.known.values()}
+        for key, (producer_id, epoch, first_offset, *_) in self._log.open_transactions():
             known = by_producer.get(producer_id)
-            if known is not None and (known.is_committing or place in known.partitions):
+            if known is not None and (known.is_committing or key in known.partitions):
                 continue
-            commit = known is not None and known.has_committed(place, epoch, first_offset)
-            told = "committed" if commit else "aborted"
-            print(f"{told} an orphaned transaction in {place[0]}-{place[1]}", file=sys.stderr, flush=True)
-            with suppress(Error):  # a full disk: it is found again
-                partition = self._log.partition(*place)
+            commit = known is not None and known.has_committed(key, epoch, first_offset)
+            outcome = "committed" if commit else "aborted"
+            print(f"{outcome} an orphaned transaction in {key[0]}-{key[1]}", file=sys.stderr, flush=True)
+            with suppress(Error):  # disk full: retried in the next round
+                partition = self._log.partition(*key)
                 partition.end_transaction(producer_id, epoch, commit=commit, now_ms=self._loop.wall_ms())
 
     @handles(WriteTxnMarkers)
     def write_markers(self, pending: PendingRequest) -> None:
-        """End transactions in some partitions, for people who do not want to wait until they time out."""
+        """End transactions in specific partitions, so that an operator need not wait for the timeout."""
         request: WriteTxnMarkers.Request = pending.request
         response = WriteTxnMarkers.Response(markers=[])
         written: list[tuple[Partition, int]] = []
@@ -350,7 +355,7 @@ class TransactionCoordinator:
         return partition, result.last_offset + 1
 
     def expire(self) -> None:
-        """Forget ids that were not used for long."""
+        """Delete long-unused transactional ids."""
         now = timeline_of(self._log.home).now()
         for transaction in list(self.known.values()):
             idle = transaction.stage is not TransactionState.ONGOING and transaction.stage not in PREPARED
@@ -361,14 +366,14 @@ class TransactionCoordinator:
 
 
 def _fenced(error: int, version: int, first: int) -> int:
-    """Clients before version `first` know only the older word for a fenced producer."""
+    """Map PRODUCER_FENCED to the older error code for request versions before `first`."""
     return error_codes.INVALID_PRODUCER_EPOCH if error == error_codes.PRODUCER_FENCED and version < first else error
 
 
 def _added(
     request: AddPartitionsToTxn.Request, error: int, missing: dict[tuple[str, int], int]
 ) -> AddPartitionsToTxn.Response:
-    """All partitions, or none."""
+    """Build the response. Partitions are added all or nothing."""
 
     def result(topic: str, number: int) -> int:
         if (topic, number) in missing:

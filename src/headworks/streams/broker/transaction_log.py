@@ -1,8 +1,7 @@
-"""The transaction log: all transactional ids, as they are stored in `__transaction_state`.
+"""Persists the state of all transactional ids in `__transaction_state`.
 
-The newest record of an id says all about it. When that record is damaged, its producer must start again; the others do
-not notice. Written by `transaction_coordinator.py` and `one_phase_commit.py`; the bytes:
-`coordinator/stored_records.py`.
+The latest record of an id holds its complete state. If that record is corrupt, only its producer must reinitialize.
+Written by `transaction_coordinator.py` and `one_phase_commit.py`, in the format of `coordinator/stored_records.py`.
 """
 
 from __future__ import annotations
@@ -20,20 +19,20 @@ from headworks.streams.log.recovery.known_damage import read_with_damage
 
 TOPIC = "__transaction_state"
 CONFIGS = {"cleanup.policy": "compact", "segment.bytes": str(16 * 1024 * 1024)}
-SYNC_LATE_MS = 100  # so long a record that nothing waits for waits for a sync to share
+SYNC_LATE_MS = 100  # how long a record without waiters may wait to share another sync
 
 
 class TransactionLog:
-    """`known`: by transactional id."""
+    """The stored transactions. `known` is keyed by transactional id."""
 
     def __init__(self, log: Log, loop: EventLoop) -> None:
         self._log, self._loop = log, loop
         self.known: dict[str, Transaction] = {}
-        self._partition: Partition | None = None  # once something was written
+        self._partition: Partition | None = None  # set by the first write
         self._will_sync = False
 
     def load(self) -> None:
-        """Read what is kept."""
+        """Load the stored transactions, dropping those whose latest record is corrupt."""
         if TOPIC not in self._log.topics:
             return
         partition, damaged = self._log.partition(TOPIC), set[str]()
@@ -65,8 +64,9 @@ class TransactionLog:
         forget: bool = False,
         after: Sequence[Partition] = (),
     ) -> None:
-        """Continue when it is on the disk. Without `then` nothing waits for it, and it needs no sync of its own.
-        `after`: as in `Partition.write`.
+        """Persist a transaction, and call `then` once it is durable.
+
+        Without `then`, the record can share a later sync. For `after`, see `Partition.write`.
         """
         now_ms = self._loop.wall_ms()
         if TOPIC not in self._log.topics:
@@ -88,7 +88,7 @@ class TransactionLog:
         self.when_synced(lambda: None)
 
     def when_synced(self, then: Callable[[], None]) -> None:
-        """Continue when all that was written is on the disk."""
+        """Call `then` once all writes so far are durable."""
         if self._partition is None:
             then()
         else:

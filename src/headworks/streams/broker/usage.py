@@ -1,4 +1,4 @@
-"""What is used of the embedded broker's limits and of its users' quotas: the file `runtime/broker/usage`.
+"""Usage of the embedded broker's limits and user quotas, published in `runtime/broker/usage`.
 
 The broker replaces it every few seconds if it has changed. `hw topic limits` and the metrics read it.
 Read next: `quotas.py`.
@@ -24,8 +24,9 @@ class Limit(msgspec.Struct, frozen=True):
 
 
 class Quota(msgspec.Struct, frozen=True):
-    """What a user may `write` or `read` (None: any amount) and does now, in bytes a second. `bytes` and `delayed_s`:
-    since the broker was started.
+    """One user's `write` or `read` traffic.
+
+    `quota` (None if unlimited) and `rate` are in bytes per second. `bytes` and `delayed_s` count from broker startup.
     """
 
     user: str
@@ -45,7 +46,7 @@ class Usage(msgspec.Struct, frozen=True):
 
 
 def read_usage(home: Path) -> Usage:
-    """What the broker has said last; nothing before it has."""
+    """The broker's latest usage report, or an empty one if there is none."""
     try:
         return msgspec.json.decode((home / Layout.BROKER_USAGE).read_bytes(), type=Usage)
     except (OSError, msgspec.DecodeError):
@@ -53,14 +54,14 @@ def read_usage(home: Path) -> Usage:
 
 
 class UsageFile:
-    """Used by the broker."""
+    """Writes the usage file when its content changes."""
 
     def __init__(self, home: Path) -> None:
         self._path = home / Layout.BROKER_USAGE
         self._written: Usage | None = None
 
     def write(self, usage: Usage) -> None:
-        """A full disk and a lack of descriptors are reported elsewhere."""
+        """Ignores errors, since a full disk and descriptor exhaustion are reported elsewhere."""
         if usage != self._written:
             with suppress(OSError):
                 files.replace(self._path, msgspec.json.encode(usage), durable=False)

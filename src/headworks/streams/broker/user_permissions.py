@@ -1,8 +1,8 @@
-"""What guests and clients that have logged in may do: by user, topic, consumer group and kind of request.
+"""Authorizes the requests of guests and authenticated users, by topic, consumer group and API.
 
-Users read and write the topics that `broker:` in platform.yaml gives them. They use consumer groups and transactional
-ids of their own. They create, change and delete nothing else. Refusals have the error codes of Apache Kafka with access
-lists. The platform's own topics, such as `logs`, must be named without a pattern. Guests may also create shared topics.
+Users read and write the topics that `broker:` in platform.yaml grants them, and use their own consumer groups and
+transactional ids. They cannot create, alter or delete anything else. Denials use Apache Kafka's ACL error codes.
+Internal topics such as `logs` must be granted by name, not by pattern. Guests may also create shared topics.
 """
 
 from __future__ import annotations
@@ -52,8 +52,8 @@ from headworks.streams.protocol.transactions import (
 Method = Callable[[PendingRequest], Any]
 READING = {Fetch, OffsetCommit, TxnOffsetCommit}
 WRITING = {Produce, AddPartitionsToTxn}
-LOOKING = {DescribeConfigs, ListOffsets, Metadata, OffsetForLeaderEpoch}  # users who may read or write may do this
-ENDING = {EndTxn, InitProducerId}  # the transaction itself says which topics are meant
+LOOKING = {DescribeConfigs, ListOffsets, Metadata, OffsetForLeaderEpoch}  # allowed with either read or write access
+ENDING = {EndTxn, InitProducerId}  # the topics are those already in the transaction
 OF_TRANSACTIONS = {AddOffsetsToTxn, AddPartitionsToTxn, EndTxn, InitProducerId, Produce, TxnOffsetCommit}
 OF_GROUPS = {AddOffsetsToTxn, Heartbeat, JoinGroup, LeaveGroup, OffsetCommit, OffsetDelete, SyncGroup, TxnOffsetCommit}
 OF_STAGES = {CreateTopics, OnePhaseCommit, OffsetCommit, TxnOffsetCommit}  # a stage stores its position in its target
@@ -62,7 +62,7 @@ OF_THE_CLUSTER = {DescribeLogDirs, DescribeUserScramCredentials, OnePhaseCommit}
 
 
 class _Several(NamedTuple):
-    """A request for several groups or transactions: its field, that of the response, and a refused entry there."""
+    """For a multi-group or multi-transaction API: its request field, response field and builder of denials."""
 
     asked: str
     answered: str
@@ -90,15 +90,15 @@ SEVERAL = {
     OffsetFetch: _Several(
         "groups",
         "groups",
-        lambda one: OffsetFetch.Response.Group(
-            group=one.group, topics=[], error=error_codes.GROUP_AUTHORIZATION_FAILED
+        lambda entry: OffsetFetch.Response.Group(
+            group=entry.group, topics=[], error=error_codes.GROUP_AUTHORIZATION_FAILED
         ),
     ),
 }
 
 
 def topic_guard(user: BrokerUser, api: type[Api]) -> Guard | None:
-    """Which topics a request of this kind may use."""
+    """The guard that limits the topics this user may access through this API."""
     if api in ENDING:
         return None
     patterns: tuple[str, ...] = ()
@@ -120,7 +120,7 @@ def topic_guard(user: BrokerUser, api: type[Api]) -> Guard | None:
 
 
 def response_for(user: BrokerUser, pending: PendingRequest, method: Method) -> Any:
-    """The response of `method`, as far as this user may have it."""
+    """Call `method` if the user is authorized, and filter its response."""
     api, request = pending.api, pending.request
     if error := _error(user, pending):
         return _refused(pending, error)
@@ -130,17 +130,17 @@ def response_for(user: BrokerUser, pending: PendingRequest, method: Method) -> A
     elif api in SEVERAL:
         return _answer_some(user, pending, method)
     response = method(pending)
-    if api is Metadata and request.topics is None:  # the broker's own ones are always found, since it uses them itself
-        response.topics = [one for one in response.topics if one.name not in COORDINATORS]
+    if api is Metadata and request.topics is None:  # the guard never hides the coordinators' topics
+        response.topics = [topic for topic in response.topics if topic.name not in COORDINATORS]
     elif api is ListGroups:
-        response.groups = [one for one in response.groups if user.may_use_group(one.group)]
+        response.groups = [group for group in response.groups if user.may_use_group(group.group)]
     elif api is ListTransactions:
-        response.transactions = [one for one in response.transactions if user.may_use_group(one.transaction)]
+        response.transactions = [entry for entry in response.transactions if user.may_use_group(entry.transaction)]
     return response
 
 
 def _error(user: BrokerUser, pending: PendingRequest) -> int:
-    """Why this user may not ask this at all; 0 when it may."""
+    """The error code if the user may not make this request at all, otherwise 0."""
     api, request = pending.api, pending.request
     if api is OnePhaseCommit and user.is_edge:
         if not user.may_use_group(request.transaction):
@@ -157,35 +157,39 @@ def _error(user: BrokerUser, pending: PendingRequest) -> int:
 
 
 def _refused(pending: PendingRequest, error: int) -> Any:
-    """A response that says this about everything that was asked."""
+    """Build a response that reports `error` for everything requested."""
     api, request = pending.api, pending.request
     if api is Produce:
-        return [PartitionOutcome(place, error) for place, _ in request.batches]
+        return [PartitionOutcome(topic_partition, error) for topic_partition, _ in request.batches]
     if api in {AddPartitionsToTxn, OffsetCommit, TxnOffsetCommit}:
         topics = [
             TopicResult(
                 name=topic.name,
                 partitions=[
-                    PartitionResult(number=one if isinstance(one, int) else one.number, error=error)
-                    for one in topic.partitions
+                    PartitionResult(number=partition if isinstance(partition, int) else partition.number, error=error)
+                    for partition in topic.partitions
                 ],
             )
             for topic in request.topics
         ]
         return api.Response(topics=topics)
-    if api is DescribeUserScramCredentials:  # librdkafka 2 crashes when the error stands above the users
-        told = "only the platform may list broker users"
-        named = [api.Response.Result(user=one.name, error=error, message=told) for one in request.users or ()]
-        return api.Response(results=named)
+    if api is DescribeUserScramCredentials:  # librdkafka 2 crashes on a top-level error
+        message = "only the platform may list broker users"
+        results = [api.Response.Result(user=user.name, error=error, message=message) for user in request.users or ()]
+        return api.Response(results=results)
     return api.Response(error=error, **({"folders": []} if api is DescribeLogDirs else {}))
 
 
 def _answer_some(user: BrokerUser, pending: PendingRequest, method: Method) -> Any:
-    """Answer for those that are this user's, and refuse the others."""
-    asked, answered, refuse = SEVERAL[pending.api]
-    all_ = list(getattr(pending.request, asked))
-    own = [one for one in all_ if user.may_use_group(one if isinstance(one, str) else one.group)]
-    setattr(pending.request, asked, own)
+    """Handle the entries that belong to this user, and deny the rest."""
+    request_field, response_field, refuse = SEVERAL[pending.api]
+    entries = list(getattr(pending.request, request_field))
+    allowed = [entry for entry in entries if user.may_use_group(entry if isinstance(entry, str) else entry.group)]
+    setattr(pending.request, request_field, allowed)
     response = method(pending)
-    setattr(response, answered, [*getattr(response, answered), *(refuse(one) for one in all_ if one not in own)])
+    setattr(
+        response,
+        response_field,
+        [*getattr(response, response_field), *(refuse(entry) for entry in entries if entry not in allowed)],
+    )
     return response

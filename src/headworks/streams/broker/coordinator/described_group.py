@@ -1,4 +1,4 @@
-"""A group as DescribeGroups shows it. Pure."""
+"""Builds the DescribeGroups entry of a group. Pure."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from headworks.streams.protocol.groups import DescribeGroups
 
 
 def described(group: ConsumerGroup) -> DescribeGroups.Response.Group:
-    """Subscriptions and assignments are shown only while it is stable."""
+    """Subscriptions and assignments are included only while the group is stable."""
     stable = group.state is GroupState.STABLE
     return DescribeGroups.Response.Group(
         group=group.name,

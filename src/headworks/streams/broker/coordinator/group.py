@@ -1,18 +1,16 @@
-"""A group: members that share the partitions of topics, led by one of them (Kafka's classic protocol). Pure.
+"""The consumer group state machine of Kafka's classic protocol. Pure.
 
-Whenever members come, go or change what they read, all join again (PREPARING). When the last has joined or time is
-over, each gets an answer and the leader the list of all (COMPLETING); the leader assigns the partitions, and
-each member gets a share (STABLE). A member that sends no heartbeat for its session timeout is out.
+When a member joins, leaves or changes its subscription, all members must rejoin (PREPARING). Once all have joined or
+the rebalance times out, each gets a response, and the leader gets the member list (COMPLETING). The leader then assigns
+the partitions (STABLE). A member that sends no heartbeat within its session timeout is removed.
 
-The clock is an argument. A caller that has to wait gives a *ticket*, any value; `take_responses` has the answers to
-tickets, and `changed` says that the group must be written down before those are sent. `due_ms` is when `tick` wants
-to be called.
+Time is an argument. A request that may have to wait passes an opaque *ticket*, and `take_responses` returns the
+responses by ticket. If `changed` is set, the group must be persisted before they are sent. Call `tick` at `due_ms`.
 
-The group does not wait for a member whose connection ended while it was joining. That member may come back until the
-others are there. The group does not wait for an id either that its client has lost, or replaced by another one.
+A rebalance does not wait for a member that disconnected while joining, though it may rejoin until the others have. Nor
+does it wait for a member id that its client has lost or replaced.
 
-A *static* member has a name of its own, the instance. It may come back within its session timeout without
-disturbing anyone.
+A *static* member has an instance id, and can rejoin within its session timeout without causing a rebalance.
 
 States: `group_state.py`. Called by `broker/group_coordinator.py`.
 """
@@ -31,13 +29,13 @@ from headworks.streams.protocol.fields import Message, decode, int16, many, text
 from headworks.streams.protocol.groups import JoinGroup, LeaveGroup, SyncGroup
 
 SESSION_MS_MIN, SESSION_MS_MAX = 100, 30 * 60 * 1000
-SETTLE_MS = 100  # a new group waits this long for more members, so that they share only once
+SETTLE_MS = 100  # a new group waits this long for more members, to rebalance only once
 MEMBERS_MAX = 5000
-RETURN_MS = 3000  # in which a member whose connection ended fetches its share over another one
+RETURN_MS = 3000  # time for a disconnected member to fetch its assignment over a new connection
 
 
 class _Subscription(Message):
-    """How consumers begin their metadata; only the members themselves know the rest."""
+    """The common prefix of consumer metadata. The rest is opaque to the broker."""
 
     version: int = int16()
     topics: list[str] = many(text())
@@ -45,15 +43,16 @@ class _Subscription(Message):
 
 def _subscribed(metadata: bytes) -> list[str]:
     try:
-        found: _Subscription = decode(_Subscription, metadata, 0, 0, flexible=False)
-    except Refused:  # a client with metadata of its own
+        subscription: _Subscription = decode(_Subscription, metadata, 0, 0, flexible=False)
+    except Refused:  # a client with a custom metadata format
         return []
-    return found.topics
+    return subscription.topics
 
 
 class JoiningClient(NamedTuple):
-    """The client that joins. `new_id` is the member id to use when it has none; `connection`: where the answer goes;
-    `asks_twice`: it understands MEMBER_ID_REQUIRED.
+    """A joining client.
+
+    `new_id` becomes its member id if it has none. `asks_twice` means that it supports MEMBER_ID_REQUIRED.
     """
 
     client: str
@@ -61,11 +60,11 @@ class JoiningClient(NamedTuple):
     new_id: str
     connection: Any
     asks_twice: bool = True
-    may_skip: bool = True  # it understands `skip_assignment`
+    may_skip: bool = True  # supports `skip_assignment`
 
 
 class GroupMember(Struct):
-    """A member. `joining` and `syncing` are the tickets of requests that wait for an answer."""
+    """A group member. `joining` and `syncing` are the tickets of its pending requests."""
 
     id: str
     instance: str | None
@@ -79,15 +78,15 @@ class GroupMember(Struct):
     joining: Any = None
     syncing: Any = None
     synced: bool = False
-    connection: Any = None  # over which it joined last
-    gone: bool = False  # that connection ended while it was joining
+    connection: Any = None  # of its latest join
+    gone: bool = False  # that connection closed during the join
 
     def metadata(self, protocol: str | None) -> bytes:
         return dict(self.protocols).get(protocol or "", b"")
 
 
 class ConsumerGroup(Struct):
-    """One group. Errors are codes of the Kafka protocol; 0 is none."""
+    """A consumer group. Methods return Kafka error codes, with 0 for success."""
 
     name: str
     settle_ms: int = SETTLE_MS
@@ -98,18 +97,18 @@ class ConsumerGroup(Struct):
     leader: str = ""
     members: dict[str, GroupMember] = field(default_factory=dict)
     instances: dict[str, str] = field(default_factory=dict)  # -> member id
-    expected: dict[str, int] = field(default_factory=dict)  # ids given with MEMBER_ID_REQUIRED -> until when they count
-    awaited: dict[str, Any] = field(default_factory=dict)  # those of `expected` that hold up the others -> connection
+    expected: dict[str, int] = field(default_factory=dict)  # ids issued with MEMBER_ID_REQUIRED -> expiry time
+    awaited: dict[str, Any] = field(default_factory=dict)  # ids in `expected` that block a rebalance -> connection
     changed: bool = False
     empty_since_ms: int = 0
     _answers: list[tuple[Any, Any]] = field(default_factory=list)
-    _gather_from_ms: int = 0  # until then a new group waits for more members; 0 once it has seen that time pass
+    _gather_from_ms: int = 0  # a new group waits for more members until then; reset to 0 afterwards
     _gather_until_ms: int = 0
 
     def take_responses(self) -> list[tuple[Any, Any]]:
         """(ticket, response) for all requests that can be answered now."""
-        answers, self._answers = self._answers, []
-        return answers
+        responses, self._answers = self._answers, []
+        return responses
 
     def _happened(self, happened: GroupEvent) -> None:
         self.state = next_state(self.state, happened)
@@ -117,10 +116,10 @@ class ConsumerGroup(Struct):
     # --- joining ----------------------------------------------------------------------------------------------------
 
     def join(self, request: JoinGroup.Request, caller: JoiningClient, ticket: Any, now_ms: int) -> None:
-        """A member joins, or joins again."""
+        """Handle a JoinGroup request from a new or existing member."""
         error, member_id = self._may_join(request), request.member
         if not error and not member_id and request.instance in self.instances:
-            self._return(request, caller, ticket, now_ms)
+            self._rejoin_static(request, caller, ticket, now_ms)
             return
         if not error and not member_id and caller.asks_twice and request.instance is None:
             error, member_id = error_codes.MEMBER_ID_REQUIRED, caller.new_id
@@ -131,11 +130,11 @@ class ConsumerGroup(Struct):
             return
         member = self.members.get(member_id)
         if member is None:
-            self._expect_no_longer(member_id)
+            self._discard_expected(member_id)
             self._add(request, caller, ticket, now_ms)
             return
         member.connection, member.gone = caller.connection, False
-        if self._joins_again(member, request):
+        if self._needs_rebalance(member, request):
             self._update(member, request)
             self._wait(member, ticket)
             self._rebalance(now_ms)
@@ -143,16 +142,18 @@ class ConsumerGroup(Struct):
             member.deadline_ms = now_ms + member.session_ms
             self._answers.append((ticket, self._joined(member, leads=member.id == self.leader)))
 
-    def _expect_no_longer(self, member_id: str) -> bool:
+    def _discard_expected(self, member_id: str) -> bool:
         self.awaited.pop(member_id, None)
         return self.expected.pop(member_id, None) is not None
 
     def _give_up(self, connection: Any) -> None:
-        """A client that asks for another id, or is gone, will hardly use the one that it was given."""
-        self.awaited = {member_id: where for member_id, where in self.awaited.items() if where is not connection}
+        """Stop waiting for the ids issued to a client that has disconnected or requested another."""
+        self.awaited = {
+            member_id: issued_on for member_id, issued_on in self.awaited.items() if issued_on is not connection
+        }
 
     def disconnected(self, connection: Any, now_ms: int) -> None:
-        """A connection has ended."""
+        """Stop waiting for the members and ids of a closed connection."""
         self._give_up(connection)
         for member in self.members.values():
             if member.connection is not connection:
@@ -173,7 +174,7 @@ class ConsumerGroup(Struct):
         others = [member for member in self.members.values() if member.id not in own]
         if others and request.protocol_type != self.protocol_type:
             return error_codes.INCONSISTENT_PROTOCOL
-        if others and not {protocol.name for protocol in request.protocols} & self._understood_by_all(others):
+        if others and not {protocol.name for protocol in request.protocols} & self._common_protocols(others):
             return error_codes.INCONSISTENT_PROTOCOL
         if request.member:
             error = self._known(request.member, request.instance)
@@ -183,7 +184,7 @@ class ConsumerGroup(Struct):
         return error_codes.GROUP_FULL if len(self.members) >= MEMBERS_MAX else error_codes.NONE
 
     def _known(self, member_id: str, instance: str | None) -> int:
-        """Whether the group has this member under this id and instance; an error code."""
+        """Return an error code unless a member has this id and instance."""
         if instance is not None:
             if instance not in self.instances:
                 return error_codes.UNKNOWN_MEMBER
@@ -191,8 +192,8 @@ class ConsumerGroup(Struct):
                 return error_codes.FENCED_INSTANCE
         return error_codes.NONE if member_id in self.members else error_codes.UNKNOWN_MEMBER
 
-    def _joins_again(self, member: GroupMember, request: JoinGroup.Request) -> bool:
-        """Whether this join means that all share again; otherwise it is a repeated one, and nothing has changed."""
+    def _needs_rebalance(self, member: GroupMember, request: JoinGroup.Request) -> bool:
+        """Whether this join triggers a rebalance, rather than repeating an earlier join."""
         same = member.protocols == [(protocol.name, protocol.metadata) for protocol in request.protocols]
         if self.state is GroupState.COMPLETING:
             return not same
@@ -226,7 +227,7 @@ class ConsumerGroup(Struct):
         member.rebalance_ms = request.rebalance_timeout_ms if request.rebalance_timeout_ms >= 0 else member.session_ms
 
     def _wait(self, member: GroupMember, ticket: Any) -> None:
-        if member.joining is not None:  # it asked again because the first answer took too long
+        if member.joining is not None:  # a retry: the first request took too long
             self._answers.append((member.joining, self._refusal(member, error_codes.REBALANCE_IN_PROGRESS)))
         member.joining = ticket
 
@@ -234,8 +235,8 @@ class ConsumerGroup(Struct):
     def _refusal(member: GroupMember, error: int) -> JoinGroup.Response:
         return JoinGroup.Response(error=error, member=member.id)
 
-    def _return(self, request: JoinGroup.Request, caller: JoiningClient, ticket: Any, now_ms: int) -> None:
-        """A static member is back, under a new id. The old one, if it still lives, is fenced."""
+    def _rejoin_static(self, request: JoinGroup.Request, caller: JoiningClient, ticket: Any, now_ms: int) -> None:
+        """Readmit a static member under a new id, fencing the old one."""
         assert request.instance is not None
         old_id = self.instances[request.instance]
         member = self.members.pop(old_id)
@@ -244,8 +245,8 @@ class ConsumerGroup(Struct):
         member.connection, member.gone = caller.connection, False
         self.members[member.id] = member
         self.instances[request.instance] = member.id
-        led, old_leader = self.leader == old_id, self.leader
-        if led:
+        was_leader, old_leader = self.leader == old_id, self.leader
+        if was_leader:
             self.leader = member.id
         self._update(member, request)
         member.deadline_ms = now_ms + member.session_ms
@@ -254,32 +255,32 @@ class ConsumerGroup(Struct):
             self._rebalance(now_ms)
             return
         self.changed = True
-        answer = self._joined(member, leads=led and caller.may_skip)
-        answer.skip_assignment = led and caller.may_skip
-        if led and not caller.may_skip:
-            answer.leader = old_leader  # so that it does not share partitions that stay as they are
-        self._answers.append((ticket, answer))
+        response = self._joined(member, leads=was_leader and caller.may_skip)
+        response.skip_assignment = was_leader and caller.may_skip
+        if was_leader and not caller.may_skip:
+            response.leader = old_leader  # so that it does not recompute the unchanged assignment
+        self._answers.append((ticket, response))
 
     def _dismiss(self, member: GroupMember, error: int) -> None:
-        """Answer what a member that is out still waits for."""
+        """Fail the pending requests of a removed or fenced member."""
         if member.joining is not None:
             self._answers.append((member.joining, self._refusal(member, error)))
         if member.syncing is not None:
             self._answers.append((member.syncing, SyncGroup.Response(error=error)))
         member.joining = member.syncing = None
 
-    # --- sharing again -----------------------------------------------------------------------------------------------
+    # --- rebalancing --------------------------------------------------------------------------------------------------
 
     def _rebalance(self, now_ms: int, *, new: bool = False) -> None:
-        """All members have to join."""
+        """Start or continue a rebalance, in which all members must rejoin."""
         if self.state is GroupState.COMPLETING:
             for member in self.members.values():
                 if member.syncing is not None:
                     self._answers.append((member.syncing, SyncGroup.Response(error=error_codes.REBALANCE_IN_PROGRESS)))
                     member.syncing, member.deadline_ms = None, now_ms + member.session_ms
         if self.state is not GroupState.PREPARING:
-            patience_ms = max(member.rebalance_ms for member in self.members.values())
-            self._gather_until_ms = now_ms + patience_ms
+            timeout_ms = max(member.rebalance_ms for member in self.members.values())
+            self._gather_until_ms = now_ms + timeout_ms
             self._gather_from_ms = now_ms + self.settle_ms if self.state is GroupState.EMPTY else 0
         elif new and now_ms < self._gather_from_ms:
             self._gather_from_ms = min(now_ms + self.settle_ms, self._gather_until_ms)
@@ -287,7 +288,7 @@ class ConsumerGroup(Struct):
         self._gather(now_ms)
 
     def _gather(self, now_ms: int) -> None:
-        """Begin the next generation if all members are there, or if time is over."""
+        """Start the next generation once all members have joined or the rebalance has timed out."""
         if self.state is not GroupState.PREPARING or now_ms < self._gather_from_ms:
             return
         self._gather_from_ms = 0
@@ -302,33 +303,33 @@ class ConsumerGroup(Struct):
         if not self.members:
             self._member_gone(now_ms)
             return
-        there = [member for member in self.members.values() if member.joining is not None]
-        if not there:  # only static members, and none came: their sessions will end, or one comes
+        joined = [member for member in self.members.values() if member.joining is not None]
+        if not joined:  # only absent static members: wait until one joins or their sessions expire
             self._gather_until_ms = now_ms + max(member.rebalance_ms for member in self.members.values())
             return
         if self.leader not in self.members or self.members[self.leader].joining is None:
-            self.leader = there[0].id
-        self._begin(there, now_ms)
+            self.leader = joined[0].id
+        self._begin(joined, now_ms)
 
-    def _begin(self, there: list[GroupMember], now_ms: int) -> None:
+    def _begin(self, joined: list[GroupMember], now_ms: int) -> None:
         self.generation += 1
         self.protocol = self._choose()
         self._happened(GroupEvent.GATHERED)
         self._gather_until_ms = now_ms + max(member.rebalance_ms for member in self.members.values())
         for member in self.members.values():
             member.synced = False
-        for member in there:
+        for member in joined:
             self._answers.append((member.joining, self._joined(member, leads=member.id == self.leader)))
             member.joining = None
             member.deadline_ms = now_ms + member.session_ms
 
-    def _understood_by_all(self, members: Iterable[GroupMember]) -> set[str]:
-        """The protocols that all of these know."""
+    def _common_protocols(self, members: Iterable[GroupMember]) -> set[str]:
+        """The protocols that all these members support."""
         return set.intersection(*({name for name, _ in member.protocols} for member in members))
 
     def _choose(self) -> str:
-        """The protocol that most members like best among those that all know."""
-        common = self._understood_by_all(self.members.values())
+        """Among the protocols that all members support, choose the one that most prefer."""
+        common = self._common_protocols(self.members.values())
         votes = dict.fromkeys((name for name, _ in next(iter(self.members.values())).protocols if name in common), 0)
         for member in self.members.values():
             votes[next(name for name, _ in member.protocols if name in common)] += 1
@@ -336,8 +337,8 @@ class ConsumerGroup(Struct):
 
     def _joined(self, member: GroupMember, *, leads: bool) -> JoinGroup.Response:
         all_members = [
-            JoinGroup.Response.Member(member=one.id, instance=one.instance, metadata=one.metadata(self.protocol))
-            for one in (self.members.values() if leads else ())
+            JoinGroup.Response.Member(member=peer.id, instance=peer.instance, metadata=peer.metadata(self.protocol))
+            for peer in (self.members.values() if leads else ())
         ]
         return JoinGroup.Response(
             generation=self.generation,
@@ -348,10 +349,10 @@ class ConsumerGroup(Struct):
             members=all_members,
         )
 
-    # --- the shares -------------------------------------------------------------------------------------------------
+    # --- assignments --------------------------------------------------------------------------------------------------
 
     def sync(self, request: SyncGroup.Request, ticket: Any, now_ms: int) -> None:
-        """A member wants its share; the leader brings all."""
+        """Handle a SyncGroup request. The leader's request carries all assignments."""
         error = self._may_sync(request)
         if error:
             self._answers.append((ticket, SyncGroup.Response(error=error)))
@@ -366,7 +367,7 @@ class ConsumerGroup(Struct):
             self._answers.append((member.syncing, SyncGroup.Response(error=error_codes.REBALANCE_IN_PROGRESS)))
         member.syncing = ticket
         if member.id == self.leader:
-            self._assign({one.member: one.assignment for one in request.assignments}, now_ms)
+            self._assign({entry.member: entry.assignment for entry in request.assignments}, now_ms)
 
     def _may_sync(self, request: SyncGroup.Request) -> int:
         error = self._known(request.member, request.instance)
@@ -378,11 +379,11 @@ class ConsumerGroup(Struct):
             return error_codes.INCONSISTENT_PROTOCOL
         return error_codes.REBALANCE_IN_PROGRESS if self.state is GroupState.PREPARING else error_codes.NONE
 
-    def _assign(self, shares: dict[str, bytes], now_ms: int) -> None:
+    def _assign(self, assignments: dict[str, bytes], now_ms: int) -> None:
         self._happened(GroupEvent.ASSIGNED)
         self.changed = True
         for member in self.members.values():
-            member.assignment = shares.get(member.id, b"")
+            member.assignment = assignments.get(member.id, b"")
             if member.syncing is not None:
                 self._answers.append((member.syncing, self._share(member)))
                 member.syncing = None
@@ -393,10 +394,10 @@ class ConsumerGroup(Struct):
             protocol_type=self.protocol_type, protocol=self.protocol, assignment=member.assignment
         )
 
-    # --- staying and going ------------------------------------------------------------------------------------------
+    # --- membership ---------------------------------------------------------------------------------------------------
 
     def heartbeat(self, member_id: str, instance: str | None, generation: int, now_ms: int) -> int:
-        """A sign of life."""
+        """Extend a member's session, and report whether it must rejoin."""
         error = self._known(member_id, instance)
         if error:
             return error
@@ -407,7 +408,7 @@ class ConsumerGroup(Struct):
         return error_codes.REBALANCE_IN_PROGRESS if self.state is GroupState.PREPARING else error_codes.NONE
 
     def may_commit(self, member_id: str, instance: str | None, generation: int, now_ms: int) -> int:
-        """Whether a commit of positions by this sender counts. Generation -1: a sender that is no member."""
+        """Validate the sender of an offset commit. Generation -1 denotes a non-member."""
         if generation < 0 and not member_id and instance is None:
             return error_codes.NONE if not self.members else error_codes.UNKNOWN_MEMBER
         error = self._known(member_id, instance)
@@ -422,12 +423,12 @@ class ConsumerGroup(Struct):
         return error_codes.NONE
 
     def leave(self, leaving: LeaveGroup.Request.Member, now_ms: int) -> int:
-        """One member goes: by its id, or a static one by its instance."""
+        """Remove a member by its id, or a static member by its instance."""
         if not leaving.member and leaving.instance is not None:
             member_id = self.instances.get(leaving.instance, "")
         else:
             member_id = leaving.member
-        if not self._expect_no_longer(member_id):
+        if not self._discard_expected(member_id):
             error = self._known(member_id, leaving.instance)
             if error:
                 return error
@@ -456,13 +457,13 @@ class ConsumerGroup(Struct):
         self.leader, self.protocol, self.changed, self.empty_since_ms = "", None, True, now_ms
 
     def topics(self) -> set[str]:
-        """What the members have subscribed to; nothing for groups that are not of consumers."""
+        """The subscribed topics; empty if this is not a group of consumers."""
         if self.protocol_type != "consumer":
             return set()
         return {topic for member in self.members.values() for topic in _subscribed(member.metadata(self.protocol))}
 
     def delete(self) -> int:
-        """Forget the group; only one without members."""
+        """Delete the group, unless it has members."""
         if self.members or self.expected:
             return error_codes.NON_EMPTY_GROUP
         self._happened(GroupEvent.DELETED)
@@ -471,9 +472,9 @@ class ConsumerGroup(Struct):
     # --- time -------------------------------------------------------------------------------------------------------
 
     def tick(self, now_ms: int) -> None:
-        """Time has passed: sessions end, and gatherings."""
+        """Expire sessions, unused member ids and rebalance deadlines."""
         for member_id in [member_id for member_id, until in self.expected.items() if until <= now_ms]:
-            self._expect_no_longer(member_id)
+            self._discard_expected(member_id)
         late = self.state is GroupState.COMPLETING and now_ms >= self._gather_until_ms
         for member in list(self.members.values()):
             waits = member.joining is not None or member.syncing is not None
@@ -484,7 +485,7 @@ class ConsumerGroup(Struct):
         self._gather(now_ms)
 
     def due_ms(self) -> int | None:
-        """When `tick` has something to do, which may be past already; None = never."""
+        """The time of the next `tick`, possibly in the past, or None if none is needed."""
         times = [*self.expected.values()]
         times += [member.deadline_ms for member in self.members.values() if member.joining is member.syncing is None]
         if self.state in {GroupState.PREPARING, GroupState.COMPLETING}:

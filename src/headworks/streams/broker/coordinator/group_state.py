@@ -1,4 +1,4 @@
-"""The states of a group, as a table. Pure.
+"""The state transition table of a consumer group. Pure.
 
                       GATHERED               ASSIGNED
     EMPTY ─┐     ┌───────────► COMPLETING ─────────────► STABLE
@@ -6,8 +6,8 @@
           PREPARING ◄───────────────┴──────────────────────┘
                           CHANGED: members or their topics
 
-Whatever the state, a group whose last member goes is EMPTY (DESERTED). Only an empty one can be deleted.
-Used by `group.py`.
+From any state, a group becomes EMPTY when its last member leaves (DESERTED). Only an empty group can be deleted. Used
+by `group.py`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from enum import Enum
 
 
 class GroupState(Enum):
-    """Kafka's names, which DescribeGroups shows."""
+    """Group states, under the Kafka names that DescribeGroups reports."""
 
     EMPTY = "Empty"
     PREPARING = "PreparingRebalance"
@@ -26,7 +26,7 @@ class GroupState(Enum):
 
 
 class GroupEvent(Enum):
-    """What can happen to a group."""
+    """Events that change a group's state."""
 
     CHANGED = "a member joined, left or changed its subscription"
     GATHERED = "all members have joined"
@@ -51,7 +51,7 @@ assert set(NEXT) == set(GroupState), "every state needs a row in the transition 
 
 
 def next_state(state: GroupState, happened: GroupEvent) -> GroupState:
-    """The state after this."""
+    """The state that follows an event."""
     new = NEXT[state][happened]
     assert new is not None, f"{happened.name} in the state {state.name}"
     return new

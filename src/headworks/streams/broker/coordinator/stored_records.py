@@ -1,17 +1,17 @@
-"""How groups and transactions are kept: as the records that Apache Kafka writes, for its tools. Pure.
+"""The storage format of groups and transactions, which matches Apache Kafka's so that its tools work. Pure.
 
 | topic | key | value |
 |---|---|---|
-| `__consumer_offsets` | version 1, group, topic, partition | a position: see `log/consumer_offsets.py` |
+| `__consumer_offsets` | version 1, group, topic, partition | an offset: see `log/consumer_offsets.py` |
 | `__consumer_offsets` | version 2, group | a group with its members |
 | `__transaction_state` | version 0, transactional id | a transaction |
 
-Keys and values begin with their version (int16). Both topics are compacted, and a null value forgets the key.
+Keys and values begin with an int16 version. Both topics are compacted, and a null value is a tombstone.
 
-Kafka keeps the positions that wait for a commit as records of the transaction in `__consumer_offsets`. We keep them
-with the transaction, in a tagged field that its readers skip: then one record says all about it, and they become
-visible by an ordinary write that can be repeated after a crash. Two more such fields are the decision of one-phase
-commits, and one is the epoch with which a producer may still ask for its present one.
+Kafka stores pending offsets as transactional records in `__consumer_offsets`. We store them in a tagged field of the
+transaction, which Kafka's readers skip. One record then holds the whole state, and the offsets are published by an
+ordinary write that can be replayed after a crash. Two more tagged fields hold the decision of one-phase commits, and
+another the previous epoch, with which a producer may still request its current one.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class StoredTransaction(Message):
     changed_ms: int = int64()
     started_ms: int = int64()
     positions: list[StoredOffset] = many(StoredOffset, default=[], tag=1000)
-    leader_epochs: list[int] = many(int32(), default=[], tag=1001)  # of the positions, in their order
+    leader_epochs: list[int] = many(int32(), default=[], tag=1001)  # parallel to `positions`
     firsts: list[StoredFirst] = many(StoredFirst, default=[], tag=1002)
     moved: list[StoredOffset] = many(StoredOffset, default=[], tag=1003)
     last_epoch: int = int16(default=-1, tag=1004)
@@ -96,8 +96,8 @@ def _key(version: int, name: str) -> bytes:
 def _name(key: bytes, version: int) -> str | None:
     if len(key) < 2 or _VERSION.unpack_from(key)[0] != version:
         return None
-    found: _Name = decode(_Name, key, 2, version, flexible=False)
-    return found.name
+    decoded: _Name = decode(_Name, key, 2, version, flexible=False)
+    return decoded.name
 
 
 def group_key(name: str) -> bytes:
@@ -111,7 +111,7 @@ def group_name(key: bytes) -> str | None:
 
 
 def group_value(group: ConsumerGroup, now_ms: int) -> bytes:
-    """What has to be known to continue with a group after a restart."""
+    """Encode the state needed to restore a group after a restart."""
     members = [
         StoredMember(
             member=member.id,
@@ -125,7 +125,7 @@ def group_value(group: ConsumerGroup, now_ms: int) -> bytes:
         )
         for member in group.members.values()
     ]
-    kept = StoredGroup(
+    stored = StoredGroup(
         protocol_type=group.protocol_type or "",
         generation=group.generation,
         protocol=group.protocol,
@@ -133,34 +133,34 @@ def group_value(group: ConsumerGroup, now_ms: int) -> bytes:
         changed_ms=now_ms,
         members=members,
     )
-    return _VERSION.pack(GROUP_VALUE) + encode(kept, GROUP_VALUE, flexible=False)
+    return _VERSION.pack(GROUP_VALUE) + encode(stored, GROUP_VALUE, flexible=False)
 
 
 def read_group(name: str, value: bytes, now_ms: int, wall_ms: int) -> ConsumerGroup:
-    """A group as it was; its members have a whole session to show that they live."""
+    """Restore a group. Its members get a full session timeout to send a heartbeat."""
     if _VERSION.unpack_from(value)[0] != GROUP_VALUE:
         raise Refused(f"cannot read group {name!r}: unknown record version", code="malformed")
-    kept: StoredGroup = decode(StoredGroup, value, 2, GROUP_VALUE, flexible=False)
+    stored: StoredGroup = decode(StoredGroup, value, 2, GROUP_VALUE, flexible=False)
     group = ConsumerGroup(
-        name, generation=kept.generation, protocol_type=kept.protocol_type or None, protocol=kept.protocol
+        name, generation=stored.generation, protocol_type=stored.protocol_type or None, protocol=stored.protocol
     )
-    group.leader = kept.leader or ""
-    group.empty_since_ms = now_ms - max(0, wall_ms - kept.changed_ms)
-    for one in kept.members:
-        group.members[one.member] = GroupMember(
-            id=one.member,
-            instance=one.instance,
-            client=one.client,
-            host=one.host,
-            session_ms=one.session_timeout_ms,
-            rebalance_ms=one.rebalance_timeout_ms,
-            protocols=[(kept.protocol or "", one.subscription)],
-            deadline_ms=now_ms + one.session_timeout_ms,
-            assignment=one.assignment,
+    group.leader = stored.leader or ""
+    group.empty_since_ms = now_ms - max(0, wall_ms - stored.changed_ms)
+    for member in stored.members:
+        group.members[member.member] = GroupMember(
+            id=member.member,
+            instance=member.instance,
+            client=member.client,
+            host=member.host,
+            session_ms=member.session_timeout_ms,
+            rebalance_ms=member.rebalance_timeout_ms,
+            protocols=[(stored.protocol or "", member.subscription)],
+            deadline_ms=now_ms + member.session_timeout_ms,
+            assignment=member.assignment,
             synced=True,
         )
-        if one.instance is not None:
-            group.instances[one.instance] = one.member
+        if member.instance is not None:
+            group.instances[member.instance] = member.member
     group.state = GroupState.STABLE if group.members else GroupState.EMPTY
     return group
 
@@ -177,11 +177,11 @@ def transaction_name(key: bytes) -> str | None:
 
 
 def transaction_value(transaction: Transaction) -> bytes:
-    """All about a transaction."""
+    """Encode the complete state of a transaction."""
     topics: dict[str, list[int]] = {}
     for topic, number in sorted(transaction.partitions):
         topics.setdefault(topic, []).append(number)
-    kept = StoredTransaction(
+    stored = StoredTransaction(
         producer_id=transaction.producer_id,
         producer_epoch=transaction.epoch,
         last_epoch=transaction.last_epoch,
@@ -198,7 +198,7 @@ def transaction_value(transaction: Transaction) -> bytes:
         ],
         moved=_stored(transaction.moved),
     )
-    return _VERSION.pack(TRANSACTION_VALUE) + encode(kept, TRANSACTION_VALUE, flexible=True)
+    return _VERSION.pack(TRANSACTION_VALUE) + encode(stored, TRANSACTION_VALUE, flexible=True)
 
 
 def _stored(positions: dict[tuple[str, str, int], PendingOffset]) -> list[StoredOffset]:
@@ -209,24 +209,27 @@ def _stored(positions: dict[tuple[str, str, int], PendingOffset]) -> list[Stored
 
 
 def read_transaction(name: str, value: bytes) -> Transaction:
-    """A transaction as it was."""
+    """Restore a transaction from its record."""
     if _VERSION.unpack_from(value)[0] != TRANSACTION_VALUE:
         raise Refused(f"cannot read transaction {name!r}: unknown record version", code="malformed")
-    kept: StoredTransaction = decode(StoredTransaction, value, 2, TRANSACTION_VALUE, flexible=True)
+    stored: StoredTransaction = decode(StoredTransaction, value, 2, TRANSACTION_VALUE, flexible=True)
     return Transaction(
         name,
-        producer_id=kept.producer_id,
-        epoch=kept.producer_epoch,
-        last_epoch=kept.last_epoch,
-        timeout_ms=kept.timeout_ms,
-        stage=TransactionState(kept.stage),
-        partitions={(one.topic, number) for one in kept.partitions or () for number in one.partitions},
+        producer_id=stored.producer_id,
+        epoch=stored.producer_epoch,
+        last_epoch=stored.last_epoch,
+        timeout_ms=stored.timeout_ms,
+        stage=TransactionState(stored.stage),
+        partitions={(entry.topic, number) for entry in stored.partitions or () for number in entry.partitions},
         positions={
-            (one.group, one.topic, one.partition): PendingOffset(one.offset, one.metadata, epoch)
-            for one, epoch in zip(kept.positions, chain(kept.leader_epochs, repeat(-1)), strict=False)
+            (entry.group, entry.topic, entry.partition): PendingOffset(entry.offset, entry.metadata, epoch)
+            for entry, epoch in zip(stored.positions, chain(stored.leader_epochs, repeat(-1)), strict=False)
         },
-        changed_ms=kept.changed_ms,
-        started_ms=kept.started_ms,
-        firsts={(one.topic, one.partition): one.offset for one in kept.firsts},
-        moved={(one.group, one.topic, one.partition): PendingOffset(one.offset, one.metadata) for one in kept.moved},
+        changed_ms=stored.changed_ms,
+        started_ms=stored.started_ms,
+        firsts={(entry.topic, entry.partition): entry.offset for entry in stored.firsts},
+        moved={
+            (entry.group, entry.topic, entry.partition): PendingOffset(entry.offset, entry.metadata)
+            for entry in stored.moved
+        },
     )

@@ -1,11 +1,11 @@
-"""A client's connection: its bytes become requests, and the responses leave in the order of the requests.
+"""A client connection: parses requests, and sends responses in request order.
 
-Everything is bounded. While OWED_BYTES_MAX of responses are unsent, or REQUESTS_MAX requests are open, or a Fetch waits
-for records, requests that have arrived are held back and no more is read from the socket. A Fetch is handled alone
-because its response may be large.
+All buffers are bounded. Reading stops, and received requests are held back, while OWED_BYTES_MAX of responses are
+unsent, REQUESTS_MAX requests are pending, or a Fetch is waiting for records. A Fetch is handled alone because its
+response may be large.
 
-An idle connection has no buffers: all connections receive into one buffer of the server, and only an incomplete frame
-gets its own (`protocol/frames.py`). Invalid bytes end only their own connection.
+An idle connection has no buffers: all connections read into the server's shared buffer, and only a partial frame gets
+its own (`protocol/frames.py`). Malformed input closes only the offending connection.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ from headworks.streams.protocol.registry import ACCEPTED, APIS
 OWED_BYTES_MAX = 1024 * 1024
 REQUESTS_MAX = 1000
 CLIENT_ID_CHARS_MAX = 64  # in reports
-JOINED_BYTES_MAX = 64 * 1024  # small answers are copied together for one call
-PIECES_MAX = 512  # of one call; the system's own limit is 1024
+JOINED_BYTES_MAX = 64 * 1024  # smaller responses are concatenated before sending
+PIECES_MAX = 512  # per `sendmsg`; IOV_MAX is 1024
 Handler = Callable[[PendingRequest], object]
 
 
 class SocketConnection:
-    """One client. `handler` gets each request, and returns the response, or None when it comes later."""
+    """One client. `handler` receives each request and returns the response, or None to defer it."""
 
     __slots__ = (
         "_alone",
@@ -75,13 +75,13 @@ class SocketConnection:
         self._pending: deque[PendingRequest] = deque()
         self._held: deque[bytearray] = deque()
         self._out: list[bytes | bytearray | memoryview] = []
-        self._owed = 0  # bytes that are answered and not sent
+        self._owed = 0  # unsent response bytes
         self._queued = self._sent = 0  # bytes queued and sent since the connection began
         self._leaving: deque[tuple[int, PendingRequest]] = (
             deque()
         )  # requests, each with the `_sent` that completes its response
         self._alone: PendingRequest | None = None
-        self._pauses = 0  # that are not over, because of a quota
+        self._pauses = 0  # active quota pauses
         self._flushing = False
         self._mask = READ
         self.closed = False
@@ -92,7 +92,7 @@ class SocketConnection:
         loop.watch(client.fileno(), READ, self._ready)
 
     def on_close(self, call: Callable[[SocketConnection], None]) -> None:
-        """Call this, too, when the connection has ended."""
+        """Add a callback for when the connection closes."""
         self._on_close += (call,)
 
     def limit_frames(self, bytes_max: int) -> None:
@@ -100,7 +100,7 @@ class SocketConnection:
         self._inbox.bytes_max = bytes_max
 
     def pause(self, wait_ms: int) -> None:
-        """Begin no further request for so long."""
+        """Start no further requests for `wait_ms`."""
         self._pauses += 1
         self._loop.at(self._loop.now_ms() + wait_ms, self._resume)
 
@@ -108,7 +108,7 @@ class SocketConnection:
         self._pauses -= 1
         self._flush_soon()
 
-    # --- in ---------------------------------------------------------------------------------------------------------
+    # --- receiving ----------------------------------------------------------------------------------------------------
 
     def _ready(self, events: int) -> None:
         try:
@@ -122,18 +122,18 @@ class SocketConnection:
             self.fail(error)
 
     def fail(self, error: Exception) -> None:
-        """An error ends only this connection, unless the disk has failed."""
+        """Close this connection after an error. A disk failure is re-raised instead."""
         if isinstance(error, Unavailable) and error.code == "broken":
             raise error
         if isinstance(error, Error):
-            if self.login is not None or not self.secure:  # unknown clients could fill the disk otherwise
+            if self.login is not None or not self.secure:  # or unauthenticated clients could fill the disk
                 self._complain(str(error))
         elif not isinstance(error, OSError):
             self._complain("".join(traceback.format_exception(error)))
         self.close()
 
-    def _complain(self, what: str) -> None:
-        print(f"connection from {self.host} closed: {what}", file=sys.stderr, flush=True)
+    def _complain(self, reason: str) -> None:
+        print(f"connection from {self.host} closed: {reason}", file=sys.stderr, flush=True)
 
     def _receive(self) -> None:
         space = self._inbox.space()
@@ -145,9 +145,9 @@ class SocketConnection:
                 self._handle(frame)
         else:
             space.release()
-            whole = self._inbox.filled(count)
-            if whole:
-                self._handle(whole)
+            completed = self._inbox.filled(count)
+            if completed:
+                self._handle(completed)
 
     @property
     def _full(self) -> bool:
@@ -187,7 +187,7 @@ class SocketConnection:
         elif pending.chunks is None and api is fetch.Fetch:
             self._alone = pending
 
-    # --- out --------------------------------------------------------------------------------------------------------
+    # --- sending ------------------------------------------------------------------------------------------------------
 
     def answered(self, pending: PendingRequest) -> None:
         if pending is self._alone:
@@ -211,7 +211,7 @@ class SocketConnection:
                 self.fail(error)
 
     def _flush(self) -> None:
-        """Send what may leave, then continue with what was held back."""
+        """Send the responses that are ready, then start the requests that were held back."""
         sent = self._send()
         while self._held and not self._full and not self.closed:
             self._begin(memoryview(self._held.popleft()))
@@ -219,10 +219,10 @@ class SocketConnection:
             self._watch((0 if self._held else READ) | (0 if sent else WRITE))
 
     def _send(self) -> bool:
-        """Send all that may leave; False when the client does not take it fast enough."""
-        asks, out = self._pending, self._out
-        while asks and asks[0].chunks is not None:
-            pending = asks.popleft()
+        """Send the responses that are ready. Returns False if the socket buffer is full."""
+        requests, out = self._pending, self._out
+        while requests and requests[0].chunks is not None:
+            pending = requests.popleft()
             chunks = pending.chunks or ()
             out += chunks
             self._queued += sum([len(chunk) for chunk in chunks])
@@ -244,7 +244,7 @@ class SocketConnection:
         return True
 
     def _forget_sent(self, sent: int) -> bool:
-        """Take `sent` bytes out of the queue; False when the socket took less than it was offered."""
+        """Remove `sent` bytes from the queue. Returns False after a partial write."""
         out, done = self._out, 0
         offered = min(len(out), PIECES_MAX)
         while done < offered and sent >= len(out[done]):
@@ -261,7 +261,7 @@ class SocketConnection:
             self._loop.change(self._socket.fileno(), mask)
 
     def close(self) -> None:
-        """End it. Answers that come later go nowhere."""
+        """Close the connection. Later responses are discarded."""
         if self.closed:
             return
         self.closed = True

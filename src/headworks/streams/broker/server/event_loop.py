@@ -1,13 +1,13 @@
-"""The loop of the broker: sockets, timers, and a bell for other threads. It sleeps until one of them has something.
+"""The broker's event loop: sockets, timers, and wakeups from other threads.
 
-`selectors` would do the same; epoll by itself saves a third of the time per event. There is no asyncio: it would
-cost 8 MB and half of the requests per second, and the broker needs neither tasks nor streams.
+It uses epoll directly, which saves a third of the time per event compared with `selectors`. asyncio would cost 8 MB and
+half the request throughput, and the broker needs neither tasks nor streams.
 
     loop.watch(fd, READ, call)      call(events) whenever the socket is ready, until `forget`
     loop.at(due_ms, call)           call() once at that time of `now_ms`; the result's `cancel()` prevents it
     loop.soon(call)                 call() once at the end of this turn
-    loop.last(call)                 the same, but after all of those: for what blocks, so that answers leave before
-    loop.wake()                     from any thread: the calls of `on_wake` follow at once
+    loop.last(call)                 likewise, but after all `soon` calls, so that blocking work delays no response
+    loop.wake()                     from any thread: run the `on_wake` callbacks
     loop.call(call)                 from any thread: call() once in the loop's own thread
 
 Used by `server.py`.
@@ -29,7 +29,7 @@ Call = Callable[[], None]
 
 
 class Timer:
-    """A call that is due at some time."""
+    """A scheduled callback that can be cancelled."""
 
     __slots__ = ("call",)
 
@@ -41,7 +41,7 @@ class Timer:
 
 
 class EventLoop:
-    """One thread runs it, and makes all calls."""
+    """An epoll loop. All callbacks run in the thread that runs it."""
 
     def __init__(self) -> None:
         self._epoll = select.epoll()
@@ -54,16 +54,16 @@ class EventLoop:
         self._bell = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         self.on_wake: list[Call] = []
         self.stopping = False
-        self.watch(self._bell, READ, self._rung)
+        self.watch(self._bell, READ, self._on_wakeup)
 
     @staticmethod
     def now_ms() -> int:
-        """A clock that cannot be set: for timeouts."""
+        """Monotonic time, for timeouts."""
         return time.monotonic_ns() // 1_000_000
 
     @staticmethod
     def wall_ms() -> int:
-        """The time of day: for records."""
+        """Wall-clock time, for record timestamps."""
         return time.time_ns() // 1_000_000
 
     def watch(self, fd: int, events: int, call: Callable[[int], None]) -> None:
@@ -71,7 +71,7 @@ class EventLoop:
         self._epoll.register(fd, events)
 
     def change(self, fd: int, events: int) -> None:
-        """Watch for other events."""
+        """Change the event mask of a watched descriptor."""
         self._epoll.modify(fd, events)
 
     def forget(self, fd: int) -> None:
@@ -93,16 +93,16 @@ class EventLoop:
         os.eventfd_write(self._bell, 1)
 
     def call(self, call: Call) -> None:
-        """Have the loop's thread make a call. From any thread."""
+        """Schedule a callback in the loop's thread. Thread-safe."""
         self._called.append(call)
         self.wake()
 
     def stop(self) -> None:
-        """End `run` after this turn. Also from signal handlers and other threads."""
+        """End `run` after this turn. Safe to call from signal handlers and other threads."""
         self.stopping = True
         self.wake()
 
-    def _rung(self, _events: int) -> None:
+    def _on_wakeup(self, _events: int) -> None:
         os.eventfd_read(self._bell)
         while self._called:
             self._called.popleft()()
@@ -110,17 +110,17 @@ class EventLoop:
             call()
 
     def run(self) -> None:
-        """Until `stop`."""
+        """Run until `stop` is called."""
         while not self.stopping:
             self.turn()
 
     def turn(self) -> None:
-        """Wait for something (not when there is work for `soon`), and do all that is due."""
+        """Poll for events, blocking only if no callback is queued, and run all that are due."""
         for fd, events in self._epoll.poll(self._patience_s(), EVENTS_MAX):
             call = self._calls.get(fd)  # an earlier call may have closed it
             if call:
                 call(events)
-        self._ring_timers()
+        self._run_timers()
         while self._soon or self._last:
             if not self._soon:
                 self._last.popleft()()
@@ -129,7 +129,7 @@ class EventLoop:
                 later()
 
     def last_turn(self) -> None:
-        """Do what is due now, and wait for nothing."""
+        """Run the callbacks that are due, without blocking."""
         self.soon(lambda: None)
         self.turn()
 
@@ -140,7 +140,7 @@ class EventLoop:
             heapq.heappop(self._timers)
         return max(0, self._timers[0][0] - self.now_ms()) / 1000 if self._timers else None
 
-    def _ring_timers(self) -> None:
+    def _run_timers(self) -> None:
         now_ms = self.now_ms()
         while self._timers and self._timers[0][0] <= now_ms:
             call = heapq.heappop(self._timers)[2].call

@@ -1,6 +1,4 @@
-"""The server: listens, and gives each client a connection. `connection.py` is one of them, `event_loop.py` the
-loop.
-"""
+"""Accepts clients and creates their connections. Read next: `connection.py`, `event_loop.py`."""
 
 from __future__ import annotations
 
@@ -45,7 +43,7 @@ class Server:
                 return
             except ConnectionAbortedError:
                 continue
-            except OSError:  # no descriptors are left: others may close some
+            except OSError:  # out of descriptors: wait for some to be closed
                 self._pause()
                 return
             self._accept_client(client)
@@ -56,11 +54,11 @@ class Server:
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             self.adopt(client)
-        except OSError:  # gone already
+        except OSError:  # already disconnected
             client.close()
 
     def adopt(self, client: socket.socket, peer: Peer | None = None) -> None:
-        """Serve a client. `peer`: who it is, when its socket does not show that."""
+        """Serve a client. Pass `peer` if the socket does not identify it."""
         connection = SocketConnection(client, self._loop, self._shared, self._handler, peer)
         self.connections.add(connection)
         connection.on_close(self._closed)
@@ -80,13 +78,13 @@ class Server:
         return sorted(client for client, at_ms in self._rejected.items() if self._loop.now_ms() - at_ms < REJECTED_MS)
 
     def _pause(self) -> None:
-        """Let new clients wait in the queue for a moment, instead of asking for them in vain again and again."""
+        """Stop accepting for a moment, leaving new clients in the backlog, to avoid a busy loop."""
         self._paused_ms = self._loop.now_ms()
         self._loop.change(self._listener.fileno(), 0)
         self._loop.at(self._loop.now_ms() + PAUSE_MS, lambda: self._loop.change(self._listener.fileno(), READ))
 
     def limits(self) -> list[Limit]:
-        """How many clients are connected, and may be."""
+        """The number of connections, and their limit."""
         return [Limit("connections", len(self.connections), self._connections_max)]
 
     def shortage(self) -> str:
@@ -103,7 +101,7 @@ class Server:
 
 
 def allow_many_descriptors() -> None:
-    """As many connections and files as this process may have."""
+    """Raise the soft limit on open files to the hard limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft < hard:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))

@@ -1,7 +1,7 @@
-"""TLS for the broker: a thread that decrypts what clients send, and hands the broker a socket without TLS for each.
+"""Terminates TLS in a separate thread, and hands the broker a plaintext socket for each client.
 
-So handshakes and encryption take no time from the broker's own loop, which stays free of asyncio. Nothing is
-understood here: who a client is, the broker finds out (`broker/login.py`).
+This keeps handshakes, encryption and asyncio out of the broker's loop. The proxy does not parse the traffic; the broker
+authenticates clients (`broker/login.py`).
 
     client ── TLS ── this thread ── socket pair ── the broker's loop
 """
@@ -20,17 +20,18 @@ from headworks.streams.certificate import name_used
 from headworks.streams.relay import CHUNK_BYTES, Streams, relay
 
 HANDSHAKE_S = 10.0
-SHUTDOWN_S = 5.0  # for a client to take the last bytes
-GRACE_S = 2.0  # for connections that end together with the proxy
+SHUTDOWN_S = 5.0  # for a client to read the remaining data
+GRACE_S = 2.0  # for connections to finish when the proxy closes
 PAUSE_S = 1.0  # after an error, such as too many open files
-KEEP_ALIVE = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 15, socket.TCP_KEEPCNT: 4}  # a cable may be unplugged
-MAPPED = "::ffff:"  # how a socket for IPv6 shows addresses of IPv4
+KEEP_ALIVE = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 15, socket.TCP_KEEPCNT: 4}  # detects dead peers
+MAPPED = "::ffff:"  # the prefix of IPv4-mapped IPv6 addresses
 Deliver = Callable[[socket.socket, str, tuple[str, int]], None]
 
 
 class TlsProxy:
-    """Serves until `close`. `deliver` gets the broker's end of a pair, the client's host, and the address that the
-    client has used. Another `context` counts for new connections.
+    """Serves until `close`. Replacing `context` affects new connections.
+
+    `deliver` receives the broker's end of a socket pair, the client's host, and the address that the client used.
     """
 
     def __init__(
@@ -57,7 +58,7 @@ class TlsProxy:
         return len(self._clients) >= self.connections_max
 
     def close(self, wait_s: float) -> None:
-        """Stop. Waits for the last bytes, but not longer than this."""
+        """Stop, waiting at most `wait_s` for pending data to be sent."""
         with suppress(RuntimeError):  # the loop has ended
             self._loop.call_soon_threadsafe(self._main.cancel)
         self._thread.join(wait_s)
@@ -69,20 +70,20 @@ class TlsProxy:
         self._loop.close()
 
     async def _accept(self) -> None:
-        room = asyncio.Semaphore(self.connections_max)
+        slots = asyncio.Semaphore(self.connections_max)
         try:
             while True:
-                await room.acquire()
+                await slots.acquire()
                 try:
                     client, _ = await self._loop.sock_accept(self._listener)
                 except OSError:
-                    room.release()
+                    slots.release()
                     await asyncio.sleep(PAUSE_S)
                     continue
                 task = self._loop.create_task(self._serve(client))
                 self._clients.add(task)
                 task.add_done_callback(self._clients.discard)
-                task.add_done_callback(lambda _: room.release())
+                task.add_done_callback(lambda _: slots.release())
         finally:
             self._listener.close()
             if self._clients:
@@ -92,7 +93,7 @@ class TlsProxy:
             await asyncio.gather(*self._clients, return_exceptions=True)
 
     async def _serve(self, client: socket.socket) -> None:
-        """One client, from its handshake to its end. Whatever it does costs only its own connection."""
+        """Serve one client from handshake to close. Its errors affect only its own connection."""
         with suppress(OSError, EOFError), client:
             client.setblocking(False)
             client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -104,7 +105,7 @@ class TlsProxy:
                 ours, theirs = socket.socketpair()
                 theirs.setblocking(False)
                 inside = await asyncio.open_connection(sock=ours)
-                name = name_used(outside[1].get_extra_info("ssl_object"))  # the certificate has it, too
+                name = name_used(outside[1].get_extra_info("ssl_object"))  # a name that the certificate covers
                 self._deliver(theirs, host, (name or address[0].removeprefix(MAPPED), address[1]))
                 with closing(inside[1]):
                     await relay(outside, inside)
