@@ -4,5 +4,5 @@ Start with `frames.py` (framing) and `api.py` (API declarations). APIs are group
 `groups.py`, which also document the broker's behaviour and omissions. `fields.py` defines the field notation.
 `produce.py` and `fetch.py` have specialized codecs because they carry all record data.
 
-To add an API, declare it here and decorate its handler in `broker/` with `@answers`.
+To add an API, declare it here and decorate its handler in `broker/` with `@handles`.
 """

@@ -1,9 +1,9 @@
-"""Requests that would change what clients cannot change on this broker: places of replicas, quotas, passwords, tokens.
+"""Requests to change replica placement, quotas, passwords and tokens, none of which this broker allows.
 
-Each gets the answer of a cluster that cannot do it. They are advertised because tools such as kminion infer the version
-of a broker from its list of requests, and take one without them for Kafka 0.11.
+Each gets the error of a cluster that lacks the feature. They are advertised because tools such as kminion infer a
+broker's version from its APIs, and would otherwise assume Kafka 0.11.
 
-Who answers: `broker/administration.py`.
+Handled by `broker/administration.py`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from headworks.streams.protocol.fields import Message, boolean, int8, int16, int
 
 
 class AlterReplicaLogDirs(Api, key=34, versions=(1, 2), flexible=2):
-    """Move replicas to other folders of a node."""
+    """Move replicas to other log directories of a broker."""
 
     class Request(Message):
         class Folder(Message):
@@ -30,7 +30,7 @@ class AlterReplicaLogDirs(Api, key=34, versions=(1, 2), flexible=2):
 
 
 class AlterPartitionReassignments(Api, key=45, versions=(0, 0), flexible=0):
-    """Move replicas to other nodes; without `replicas`, cancel such a move."""
+    """Move replicas to other brokers, or cancel a move if `replicas` is null."""
 
     class Request(Message):
         class Topic(Message):
@@ -71,7 +71,7 @@ class QuotaEntity(Message):
 
 
 class AlterClientQuotas(Api, key=49, versions=(0, 1), flexible=1):
-    """Set or remove limits for clients."""
+    """Set or remove client quotas."""
 
     class Request(Message):
         class Entry(Message):
@@ -128,21 +128,21 @@ class AlterUserScramCredentials(Api, key=51, versions=(0, 0), flexible=0):
 
 
 class TokenPrincipal(Message):
-    """The owner of a token, or who may renew it."""
+    """The owner or a renewer of a token."""
 
     type: str = text()
     name: str = text()
 
 
 class TokenPeriod(Message):
-    """How long a token is valid from now on."""
+    """A token and its remaining validity period."""
 
     hmac: bytes = raw()
     period_ms: int = int64()
 
 
 class TokenExpiry(Message):
-    """Until when a token is valid."""
+    """The expiry time of a token."""
 
     error: int = int16(default=0)
     expires_ms: int = int64(default=-1)
@@ -150,7 +150,7 @@ class TokenExpiry(Message):
 
 
 class CreateDelegationToken(Api, key=38, versions=(1, 3), flexible=2):
-    """A token with which others log in as this user."""
+    """Create a token with which others can authenticate as this user."""
 
     class Request(Message):
         owner_type: str | None = text(since=3, default=None, nullable=True)
@@ -173,19 +173,19 @@ class CreateDelegationToken(Api, key=38, versions=(1, 3), flexible=2):
 
 
 class RenewDelegationToken(Api, key=39, versions=(1, 2), flexible=2):
-    """Lengthen the life of a token."""
+    """Extend a token's lifetime."""
 
     Request, Response = TokenPeriod, TokenExpiry
 
 
 class ExpireDelegationToken(Api, key=40, versions=(1, 2), flexible=2):
-    """Shorten the life of a token."""
+    """Shorten a token's lifetime."""
 
     Request, Response = TokenPeriod, TokenExpiry
 
 
 class DescribeDelegationToken(Api, key=41, versions=(1, 3), flexible=2):
-    """The tokens of some users."""
+    """List the tokens of the given owners."""
 
     class Request(Message):
         owners: list[TokenPrincipal] | None = many(TokenPrincipal, nullable=True)

@@ -1,10 +1,10 @@
-"""A kind of request: its API key, its versions, and how its bytes are read and written. Pure.
+"""Declares a Kafka API: its key, versions and codecs. Pure.
 
-    class Heartbeat(Kind, key=12, versions=(0, 4), flexible=4):
+    class Heartbeat(Api, key=12, versions=(0, 4), flexible=4):
         class Request(Message): …
         class Response(Message): …
 
-All of them: `registry.py`. The broker's method for each is marked with `@answers(Heartbeat)`.
+`registry.py` collects all APIs. The broker marks each handler with `@handles(Heartbeat)`.
 """
 
 from __future__ import annotations
@@ -20,8 +20,9 @@ Chunks = list[bytes | bytearray]
 
 
 class Api:
-    """One kind of request: a subclass without instances, named as in Kafka. Versions from `flexible` on have compact
-    lengths and tagged fields.
+    """Base class of APIs, which are named as in Kafka and never instantiated.
+
+    Versions from `flexible` on use compact lengths and tagged fields.
     """
 
     key: ClassVar[int]
@@ -29,7 +30,7 @@ class Api:
     first: ClassVar[int]
     last: ClassVar[int]
     flexible: ClassVar[int]
-    advertised: ClassVar[bytes]  # in the answer to ApiVersions
+    advertised: ClassVar[bytes]  # its entry in the ApiVersions response
     Request: ClassVar[Any]
     Response: ClassVar[Any]
 
@@ -39,24 +40,24 @@ class Api:
 
     @classmethod
     def read(cls, frame: memoryview, at: int, version: int) -> Any:
-        """The request whose body begins at `at`; `Refused("malformed")`."""
+        """Decode the request body at offset `at`. Raises `Refused("malformed")`."""
         return decode(cls.Request, bytes(frame), at, version, flexible=version >= cls.flexible)
 
     @classmethod
     def write(cls, response: Any, version: int) -> Chunks:
-        """The body of the answer, in pieces that are sent one after the other."""
+        """Encode the response body, as chunks to send in order."""
         return [encode(response, version, flexible=version >= cls.flexible)]
 
 
 class ApiVersions(Api, key=18, versions=(0, 4), flexible=3):
-    """Which requests the broker accepts, in which versions. The first request of every client.
+    """Lists the supported APIs and their versions. This is every client's first request.
 
-    An unknown version is answered in the form of version 0 with UNSUPPORTED_VERSION and the list, so that the client
-    can ask again. The lowest versions are those of Apache Kafka 4, also where we refuse their use: librdkafka before
-    2.11 takes Produce 0 as the sign that compression works (KIP-896).
+    An unknown version gets a version 0 response with UNSUPPORTED_VERSION and the list, so that the client can retry.
+    The minimum versions match Apache Kafka 4, even where we reject them: librdkafka before 2.11 infers compression
+    support from Produce 0 (KIP-896).
 
-    Written by hand: its old form must never change. Omitted: features of a cluster (there are none that a client could
-    use).
+    The codec is handwritten, because the old format must never change. Omitted: cluster features, since none would be
+    useful to a client.
     """
 
     class Response(NamedTuple):
@@ -67,11 +68,11 @@ class ApiVersions(Api, key=18, versions=(0, 4), flexible=3):
 
     @classmethod
     def read(cls, frame: memoryview, at: int, version: int) -> Any:
-        """Nothing: the name and version of the client's software are for logs only."""
+        """Ignore the body: the client's software name and version are only informational."""
 
     @classmethod
     def write(cls, response: Any, version: int) -> Chunks:
-        """The list; in version 0 when the client's version is unknown."""
+        """Encode the list, as version 0 if the client's version is unknown."""
         entries = [kind.advertised for kind in response.kinds]
         if response.unknown:
             return [struct.pack(">hi", UNSUPPORTED_VERSION, len(entries)), *entries]
@@ -82,7 +83,7 @@ class ApiVersions(Api, key=18, versions=(0, 4), flexible=3):
         return [struct.pack(">hi", 0, len(entries)), *entries, throttle]
 
 
-# --- parts of several kinds of requests -----------------------------------------------------------------------------
+# --- messages shared by several APIs ----------------------------------------------------------------------------------
 
 
 class TopicPartitions(Message):
@@ -93,14 +94,14 @@ class TopicPartitions(Message):
 
 
 class PartitionResult(Message):
-    """What became of one partition: an error code, or 0."""
+    """The result for one partition: an error code, or 0."""
 
     number: int = int32()
     error: int = int16(default=0)
 
 
 class TopicResult(Message):
-    """What became of some partitions of a topic."""
+    """The results for partitions of one topic."""
 
     name: str = text()
     partitions: list[PartitionResult] = many(PartitionResult)

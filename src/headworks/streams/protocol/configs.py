@@ -1,4 +1,4 @@
-"""Requests about settings: of topics with their defaults, and a few of the broker."""
+"""Requests to describe and alter topic settings, and to describe a few broker settings."""
 
 from __future__ import annotations
 
@@ -12,10 +12,9 @@ SET, DELETE, APPEND, SUBTRACT = 0, 1, 2, 3  # values of `operation`
 
 
 class DescribeConfigs(Api, key=32, versions=(1, 4), flexible=4):
-    """Each setting says where it comes from (`source`), its type, a sentence of documentation, and, if asked, the
-    values that stand behind it.
+    """Describe settings with their `source` and type, and on request their documentation and synonyms.
 
-    Omitted: settings of loggers and client quotas.
+    Omitted: logger settings and client quotas.
     """
 
     class Request(Message):
@@ -56,7 +55,7 @@ class DescribeConfigs(Api, key=32, versions=(1, 4), flexible=4):
 
 
 class AlterConfigs(Api, key=33, versions=(0, 2), flexible=2):
-    """The settings of a topic, all at once; what is not named goes back to its default."""
+    """Replace all settings of a topic. Omitted settings revert to their defaults."""
 
     class Request(Message):
         class Resource(Message):
@@ -83,7 +82,7 @@ class AlterConfigs(Api, key=33, versions=(0, 2), flexible=2):
 
 
 class IncrementalAlterConfigs(Api, key=44, versions=(0, 1), flexible=1):
-    """Single settings of a topic. `operation`: 0 set, 1 back to the default, 2 add to a list, 3 take out of a list."""
+    """Change individual topic settings. `operation` is SET, DELETE (revert to the default), APPEND or SUBTRACT."""
 
     class Request(Message):
         class Resource(Message):

@@ -1,4 +1,4 @@
-"""Error codes of the Kafka protocol, and which one each of our own errors becomes. Pure."""
+"""Kafka error codes, and the mapping from Headworks errors to them. Pure."""
 
 from __future__ import annotations
 
@@ -88,20 +88,20 @@ _BY_CODE = {
     "unsupported_compression": UNSUPPORTED_COMPRESSION,
     "invalid_assignment": INVALID_ASSIGNMENT,
     "invalid_replication": INVALID_REPLICATION,
-    "damaged_topic": INVALID_TOPIC,  # clients give up, and do not wait
-    "read_only": INVALID_TOPIC,  # Kafka's answer to writes to internal topics
+    "damaged_topic": INVALID_TOPIC,  # not retriable, so clients fail instead of waiting
+    "read_only": INVALID_TOPIC,  # Kafka's error for writes to internal topics
     "malformed": INVALID_REQUEST,
     "disk": STORAGE,
 }
 
 
 def code_of(error: Error) -> int:
-    """The number that tells a client of Kafka what `error` means."""
+    """The Kafka error code for `error`."""
     if error.code in _BY_CODE:
         return _BY_CODE[error.code]
     return STORAGE if isinstance(error, (Unavailable, Corrupt)) else UNKNOWN
 
 
 def code_for_reader(error: Error) -> int:
-    """As `code_of`, but damage has a code of its own: readers must report it instead of trying again."""
+    """Like `code_of`, but corruption gets its own code, so that readers report it instead of retrying."""
     return CORRUPT_MESSAGE if isinstance(error, Corrupt) else code_of(error)

@@ -1,14 +1,13 @@
-"""Fetch: records from an offset on.
+"""The Fetch API, which reads records from an offset.
 
-The answer waits until `bytes_min` are there or `wait_ms` are over, without asking again and again. It has whole
-batches: the first may begin before the offset that was asked for, and may be larger than the limits, so that a
-reader always gets on. Nothing above the high watermark is served, and an offset between it and the end of the log
-is no error. With `isolation` 1 the answer ends at the last stable offset and names the transactions in it that were
-aborted.
+The request long-polls until `bytes_min` are available or `wait_ms` has elapsed. The response holds whole batches: the
+first may begin before the requested offset and may exceed the limits, so that a reader always makes progress. Nothing
+above the high watermark is served, but an offset between it and the log end is not an error. With `isolation` 1, the
+response ends at the last stable offset and lists the aborted transactions in its range.
 
 From version 13 on, requests and responses name topics by their ids.
 
-Omitted: sessions (the answer has session 0, so clients name all partitions each time); reading from followers.
+Omitted: fetch sessions (the session id is 0, so clients always list all partitions) and follower fetching.
 """
 
 from __future__ import annotations
@@ -22,13 +21,13 @@ from headworks.streams.protocol.api import Api, Chunks
 from headworks.streams.protocol.fields import ENTRIES_MAX, malformed, read_uvarint, write_uvarint
 
 BY_ID = 13  # the first version that names topics by id
-WITHOUT_REPLICA = 15  # the first version without the number of a follower
+WITHOUT_REPLICA = 15  # the first version without a replica id
 
-_START = struct.Struct(">iiib")  # longest wait, fewest bytes, most bytes, isolation
+_START = struct.Struct(">iiib")  # max wait, min bytes, max bytes, isolation
 _SESSION = struct.Struct(">ii")
 _SHORT = struct.Struct(">h")
 _INT = struct.Struct(">i")
-# number, [leader's epoch], offset, [last epoch, skipped], [start of the log, skipped], most bytes
+# partition, [leader epoch], offset, [last epoch, skipped], [log start, skipped], max bytes
 _PARTITIONS = {4: struct.Struct(">iqi"), 5: struct.Struct(">iq8xi"), 9: struct.Struct(">iiq8xi")}
 _PARTITIONS[12] = struct.Struct(">iiq12xix")  # the last byte is the number of tagged fields
 _FOUND = struct.Struct(">ihqq")
@@ -39,7 +38,7 @@ TopicKey = str | UUID  # the name of a topic or, from version 13 on, its id
 
 
 class RequestedPartition(NamedTuple):
-    """Where a reader is. `leader_epoch` -1 = it does not know."""
+    """A reader's position in a partition. `leader_epoch` is -1 if unknown."""
 
     number: int
     leader_epoch: int
@@ -51,7 +50,7 @@ _requested = partial(tuple.__new__, RequestedPartition)
 
 
 class FetchRequest(NamedTuple):
-    """`session` is (id, epoch); the epoch -1 wants none."""
+    """`session` is (id, epoch); epoch -1 requests no session."""
 
     wait_ms: int
     bytes_min: int
@@ -74,14 +73,14 @@ class FetchedPartition(NamedTuple):
 
 
 class FetchResponse(NamedTuple):
-    """What was found, in the order in which it was asked for."""
+    """The fetched partitions, in request order."""
 
     topics: list[tuple[TopicKey, list[FetchedPartition]]]
     error: int = 0
 
 
 class Fetch(Api, key=1, versions=(4, 18), flexible=12):
-    """Written by hand: it carries all data that goes out."""
+    """Has a handwritten codec, because it carries all outgoing records."""
 
     @classmethod
     def read(cls, frame: memoryview, at: int, version: int) -> FetchRequest:
@@ -118,7 +117,7 @@ def _topic(data: bytes, at: int, version: int) -> tuple[TopicKey, int]:
 
 
 def _read(data: bytes, at: int, version: int) -> FetchRequest:
-    """What follows the topics (forgotten ones, the rack) only matters for what we leave out."""
+    """Ignores the trailing fields (forgotten topics, rack), which only unsupported features use."""
     flexible = version >= 12
     at += 0 if version >= WITHOUT_REPLICA else 4
     wait_ms, bytes_min, bytes_max, isolation = _START.unpack_from(data, at)
@@ -176,22 +175,22 @@ def _write_flexible(response: FetchResponse) -> Chunks:
             write_uvarint(out, len(encoded) + 1)
             out += encoded
         write_uvarint(out, len(partitions) + 1)
-        for found in partitions:
-            number, error, high_watermark, stable, log_start, aborted, records = found
+        for fetched in partitions:
+            number, error, high_watermark, stable, log_start, aborted, records = fetched
             if not records and not aborted:
                 out += _EMPTY.pack(number, error, high_watermark, stable, log_start, aborted is not None, -1, 1)
                 continue
             out += _FOUND.pack(number, error, high_watermark, stable)
             out += _LONG.pack(log_start)
-            write_uvarint(out, 0 if found.aborted is None else len(found.aborted) + 1)
-            for pair in found.aborted or ():
+            write_uvarint(out, 0 if fetched.aborted is None else len(fetched.aborted) + 1)
+            for pair in fetched.aborted or ():
                 out += _ABORTED.pack(*pair)
                 out.append(0)
-            out += _INT.pack(-1)  # no better replica to read from
-            write_uvarint(out, len(found.records) + 1)
-            if found.records:
+            out += _INT.pack(-1)  # no preferred read replica
+            write_uvarint(out, len(fetched.records) + 1)
+            if fetched.records:
                 out = bytearray()
-                chunks += (found.records, out)
+                chunks += (fetched.records, out)
             out.append(0)
         out.append(0)
     out.append(0)
@@ -208,17 +207,17 @@ def _write_plain(response: FetchResponse, version: int) -> Chunks:
         assert isinstance(topic, str)
         encoded = topic.encode()
         out += _SHORT.pack(len(encoded)) + encoded + _INT.pack(len(partitions))
-        for found in partitions:
-            out += _FOUND.pack(found.number, found.error, found.high_watermark, found.stable)
+        for fetched in partitions:
+            out += _FOUND.pack(fetched.number, fetched.error, fetched.high_watermark, fetched.stable)
             if version >= 5:
-                out += _LONG.pack(found.log_start)
-            out += _INT.pack(-1 if found.aborted is None else len(found.aborted))
-            for pair in found.aborted or ():
+                out += _LONG.pack(fetched.log_start)
+            out += _INT.pack(-1 if fetched.aborted is None else len(fetched.aborted))
+            for pair in fetched.aborted or ():
                 out += _ABORTED.pack(*pair)
             if version >= 11:
                 out += _INT.pack(-1)
-            out += _INT.pack(len(found.records))
-            if found.records:
+            out += _INT.pack(len(fetched.records))
+            if fetched.records:
                 out = bytearray()
-                chunks += (found.records, out)
+                chunks += (fetched.records, out)
     return chunks

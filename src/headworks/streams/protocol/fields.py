@@ -1,17 +1,17 @@
-"""Fields: messages described as classes, from which readers and writers for every version are made. Pure.
+"""Declarative message classes, from which the readers and writers of every version are generated. Pure.
 
     class Request(Message):
         group: str = text()
         members: list[Member] = many(Member, since=3)
 
-Numbers are big-endian. A *flexible* version writes lengths as unsigned varints plus one (0 = null) and ends every
-structure with tagged fields, of which an unknown one is skipped; older versions write lengths as int16 (texts) or
-int32 (bytes, lists), with -1 for null. A field that a version does not have is read as its default and not written.
+Numbers are big-endian. A *flexible* version encodes lengths as unsigned varints plus one (0 = null) and ends every
+structure with tagged fields; unknown tags are skipped. Older versions encode lengths as int16 (strings) or int32
+(bytes, arrays), with -1 for null. A field that a version lacks is read as its default and not written.
 
-Readers are functions `(data, at) -> (value, at)`, writers are `(out, value)`; they are made once per message and
-version from small closures. Bytes that mean nothing are `Refused("malformed")`, whatever they are.
+Readers are functions `(data, at) -> (value, at)` and writers are `(out, value)`, composed from small closures once per
+message and version. Any invalid input raises `Refused("malformed")`.
 
-Which message belongs to which request: `api.py`. Produce and Fetch are hot and have codecs of their own.
+`api.py` associates messages with APIs. Produce and Fetch are hot paths and have their own codecs.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ from uuid import UUID
 
 from headworks.errors import Refused
 
-ENTRIES_MAX = 1_000_000  # of one list in a request
+ENTRIES_MAX = 1_000_000  # per array in a request
 Read = Callable[[bytes, int], tuple[Any, int]]
 Write = Callable[[bytearray, Any], None]
 Codec = tuple[Read, Write]
 
 
 class Field(NamedTuple):
-    """One field. `codec` makes its reader and writer for plain or flexible versions."""
+    """A field declaration. `codec` builds its reader and writer for a plain or flexible version."""
 
     codec: Callable[[int, bool], Codec]
     since: int
@@ -43,7 +43,7 @@ class Field(NamedTuple):
 
 
 def malformed(reason: str) -> Refused:
-    """The error for bytes that are no message."""
+    """The error for an undecodable message."""
     return Refused(f"cannot read a message: {reason}", code="malformed")
 
 
@@ -68,7 +68,7 @@ _BOOLEAN, _INT8, _INT16, _INT32, _INT64 = _FORMS
 
 
 def read_uvarint(data: bytes | memoryview, at: int) -> tuple[int, int]:
-    """An unsigned number of at most 32 bits and the position after it."""
+    """Read an unsigned varint of at most 32 bits. Returns it and the next position."""
     byte = data[at]
     if byte < 0x80:
         return byte, at + 1
@@ -92,7 +92,7 @@ def write_uvarint(out: bytearray, value: int) -> None:
     out.append(value)
 
 
-# --- texts, bytes, lists --------------------------------------------------------------------------------------------
+# --- strings, bytes, arrays -------------------------------------------------------------------------------------------
 
 
 def _length(flexible: bool, plain: Codec) -> Codec:
@@ -152,11 +152,11 @@ def _list(length: Codec, nullable: bool, entry: Codec) -> Codec:
             raise malformed("a required array is null")
         if count > min(len(data) - at, ENTRIES_MAX):
             raise malformed(f"invalid array length {count}")
-        found: list[Any] = []
+        entries: list[Any] = []
         for _ in range(count):
             value, at = read_entry(data, at)
-            found.append(value)
-        return found, at
+            entries.append(value)
+        return entries, at
 
     def write(out: bytearray, values: Any) -> None:
         if values is None:
@@ -170,7 +170,7 @@ def _list(length: Codec, nullable: bool, entry: Codec) -> Codec:
     return read, write
 
 
-# --- how fields are declared ----------------------------------------------------------------------------------------
+# --- field declarations -----------------------------------------------------------------------------------------------
 
 LATEST = 1 << 15
 
@@ -215,7 +215,7 @@ def uuid(*, since: int = 0, until: int = LATEST, default: UUID = NO_ID) -> Any:
 def text(
     *, since: int = 0, until: int = LATEST, default: str | None = "", nullable: bool = False, tag: int = -1
 ) -> Any:
-    """A text in UTF-8; `nullable` ones may be None."""
+    """A UTF-8 string, which may be None if `nullable`."""
 
     def codec(_version: int, flexible: bool) -> Codec:
         return _sized(_length(flexible, _INT16), nullable, bytes.decode, str.encode)
@@ -224,7 +224,7 @@ def text(
 
 
 def raw(*, since: int = 0, until: int = LATEST, default: bytes | None = b"", nullable: bool = False) -> Any:
-    """Bytes that others understand."""
+    """Opaque bytes."""
 
     def codec(_version: int, flexible: bool) -> Codec:
         return _sized(_length(flexible, _INT32), nullable, bytes, bytes)
@@ -241,11 +241,13 @@ def many(
     nullable: bool = False,
     tag: int = -1,
 ) -> Any:
-    """A list of messages, or of what a field describes: `many(int32())`."""
+    """An array of messages or primitives, such as `many(int32())`."""
 
     def codec(version: int, flexible: bool) -> Codec:
-        one = entry.codec(version, flexible) if isinstance(entry, Field) else entry.codec(version, flexible=flexible)
-        return _list(_length(flexible, _INT32), nullable, one)
+        entry_codec = (
+            entry.codec(version, flexible) if isinstance(entry, Field) else entry.codec(version, flexible=flexible)
+        )
+        return _list(_length(flexible, _INT32), nullable, entry_codec)
 
     return Field(codec, since, until, default, tag)
 
@@ -255,7 +257,7 @@ def many(
 
 @dataclass_transform(kw_only_default=True, field_specifiers=(boolean, int8, int16, int32, int64, uuid, text, raw, many))
 class Message:
-    """What is sent: subclasses declare fields, instances hold them. Made with keywords; compared by content."""
+    """Base class of messages. Subclasses declare fields; instances take keywords and compare by value."""
 
     fields: ClassVar[dict[str, Field]] = {}
     _defaults: ClassVar[dict[str, Any]] = {}
@@ -318,15 +320,16 @@ class Message:
 
 
 def _joined(fields: list[tuple[str, Read, Write]]) -> list[tuple[str, Callable[[Any], Any], Read, Write]]:
-    """Each field with what takes its value from a message. Numbers that follow each other become one field without a
-    name: a single call reads or writes them all.
+    """Pair each field with a getter for its value.
+
+    Consecutive numbers are merged into one unnamed field, so that a single call reads or writes them all.
     """
     joined: list[tuple[str, Callable[[Any], Any], Read, Write]] = []
     for is_number, group in groupby(fields, lambda field: field[1:] in _FORMS):
         run = list(group)
         if is_number and len(run) > 1:
             names = [name for name, _, _ in run]
-            joined.append(("", itemgetter(*names), *_numbers(names, "".join(_FORMS[one[1:]] for one in run))))
+            joined.append(("", itemgetter(*names), *_numbers(names, "".join(_FORMS[member[1:]] for member in run))))
         else:
             joined += [(name, itemgetter(name), read, write) for name, read, write in run]
     return joined
@@ -374,7 +377,7 @@ def _write_tags(
 
 
 def decode(message: type[Message], data: bytes, at: int, version: int, *, flexible: bool) -> Any:
-    """The message at `at`; `Refused("malformed")` when there is none."""
+    """Decode the message at offset `at`. Raises `Refused("malformed")`."""
     try:
         return message.codec(version, flexible=flexible)[0](data, at)[0]
     except (struct.error, IndexError, UnicodeDecodeError) as error:

@@ -1,14 +1,14 @@
-"""Frames: how a stream of bytes becomes requests, and answers become bytes. Pure.
+"""Framing: splits a byte stream into requests, and wraps responses. Pure.
 
     request   length 4 · API key 2 · version 2 · correlation 4 · client id (length 2, text) · [tags] · body
     response  length 4 · correlation 4 · [tags] · body
 
-Tags stand in both headers of flexible versions, except that the answer to ApiVersions never has them: a client that
-reads it does not know yet what we understand. The client id keeps its old form everywhere.
+In flexible versions both headers have tags, except for the ApiVersions response, which a client reads before it knows
+the supported versions. The client id always uses the non-compact encoding.
 
-An `FrameBuffer` costs nothing while no frame is under way. What is whole in the bytes just received is handed out as it
-lies there; only the frame that is cut short gets a buffer, which grows as its bytes arrive, so that a client cannot
-reserve memory by announcing a size. Frames are views: they are good until the next call.
+A `FrameBuffer` allocates nothing between frames. Complete frames are returned without copying. Only a partial frame
+gets a buffer, which grows as data arrives, so that a client cannot reserve memory by announcing a size. Frames are
+views, valid until the next call.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class RequestHeader(NamedTuple):
 
 
 class FrameBuffer:
-    """Cuts the stream of one connection into frames."""
+    """Splits one connection's stream into frames."""
 
     __slots__ = ("_buffer", "_have", "_usual", "bytes_max")
 
@@ -50,11 +50,11 @@ class FrameBuffer:
         self.bytes_max = FRAME_BYTES_MAX  # of one frame
 
     def space(self) -> memoryview | None:
-        """Where to receive the rest of a frame; None when no frame is under way."""
+        """The buffer for the rest of a partial frame, or None if there is none."""
         return None if self._buffer is None else memoryview(self._buffer)[self._have :]
 
     def filled(self, count: int) -> memoryview | None:
-        """`count` bytes were received into `space` (and that view was released): the frame, if it is whole now."""
+        """Account for `count` bytes received into `space`, which must be released. Returns the frame if complete."""
         assert self._buffer is not None
         self._have += count
         if self._have < len(self._buffer):
@@ -69,7 +69,7 @@ class FrameBuffer:
         return None
 
     def frames(self, data: memoryview) -> Iterator[memoryview]:
-        """All whole frames in `data`, received while none was under way; what is left is kept."""
+        """Yield the complete frames in `data`, which must start at a frame boundary, and buffer the remainder."""
         at, end = 0, len(data)
         while end - at >= 4:
             size = 4 + self._size(data, at)
@@ -94,7 +94,7 @@ class FrameBuffer:
 
 
 def read_request_header(frame: memoryview, kinds: dict[int, type[Api]]) -> RequestHeader:
-    """The header of a request. `Refused("unsupported")` for an unknown key; the version is the caller's business."""
+    """Parse a request header. Raises `Refused("unsupported")` for an unknown key; the caller checks the version."""
     try:
         key, version, correlation, size = _HEADER.unpack_from(frame)
         at = _HEADER.size
@@ -115,7 +115,7 @@ def read_request_header(frame: memoryview, kinds: dict[int, type[Api]]) -> Reque
 
 
 def response_frame(kind: type[Api], version: int, correlation: int, body: Chunks) -> Chunks:
-    """A whole frame around the body of an answer."""
+    """Prefix a response body with its length and header."""
     tags = b"\x00" if version >= kind.flexible and kind is not ApiVersions else b""
     size = 4 + len(tags) + sum([len(chunk) for chunk in body])
     return [_ANSWER.pack(size, correlation) + tags, *body]

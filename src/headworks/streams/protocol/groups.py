@@ -1,6 +1,6 @@
-"""Requests about groups: their members, their positions, and the node that coordinates them.
+"""Consumer group requests: membership, offsets and coordinator discovery.
 
-How a group decides: `broker/coordinator/group.py`.
+The state machine is in `broker/coordinator/group.py`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ GROUP, TRANSACTION = 0, 1  # values of `kind` in FindCoordinator
 
 
 class FindCoordinator(Api, key=10, versions=(0, 5), flexible=3):
-    """Which node coordinates a group or a transaction: always ours. From version 4 on for several keys at once.
+    """Find the coordinator of a group or transaction, which is always this broker. Version 4 adds multiple keys.
 
     Omitted: share groups (kind 2) are answered with INVALID_REQUEST.
     """
@@ -44,8 +44,9 @@ class FindCoordinator(Api, key=10, versions=(0, 5), flexible=3):
 
 
 class ConsumerGroupHeartbeat(Api, key=68, versions=(0, 1), flexible=0):
-    """How members of the new group protocol of Kafka 4 join. This broker refuses it, as Apache Kafka does where that
-    protocol is switched off. If it did not know the request, librdkafka would wait for ever and report nothing.
+    """The heartbeat of Kafka 4's new group protocol, rejected as by Apache Kafka with that protocol disabled.
+
+    If the API were missing, librdkafka would wait forever without reporting an error.
     """
 
     class Response(Message):
@@ -59,20 +60,20 @@ class ConsumerGroupHeartbeat(Api, key=68, versions=(0, 1), flexible=0):
 
     @classmethod
     def read(cls, frame: memoryview, at: int, version: int) -> Any:
-        """Nothing: the response is always the same."""
+        """Ignore the body, since the response is always the same."""
 
 
 # --- members --------------------------------------------------------------------------------------------------------
 
 
 class JoinGroup(Api, key=11, versions=(0, 9), flexible=6):
-    """Become a member of a group, or stay one when it shares its partitions again.
+    """Join a group, or rejoin it during a rebalance.
 
-    The answer waits until all members are there or the rebalance timeout is over. From version 4 on, a newcomer without
-    a member id is sent one with MEMBER_ID_REQUIRED and joins again with it, so that a lost answer leaves no ghost.
-    Members with an `instance` are static: a client that returns under the same name replaces the old one without a
-    rebalance, and the old one is fenced. The leader gets `members`; from version 9 on `skip_assignment` tells a
-    returning leader that all stays as it is.
+    The response waits until all members have joined or the rebalance times out. From version 4, a new member receives
+    its id with MEMBER_ID_REQUIRED and joins again, so that a lost response leaves no phantom member. Members with an
+    `instance` are static: a client that rejoins under the same name fences and replaces the old one without a
+    rebalance. The leader receives `members`; from version 9, `skip_assignment` tells a returning leader to keep the
+    current assignment.
     """
 
     class Request(Message):
@@ -107,10 +108,10 @@ class JoinGroup(Api, key=11, versions=(0, 9), flexible=6):
 
 
 class SyncGroup(Api, key=14, versions=(0, 5), flexible=4):
-    """A member asks for its share; the leader brings the shares of all.
+    """Fetch a member's assignment. The leader's request supplies the assignments of all members.
 
-    The answer waits for the leader and for the disk, so that a broker that dies knows the group afterwards. It always
-    carries the assignment, also when a member asks again.
+    The response waits for the leader and for a sync, so that the group survives a broker crash. It always carries the
+    assignment, even on a retry.
     """
 
     class Request(Message):
@@ -135,7 +136,7 @@ class SyncGroup(Api, key=14, versions=(0, 5), flexible=4):
 
 
 class Heartbeat(Api, key=12, versions=(0, 4), flexible=4):
-    """A member is alive, and hears when it must join again (REBALANCE_IN_PROGRESS)."""
+    """Keep a member's session alive. REBALANCE_IN_PROGRESS tells it to rejoin."""
 
     class Request(Message):
         group: str = text()
@@ -149,10 +150,9 @@ class Heartbeat(Api, key=12, versions=(0, 4), flexible=4):
 
 
 class LeaveGroup(Api, key=13, versions=(0, 5), flexible=4):
-    """Members go, and the others share their partitions at once.
+    """Remove members and rebalance immediately.
 
-    Up to version 2 one member names its own id; from 3 on several can be removed, static ones also by their instance
-    alone.
+    Up to version 2, a member gives its own id. From version 3, several can be removed, static ones by instance alone.
     """
 
     class Request(Message):
@@ -176,17 +176,16 @@ class LeaveGroup(Api, key=13, versions=(0, 5), flexible=4):
         members: list[Member] = many(Member, since=3, default=())
 
 
-# --- positions ------------------------------------------------------------------------------------------------------
+# --- offsets ----------------------------------------------------------------------------------------------------------
 
 
 class OffsetCommit(Api, key=8, versions=(2, 9), flexible=8):
-    """A group remembers how far it has read.
+    """Commit a group's offsets.
 
-    Members of a group send their generation; programs that assign partitions themselves send -1 and may only do so
-    while the group has no members. The answer leaves when the positions are on the disk. `metadata` comes back with
-    OffsetFetch.
+    Members send their generation. Clients that assign partitions manually send -1, which is allowed only while the
+    group has no members. The response is sent once the offsets are durable. OffsetFetch returns the `metadata`.
 
-    Omitted: a retention time of its own for each commit (`retention_ms` is read and ignored).
+    Omitted: per-commit retention (`retention_ms` is ignored).
     """
 
     class Request(Message):
@@ -213,11 +212,11 @@ class OffsetCommit(Api, key=8, versions=(2, 9), flexible=8):
 
 
 class OffsetFetch(Api, key=9, versions=(1, 9), flexible=6):
-    """How far a group has read.
+    """Fetch the committed offsets of a group, or from version 8 of several groups.
 
-    Up to version 7 for one group, from 8 on for several at once. `topics` None means all that the group knows. A
-    partition without a position has offset -1 and no error. With `stable`, positions that an open transaction is about
-    to change are answered with UNSTABLE_OFFSET_COMMIT, and the client asks again.
+    If `topics` is None, all of the group's offsets are returned. A partition without one has offset -1 and no error.
+    With `stable`, offsets that an open transaction is about to change yield UNSTABLE_OFFSET_COMMIT, and the client
+    retries.
     """
 
     class Request(Message):
@@ -256,7 +255,7 @@ class OffsetFetch(Api, key=9, versions=(1, 9), flexible=6):
 
 
 class OffsetDelete(Api, key=47, versions=(0, 0)):
-    """A group forgets its positions in some partitions; not in topics that its members read."""
+    """Delete a group's offsets in some partitions, except in topics to which it is subscribed."""
 
     class Request(Message):
         class Topic(Message):
@@ -279,9 +278,9 @@ class OffsetDelete(Api, key=47, versions=(0, 0)):
 
 
 class ListGroups(Api, key=16, versions=(0, 5), flexible=3):
-    """All groups, if wanted only those in some states or of some types. All are "classic".
+    """List groups, optionally filtered by state or type. All groups are "classic".
 
-    `topics` is not part of Kafka, which skips unknown tags: only groups that have offsets in one of these.
+    `topics` is a Headworks extension, in a tag that Kafka skips: it selects groups with offsets in any of these topics.
     """
 
     class Request(Message):
@@ -302,7 +301,7 @@ class ListGroups(Api, key=16, versions=(0, 5), flexible=3):
 
 
 class DescribeGroups(Api, key=15, versions=(0, 5), flexible=5):
-    """The members of groups and what each has. An unknown group is "Dead".
+    """Describe the members of groups and their assignments. An unknown group is "Dead".
 
     Omitted: version 6.
     """
@@ -334,7 +333,7 @@ class DescribeGroups(Api, key=15, versions=(0, 5), flexible=5):
 
 
 class DeleteGroups(Api, key=42, versions=(0, 2), flexible=2):
-    """Forget groups with their positions; only while they have no members."""
+    """Delete empty groups and their offsets."""
 
     class Request(Message):
         groups: list[str] = many(text())

@@ -1,8 +1,8 @@
 """Requests of tools that inspect a cluster.
 
-About replicas: a broker with one node has one replica of each partition, so none can move, and no other leader can be
-elected. About access lists, quotas and passwords, which are fixed here: some tools send these before other requests,
-so they get Kafka's response for a cluster without an authorizer, or an empty list.
+The single broker has the only replica of each partition, so there are no reassignments or leader elections. ACLs,
+quotas and passwords cannot be changed by clients, but some tools query them first. Unsupported ones get Kafka's
+response for a cluster without an authorizer, or an empty list.
 """
 
 from __future__ import annotations
@@ -108,7 +108,7 @@ class WriteTxnMarkers(Api, key=27, versions=(1, 1), flexible=1):
 
 
 class ElectLeaders(Api, key=43, versions=(0, 2), flexible=2):
-    """Choose leaders of partitions."""
+    """Elect partition leaders."""
 
     class Request(Message):
         kind: int = int8(since=1, default=0)
@@ -131,7 +131,7 @@ class ElectLeaders(Api, key=43, versions=(0, 2), flexible=2):
 
 
 class ListPartitionReassignments(Api, key=46, versions=(0, 0), flexible=0):
-    """Replicas that are moving to other nodes: none."""
+    """List ongoing reassignments. The embedded broker never has any."""
 
     class Request(Message):
         timeout_ms: int = int32(default=60_000)
@@ -154,11 +154,11 @@ class ListPartitionReassignments(Api, key=46, versions=(0, 0), flexible=0):
         topics: list[Topic] = many(Topic, default=())
 
 
-# --- access lists, quotas, passwords --------------------------------------------------------------------------------
+# --- ACLs, quotas, passwords ------------------------------------------------------------------------------------------
 
 
 class AclFilter(Message):
-    """Which rules of access lists are meant; None stands for any."""
+    """Selects ACL rules. None matches any value."""
 
     resource_type: int = int8()
     resource: str | None = text(nullable=True)
@@ -194,7 +194,7 @@ class DescribeAcls(Api, key=29, versions=(1, 3), flexible=2):
 
 
 class CreateAcls(Api, key=30, versions=(1, 3), flexible=2):
-    """New rules."""
+    """Create ACL rules."""
 
     class Request(Message):
         class Rule(Message):
@@ -245,7 +245,7 @@ class DeleteAcls(Api, key=31, versions=(1, 3), flexible=2):
 
 
 class DescribeClientQuotas(Api, key=48, versions=(0, 1), flexible=1):
-    """Limits for clients."""
+    """List client quotas."""
 
     class Request(Message):
         class Component(Message):

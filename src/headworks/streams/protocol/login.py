@@ -1,4 +1,4 @@
-"""Requests with which a client logs in. How passwords are checked: `streams/scram.py`."""
+"""SASL authentication requests. Passwords are verified in `streams/scram.py`."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from headworks.streams.protocol.fields import Message, int16, int64, many, raw, 
 
 
 class SaslHandshake(Api, key=17, versions=(0, 1)):
-    """The client chooses a mechanism. The response names all.
+    """Select a SASL mechanism. The response lists all that are supported.
 
-    Version 0 is refused: after it, clients send messages without headers. It is advertised since librdkafka takes it as
-    the sign that this request works.
+    Version 0 is rejected, because clients follow it with headerless messages. It is still advertised, since librdkafka
+    infers support for this API from it.
     """
 
     class Request(Message):

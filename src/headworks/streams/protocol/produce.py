@@ -1,9 +1,8 @@
-"""Produce: record batches for partitions.
+"""The Produce API, which appends record batches to partitions.
 
-`acks` 0 wants no answer at all; 1 and -1 are the same here: the answer leaves when the records are on the disk (or
-as the topic's `durability` says). The batches stay as they are, opaque bytes in the frame. An idempotent producer
-that repeats a batch is answered with the offset it got before. Records of a transaction are taken only for
-partitions that the transaction has named.
+With `acks` 0 there is no response. 1 and -1 are equivalent: the response is sent once the records are synced, or as the
+topic's `durability` specifies. Batches remain opaque bytes in the frame. An idempotent producer that retries a batch
+gets the original offset. Transactional records are accepted only for partitions added to the transaction.
 
 Omitted: versions 0 to 2 are read and answered with UNSUPPORTED_VERSION; version 12 and later (KIP-890).
 """
@@ -31,7 +30,7 @@ TopicPartition = tuple[str, int]  # a topic and the number of a partition
 
 
 class ProduceRequest(NamedTuple):
-    """Batches for partitions. The views lie in the frame and are good only while it is."""
+    """Batches by partition. They are views of the frame, and valid only as long as it is."""
 
     transaction: str | None
     acks: int
@@ -39,7 +38,7 @@ class ProduceRequest(NamedTuple):
 
 
 class PartitionOutcome(NamedTuple):
-    """What became of the batches for one partition."""
+    """The result of writing to one partition."""
 
     place: TopicPartition
     error: int = 0
@@ -47,14 +46,14 @@ class PartitionOutcome(NamedTuple):
     append_time_ms: int = -1
     log_start: int = -1
     message: str | None = None
-    faults: Sequence[tuple[int, str]] = ()  # records of the batch that were the reason, and why
+    faults: Sequence[tuple[int, str]] = ()  # the index and error message of each offending record
 
 
 ProduceResponse = list[PartitionOutcome]  # in the order of the request
 
 
 class Produce(Api, key=0, versions=(0, 11), flexible=9):
-    """Written by hand: it carries all data that comes in."""
+    """Has a handwritten codec, because it carries all incoming records."""
 
     @classmethod
     def read(cls, frame: memoryview, at: int, version: int) -> ProduceRequest:
@@ -70,9 +69,9 @@ class Produce(Api, key=0, versions=(0, 11), flexible=9):
 
 
 def _by_topic(response: ProduceResponse) -> list[tuple[str, ProduceResponse]]:
-    if len(response) == 1:  # nearly always, where it counts
+    if len(response) == 1:  # fast path for the common case
         return [(response[0].place[0], response)]
-    return [(topic, list(all_)) for topic, all_ in groupby(response, key=lambda outcome: outcome.place[0])]
+    return [(topic, list(outcomes)) for topic, outcomes in groupby(response, key=lambda outcome: outcome.place[0])]
 
 
 def _piece(frame: memoryview, at: int, size: int) -> tuple[memoryview, int]:
@@ -178,8 +177,8 @@ def _write_plain(topics: list[tuple[str, ProduceResponse]], version: int) -> byt
     for name, partitions in topics:
         out += _plain_text(name) + _INT.pack(len(partitions))
         for (_, number), error, offset, append_time_ms, log_start, message, faults in partitions:
-            whole = _DONE.pack(number, error, offset, append_time_ms, log_start)
-            out += whole if version >= 5 else whole[:22] if version >= 2 else whole[:14]
+            packed = _DONE.pack(number, error, offset, append_time_ms, log_start)
+            out += packed if version >= 5 else packed[:22] if version >= 2 else packed[:14]
             if version >= 8:
                 out += _INT.pack(len(faults))
                 for index, fault in faults:

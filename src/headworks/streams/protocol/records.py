@@ -1,4 +1,4 @@
-"""Requests about records that are in the log. To read them: `fetch.py`."""
+"""Requests that look up offsets and delete records. Reading is in `fetch.py`."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from headworks.streams.protocol.fields import Message, int8, int16, int32, int64
 
 
 class ListOffsets(Api, key=2, versions=(1, 8), flexible=6):
-    """The offset for a point in time.
+    """Look up an offset by timestamp.
 
-    `timestamp_ms` is a time, or -1 for the end, -2 for the start, -3 for the record with the largest timestamp, -4 for
-    the start of what is kept locally (the same as -2 here). The answer to a time is the first record that is not older;
-    offset -1 and timestamp -1 when there is none. With `isolation` 1 the end is the last stable offset.
+    `timestamp_ms` is a time, or -1 for the end, -2 for the start, -3 for the record with the largest timestamp, or -4
+    for the local start (here the same as -2). A time yields the first record at or after it, or offset and timestamp -1
+    if there is none. With `isolation` 1, the end is the last stable offset.
 
-    One more is ours, for `hw topic ls`: `COUNT` is answered with the number of records. Offsets do not tell that:
-    transaction markers have some too, and compaction leaves gaps.
+    `COUNT` is a Headworks extension for `hw topic ls` that returns the number of records. Offsets cannot provide it,
+    because transaction markers occupy offsets and compaction leaves gaps.
 
     Omitted: version 9 and later (tiered storage).
     """
@@ -53,7 +53,7 @@ class ListOffsets(Api, key=2, versions=(1, 8), flexible=6):
 
 
 class DeleteRecords(Api, key=21, versions=(0, 2), flexible=2):
-    """Delete the records before an offset; -1 = all that are there."""
+    """Delete the records before an offset, or all records if it is -1."""
 
     class Request(Message):
         class Topic(Message):
@@ -82,10 +82,9 @@ class DeleteRecords(Api, key=21, versions=(0, 2), flexible=2):
 
 
 class OffsetForLeaderEpoch(Api, key=23, versions=(2, 4), flexible=4):
-    """Where the records of a leader's epoch end.
+    """Look up the end offset of a leader epoch.
 
-    There is one node and one epoch, so the answer is the high watermark for that epoch, and "unknown" for any later
-    one.
+    There is only one epoch, which ends at the high watermark. Any later epoch is reported as unknown.
     """
 
     class Request(Message):

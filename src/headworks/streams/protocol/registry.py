@@ -1,7 +1,6 @@
-"""Every kind of request that the broker accepts, collected from where they are declared. Pure.
+"""All APIs that the broker accepts, collected from the modules that declare them. Pure.
 
-What is declared is advertised, except for our own requests. `broker/broker.py` is not importable while a kind has no
-method that answers it.
+All are advertised, except for Headworks extensions. Importing `broker/broker.py` fails if an API has no handler.
 """
 
 from __future__ import annotations
@@ -33,9 +32,9 @@ def _declared(*modules: ModuleType) -> list[type[Api]]:
     ]
 
 
-OWN: set[type[Api]] = {transactions.OnePhaseCommit}  # other clients are not told of keys that Kafka does not have
+OWN: set[type[Api]] = {transactions.OnePhaseCommit}  # non-Kafka API keys are not advertised
 
-# In the order in which they are advertised: by key, then those of tools.
+# In advertised order: by key, followed by the inspection and administration APIs.
 APIS: dict[int, type[Api]] = {
     kind.key: kind
     for kind in (

@@ -1,4 +1,4 @@
-"""Requests about topics and the node that has them. There is one node, which leads every partition.
+"""Topic and cluster metadata requests. There is a single broker, which leads every partition.
 
 Settings: `configs.py`.
 """
@@ -10,26 +10,26 @@ from uuid import UUID
 from headworks.streams.protocol.api import Api, TopicPartitions
 from headworks.streams.protocol.fields import NO_ID, Message, boolean, int8, int16, int32, int64, many, text, uuid
 
-OPERATIONS_UNKNOWN = -(2**31)  # the answer when the client did not ask
+OPERATIONS_UNKNOWN = -(2**31)  # returned when the client did not request them
 # A bit for each: read 3, write 4, create 5, delete 6, alter 7, describe 8, act for the cluster 9, describe settings 10,
 # alter settings 11, write idempotently 12.
 OPERATIONS_OF_TOPICS = sum(1 << bit for bit in (3, 4, 5, 6, 7, 8, 10, 11))
 OPERATIONS_OF_CLUSTERS = sum(1 << bit for bit in (5, 7, 8, 9, 10, 11, 12))
 OPERATIONS_OF_GROUPS = sum(1 << bit for bit in (3, 6, 8, 10, 11))
-BROKERS = 1  # the only value of `endpoints` in DescribeCluster that we answer
+BROKERS = 1  # the only supported value of `endpoints` in DescribeCluster
 
 
 class Metadata(Api, key=3, versions=(0, 12), flexible=9):
-    """Which topics there are and which node leads them.
+    """List topics and their leaders.
 
-    `topics` None means all; in version 0 an empty list does. A topic that does not exist is made when the request
-    allows it (always, before version 4) and is in the answer at once. From version 10 on topics have ids, and from 12
-    on may be asked for by id alone. The address in the answer is the one that the client has connected to, so it is
-    right on every interface.
+    If `topics` is None, or empty in version 0, all topics are listed. A missing topic is created if the request allows
+    it (always before version 4), and appears in the same response. Topics have ids from version 10, and can be
+    requested by id alone from 12. The response advertises the address that the client connected to, so it is correct on
+    every interface.
 
-    A client that asks for its permissions learns that it may do everything: there are no access lists.
+    Authorized operations are always reported as unrestricted, because there are no ACLs.
 
-    `epochs` is not part of Kafka, which skips unknown tags: the latest epochs of the broker (`streams/epochs.py`).
+    `epochs` is a Headworks extension, in a tag that Kafka skips: the broker's latest epochs (`streams/epochs.py`).
     """
 
     class Request(Message):
@@ -82,12 +82,12 @@ class Metadata(Api, key=3, versions=(0, 12), flexible=9):
 
 
 class CreateTopics(Api, key=19, versions=(2, 7), flexible=5):
-    """New topics, there and lasting when the answer leaves.
+    """Create topics, which are durable by the time of the response.
 
-    -1 partitions means the default; there is one node, so the replication factor may be -1 or 1. `validate_only` only
-    looks. From version 5 on the answer has the settings of the topic, from 7 on its id.
+    A partition count of -1 selects the default. With one broker, the replication factor must be -1 or 1.
+    `validate_only` is a dry run. The response includes the topic's settings from version 5, and its id from 7.
 
-    Omitted: replicas assigned by hand must all name this node.
+    Manual replica assignments must name only this broker.
     """
 
     class Request(Message):
@@ -132,7 +132,7 @@ class CreateTopics(Api, key=19, versions=(2, 7), flexible=5):
 
 
 class DeleteTopics(Api, key=20, versions=(1, 6), flexible=4):
-    """Topics go with all their records. From version 6 on by name or by id."""
+    """Delete topics and their records, by name or, from version 6, by id."""
 
     class Request(Message):
         class Topic(Message):
@@ -155,7 +155,7 @@ class DeleteTopics(Api, key=20, versions=(1, 6), flexible=4):
 
 
 class CreatePartitions(Api, key=37, versions=(0, 3), flexible=2):
-    """`count` is how many partitions a topic has afterwards. There are never fewer than before."""
+    """Add partitions to topics. `count` is the new total, which cannot decrease."""
 
     class Request(Message):
         class Topic(Message):
@@ -181,7 +181,7 @@ class CreatePartitions(Api, key=37, versions=(0, 3), flexible=2):
 
 
 class DescribeLogDirs(Api, key=35, versions=(1, 4), flexible=2):
-    """How many bytes each partition has on the disk, and how many are free."""
+    """Report the size of each partition and the free disk space."""
 
     class Request(Message):
         topics: list[TopicPartitions] | None = many(TopicPartitions, nullable=True)
@@ -210,7 +210,7 @@ class DescribeLogDirs(Api, key=35, versions=(1, 4), flexible=2):
 
 
 class DescribeCluster(Api, key=60, versions=(0, 1), flexible=0):
-    """The nodes.
+    """List the brokers.
 
     Omitted: controllers as endpoints (version 1 may ask for them).
     """

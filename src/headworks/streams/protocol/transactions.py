@@ -1,7 +1,6 @@
-"""Requests of producers that want no duplicates, or transactions. How a transaction decides:
-`broker/coordinator/transaction.py`.
+"""Requests of idempotent and transactional producers. The state machine is in `broker/coordinator/transaction.py`.
 
-Omitted: versions for transactions of the second kind (KIP-890), and those that brokers use among themselves.
+Omitted: the versions for transaction protocol 2 (KIP-890), and inter-broker versions.
 """
 
 from __future__ import annotations
@@ -11,13 +10,13 @@ from headworks.streams.protocol.fields import Message, boolean, int16, int32, in
 
 
 class InitProducerId(Api, key=22, versions=(0, 4), flexible=2):
-    """An identity for a producer.
+    """Allocate a producer id and epoch.
 
-    With a transactional id the epoch grows at each call: earlier users of the id are fenced, and what it left open is
-    aborted first. From version 3 on a producer may ask for a new epoch of the identity it has, after an error that left
-    its sequence in doubt (KIP-360).
+    With a transactional id, each request bumps the epoch, which fences earlier producers and aborts their open
+    transaction. From version 3, a producer may request a new epoch for its current id after an error that left its
+    sequence numbers uncertain (KIP-360).
 
-    `one_phase` is ours: a client asks whether the broker takes `OnePhaseCommit`. Kafka skips the field.
+    `one_phase` is a Headworks extension that negotiates support for `OnePhaseCommit`. Kafka skips the field.
     """
 
     class Request(Message):
@@ -36,10 +35,9 @@ class InitProducerId(Api, key=22, versions=(0, 4), flexible=2):
 
 
 class AddPartitionsToTxn(Api, key=24, versions=(0, 3), flexible=3):
-    """A transaction is about to write to these partitions. The first call begins it.
+    """Add partitions to a transaction before writing to them. The first request begins the transaction.
 
-    All partitions are taken or none: when one of them does not exist the others are answered with
-    OPERATION_NOT_ATTEMPTED.
+    All or nothing: if one partition does not exist, the others get OPERATION_NOT_ATTEMPTED.
     """
 
     class Request(Message):
@@ -54,7 +52,7 @@ class AddPartitionsToTxn(Api, key=24, versions=(0, 3), flexible=3):
 
 
 class AddOffsetsToTxn(Api, key=25, versions=(0, 3), flexible=3):
-    """A transaction is about to commit positions of this group."""
+    """Add a group to a transaction before committing its offsets."""
 
     class Request(Message):
         transaction: str = text()
@@ -68,7 +66,7 @@ class AddOffsetsToTxn(Api, key=25, versions=(0, 3), flexible=3):
 
 
 class TxnOffsetCommit(Api, key=28, versions=(0, 3), flexible=3):
-    """Positions that count only when the transaction is committed.
+    """Commit offsets that take effect only if the transaction commits.
 
     From version 3 on the sender is checked as a member of the group, so a zombie cannot commit for its successor.
     """
@@ -99,10 +97,10 @@ class TxnOffsetCommit(Api, key=28, versions=(0, 3), flexible=3):
 
 
 class EndTxn(Api, key=26, versions=(0, 3), flexible=3):
-    """Commit or abort. A repeated call gets the same answer.
+    """Commit or abort a transaction. A retry gets the same response.
 
-    The decision is on the disk before the first marker is written. The answer leaves when all markers are readable, so
-    a reader that starts after it sees the whole transaction or nothing of it.
+    The decision is durable before the first marker is written. The response is sent once all markers are readable, so a
+    reader that starts afterwards sees all of the transaction or none of it.
     """
 
     class Request(Message):
@@ -117,10 +115,10 @@ class EndTxn(Api, key=26, versions=(0, 3), flexible=3):
 
 
 class OnePhaseCommit(Api, key=30000, versions=(0, 0), flexible=0):
-    """Not of Kafka: a whole transaction, with at most one batch for each partition of a topic, and offsets of a group.
+    """A Headworks extension: a whole transaction, with at most one batch per partition of one topic, and group offsets.
 
-    It is never repeated. After an error, or without an answer, the producer asks for a new epoch, and the offsets of
-    the group say whether it was committed.
+    It is never retried. After an error or a lost response, the producer requests a new epoch, and the group's offsets
+    show whether the transaction committed.
     """
 
     class Request(Message):
@@ -145,4 +143,4 @@ class OnePhaseCommit(Api, key=30000, versions=(0, 0), flexible=0):
     class Response(Message):
         error: int = int16(default=0)
         message: str | None = text(default=None, nullable=True)
-        throttle_ms: int = int32(default=0, tag=0)  # so long a producer without a backlog should wait
+        throttle_ms: int = int32(default=0, tag=0)  # how long a producer without a backlog should wait
