@@ -1,12 +1,12 @@
-"""Addresses: nodes find each other again after one of them has got another address.
+"""Address changes: keeps nodes reachable after one of them gets a new address.
 
-The shared store has the addresses of all nodes, and each node keeps its own up to date there. Where no user has named
-its host, it follows the machine: when the old address is gone, as after a new DHCP lease, it takes the new one.
+Each node maintains its own address in the cluster store. Unless the user configured a host, the node switches to the
+machine's new address when the old one disappears, for example after a new DHCP lease.
 
-The others cannot read the store while they look for the first node in the old place. So the first node tells those that
-are down where it is. They believe only an address where the first node proves who it is.
+Other nodes cannot read the store while they have the first node's old address, so the first node notifies those that
+appear to be down. They accept the new address only after authenticating the first node there.
 
-Who calls this: `membership.py`.
+Used by `membership.py`.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ from headworks.system.nodes.members import Member, joining_key, update
 from headworks.system.nodes.peers import Membership, Peers, Question
 
 LOOK_S = 2.0
-TELL_S = 3.0  # for the answer of a node that is told
-PAUSE_S_MIN, PAUSE_S_MAX = 2.0, 300.0  # between two attempts to tell a node that is down
+TELL_S = 3.0  # the timeout of a notification
+PAUSE_S_MIN, PAUSE_S_MAX = 2.0, 300.0  # backoff between notifications to a node that is down
 FIRST_PATH = "/v1/nodes/first"
 
 
@@ -46,13 +46,13 @@ class _Nodes(Membership, Protocol):
 
 
 class Addresses:
-    """Follows the addresses of this node and, on the first one, keeps the others informed."""
+    """Tracks this node's address. On the first node, also sends it to nodes that are down."""
 
     def __init__(self, nodes: _Nodes) -> None:
         self._nodes = nodes
-        self._has_arrived = False  # whether the shared store knows that this process uses it
-        self._address = ""  # as it was before
-        self._told: dict[str, tuple[float, int]] = {}  # by node: when again, and how often it was tried
+        self._has_arrived = False  # whether this process has registered in the store
+        self._address = ""  # at the previous check
+        self._told: dict[str, tuple[float, int]] = {}  # by node: time of the next attempt, and attempt count
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
@@ -65,19 +65,19 @@ class Addresses:
                         self._take(host)
                     await self.announce()
                 except (Error, OSError):
-                    pass  # the shared store or the network is away
+                    pass  # the cluster store or the network is unavailable
                 if identity.first:
-                    await asyncio.gather(*(self._send_address(name) for name in self._unaware(identity)))
+                    await asyncio.gather(*(self._send_address(name) for name in self._due_for_notification(identity)))
             await asyncio.sleep(LOOK_S)
 
     def _take(self, host: str) -> None:
-        """This machine has another address now."""
+        """Save a new host for this node, keeping the port."""
         if (identity := self._nodes.identity) is not None:
             address = joined(host, host_and_port(identity.address)[1])
             self._nodes.save(address=address, **({"first_address": address} if identity.first else {}))
 
     async def reached_at(self, address: str) -> None:
-        """The first machine that joins has reached this node there. So that address is better than a guess."""
+        """Replace the guessed address with the one at which the first joining machine reached this node."""
         identity, members, host = self._nodes.identity, self._nodes.members, host_and_port(address)[0]
         is_first = identity is not None and identity.follows and members is not None and len(members.seen) <= 1
         if is_first and own_address.is_here(host) and not is_loopback(host):
@@ -85,7 +85,7 @@ class Addresses:
             await self.announce()
 
     async def announce(self) -> None:
-        """See that the others know this node's address. The first node also sees that it is a member itself."""
+        """Publish this node's address. The first node also creates its own member record if it is missing."""
         identity, shared, members = self._nodes.identity, self._nodes.shared, self._nodes.members
         if identity is None or shared is None or members is None:
             return
@@ -94,7 +94,7 @@ class Addresses:
         if self._has_arrived and (is_current or identity.edge):
             return
         new = Member(identity.address, identity.serial, time.time()) if identity.first else None
-        with suppress(NotFound):  # it was removed
+        with suppress(NotFound):  # this node was removed
             if not identity.edge:  # only servers write member records
                 await update(
                     shared,
@@ -106,7 +106,7 @@ class Addresses:
             self._has_arrived = True
 
     async def find_first(self, identity: Identity, address: str) -> Identity:
-        """Look for the first node there from now on. Raises the reason if it does not answer there."""
+        """Save a new address for the first node. Raises an error if that node does not respond there."""
         if not identity.first_node:
             text = "cannot change the address of the first node: a cluster with an external store has no first node"
             raise Refused(text, hint="use `hw store move ADDRESS` to change the address of the store")
@@ -116,28 +116,28 @@ class Addresses:
         return self._nodes.save(first_address=first.address)
 
     def _others(self, identity: Identity) -> list[str]:
-        """Where the nodes are that look for this one."""
+        """The addresses of the nodes that connect to this one."""
         if identity.first_address and not identity.first:
             return [identity.first_address]
         members = self._nodes.members
         seen = members.seen if members is not None else {}
-        return [one.member.address for name, one in seen.items() if name != identity.name and not one.member.edge]
+        return [node.member.address for name, node in seen.items() if name != identity.name and not node.member.edge]
 
-    def _unaware(self, identity: Identity) -> list[str]:
-        """The nodes that may look for this one elsewhere, and whose turn it is to be told."""
+    def _due_for_notification(self, identity: Identity) -> list[str]:
+        """The nodes that may have an outdated address for this one and whose backoff has elapsed."""
         members, now = self._nodes.members, time.monotonic()
         down = [name for name, seen in members.seen.items() if seen.alive is None] if members is not None else []
-        self._told = {name: told for name, told in self._told.items() if name in down}
+        self._told = {name: attempt for name, attempt in self._told.items() if name in down}
         if self._address != identity.address:
             self._address, self._told = identity.address, {}
-            self._nodes.peers.close()  # connections that come from the old address are dead
-        found = []
+            self._nodes.peers.close()  # connections from the old address are dead
+        due = []
         for name in down:
             again_at, tries = self._told.get(name, (0.0, 0))
             if name != identity.name and now >= again_at and not self._nodes.peers.is_edge(name):
                 self._told[name] = now + backoff_s(tries + 1, PAUSE_S_MIN, PAUSE_S_MAX), tries + 1
-                found.append(name)
-        return found
+                due.append(name)
+        return due
 
     async def _send_address(self, name: str) -> None:
         identity = self._nodes.identity
@@ -146,17 +146,17 @@ class Addresses:
             try:
                 await self._nodes.peers.ask(name, Question("PUT", FIRST_PATH, body), TELL_S)
             except Error:
-                pass  # it is down
+                pass  # the node is down
 
 
 def host_seen_by(others: list[str]) -> str:
-    """Where nodes with these addresses reach this machine. Raises OSError or Refused while there is no network."""
+    """This machine's address as seen from `others`. Raises OSError or Refused if there is no network."""
     if not others:
         return own_address.usual()
-    found = []
+    hosts = []
     for other in others:
-        with suppress(OSError):  # there is no way to it
-            found.append(own_address.on_the_way_to(other))
-    if not found:
+        with suppress(OSError):  # no route
+            hosts.append(own_address.on_the_way_to(other))
+    if not hosts:
         raise OSError("no other node is reachable")
-    return min(found, key=is_loopback)  # some nodes may run on this machine, too
+    return min(hosts, key=is_loopback)  # some nodes may run on this machine

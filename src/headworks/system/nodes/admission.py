@@ -1,17 +1,15 @@
-"""Admission: how a node invites machines, and makes them members.
+"""Admission: issues join tokens and adds the machines that present them to the cluster.
 
-That takes the key of the platform's authority: the first node has it, and all nodes once the store that they share is
-on a server.
+This requires the CA key. The first node has it, and so does every server once the cluster store is external.
 
-An invitation is valid for an hour and for one machine. The store has only the digest of its token, under a lease, so a
-clock that is set changes nothing. The transaction that makes a member also deletes the invitation, so no two machines
-can use it.
+A token is valid for one hour. The store holds only its digest, under a lease, so clock steps do not affect expiry. The
+transaction that adds the member also deletes the invitation, so a token admits only one machine.
 
     /invitation/DIGEST    leased: an invitation; `DIGEST.edge` for an edge node, which 0.1.0 must not find
-    /joining/NAME         leased: a new member that the others have not seen yet
+    /joining/NAME         leased: a new member that has not connected yet
 
-A machine that was interrupted while it joined, or whose answer was lost, can join with the same word: the member that
-never arrived is removed first.
+If a join is interrupted or its response is lost, the machine can retry with the same token. The member that never
+connected is removed first.
 """
 
 from __future__ import annotations
@@ -47,8 +45,8 @@ ADDRESSES_MAX = 4  # of the first node in an invitation
 
 
 class NewNode(msgspec.Struct, frozen=True):
-    """What a machine asks the first node that wants to join. `machine`: by what it is recognised if it asks again.
-    `reached`: where it has reached the first node. `check`: only whether it may; then no `request` comes.
+    """A join request. `machine` identifies the machine across retries, and `reached` is the address that it dialled.
+    With `check`, the request is only validated and has no certificate signing `request`.
     """
 
     token: str
@@ -63,9 +61,7 @@ class NewNode(msgspec.Struct, frozen=True):
 
 
 class Admitted(msgspec.Struct, frozen=True):
-    """The answer to a `NewNode`: its certificate, which is missing when it only asked whether it may, and where the
-    shared store is.
-    """
+    """The response to `NewNode`: the certificate (empty for a check) and the location of the cluster store."""
 
     certificate: str = ""
     serial: str = ""
@@ -74,7 +70,7 @@ class Admitted(msgspec.Struct, frozen=True):
 
 
 class Invited(msgspec.Struct, frozen=True, omit_defaults=True):
-    """`/invitation/DIGEST`. `by`: who invites. `setup`: the directory whose setup files the holder may download."""
+    """`/invitation/DIGEST`. `by` is the issuer; the holder may download the files in the directory `setup`."""
 
     by: str
     setup: str = ""
@@ -89,7 +85,7 @@ class Joining(msgspec.Struct, frozen=True):
 
 
 def check_key(identity: Identity) -> None:
-    """Raises Refused for a node that cannot sign certificates."""
+    """Raise Refused if this node cannot sign certificates."""
     require_server(identity, "create a join token")
     if not Path(identity.home, Layout.NODE_AUTHORITY_KEY).exists():
         first = identity.first_peer
@@ -107,7 +103,7 @@ def check_key(identity: Identity) -> None:
 
 
 async def invite(identity: Identity, shared: Store, by: str, *, edge: bool = False) -> Invitation:
-    """A new invitation."""
+    """Issue a join token."""
     if edge:
         await _check_servers(shared, "invite an edge node")
     count = len((await shared.list(INVITATIONS)).entries)
@@ -122,7 +118,7 @@ async def invite(identity: Identity, shared: Store, by: str, *, edge: bool = Fal
     await shared.put(_key(token.hex()) + EDGE_SUFFIX * edge, msgspec.json.encode(Invited(by)), lease=lease.id)
     authority = digest_of_authority((Path(identity.home) / Layout.NODE_AUTHORITY).read_text())
     address = identity.address
-    if identity.follows and len((await shared.list(NODES)).entries) <= 1:  # no other node has proved that it works
+    if identity.follows and len((await shared.list(NODES)).entries) <= 1:  # no other node has confirmed the address
         port = host_and_port(address)[1]
         address = " ".join(joined(host, port) for host in own_address.possible()[:ADDRESSES_MAX])
     return Invitation(identity.platform, identity.name, address, authority, token)
@@ -144,7 +140,7 @@ async def setup_directory(shared: Store, token: str) -> Path:
 
 
 async def add_node(identity: Identity, shared: Store, new: NewNode) -> Admitted:
-    """Make a machine a member, and sign its certificate."""
+    """Add a machine to the cluster and sign its certificate."""
     await _undo_interrupted(shared, _key(new.token), new.machine)
     entry = await _find(shared, new.token)
     if entry is None:
@@ -170,9 +166,9 @@ async def add_node(identity: Identity, shared: Store, new: NewNode) -> Admitted:
     labels, joining = new.labels | EDGE_LABELS if edge else new.labels, Joining(new.machine, key, by)
     member = Member(new.address, signed["serial"], time.time(), by, labels, edge=edge, knows_edges=new.knows_edges)
     compares = CreateRev(key, entry.create_rev), NotExists(node_key(new.name))
-    added = Put(node_key(new.name), msgspec.json.encode(member))
-    noted = Put(joining_key(new.name), msgspec.json.encode(joining), entry.lease)
-    if not (await shared.txn(compares, (Delete(key), added, noted))).ok:  # another machine was faster
+    put_member = Put(node_key(new.name), msgspec.json.encode(member))
+    put_joining = Put(joining_key(new.name), msgspec.json.encode(joining), entry.lease)
+    if not (await shared.txn(compares, (Delete(key), put_member, put_joining))).ok:  # lost a race with another machine
         return await add_node(identity, shared, msgspec.structs.replace(new, check=True))
     return Admitted(signed["certificate"], signed["serial"], edge=edge)
 
@@ -221,15 +217,13 @@ def check_edge_labels(name: str, labels: dict[str, str]) -> None:
 
 
 async def _undo_interrupted(shared: Store, invitation: str, machine: str) -> None:
-    """Remove the member that this machine has become with this invitation, if it never arrived. Then the invitation is
-    valid again.
-    """
+    """If this machine joined with this invitation but never connected, remove it and restore the invitation."""
     for entry in (await shared.list(JOINING)).entries:
-        known = msgspec.json.decode(entry.value, type=Joining)
-        if machine and (known.machine, known.invitation.removesuffix(EDGE_SUFFIX)) == (machine, invitation):
+        joining = msgspec.json.decode(entry.value, type=Joining)
+        if machine and (joining.machine, joining.invitation.removesuffix(EDGE_SUFFIX)) == (machine, invitation):
             member = node_key(entry.key.removeprefix(f"{JOINING}/"))
-            again = Put(known.invitation, msgspec.json.encode(Invited(known.by)), entry.lease)
-            await shared.txn((CreateRev(entry.key, entry.create_rev),), (Delete(entry.key), Delete(member), again))
+            restore = Put(joining.invitation, msgspec.json.encode(Invited(joining.by)), entry.lease)
+            await shared.txn((CreateRev(entry.key, entry.create_rev),), (Delete(entry.key), Delete(member), restore))
 
 
 def _taken(name: str, identity: Identity) -> Conflict:

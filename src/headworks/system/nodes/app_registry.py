@@ -1,9 +1,9 @@
-"""The apps of all nodes, as the shared store has them, and how a node asks for another release.
+"""The registry of cluster apps in the cluster store, and the requests to change them.
 
-A node asks by writing down what it wants; the leader begins with it when nothing else is on its way. So a request
-survives the node on which it was made.
+A node stores its request, and the leader starts it once no other deployment is in progress. A request therefore
+survives the failure of the node that made it.
 
-Who calls this: `assignment.py`, `leader.py`, `release_fetch.py`; for users `system/api/cluster_apps.py`.
+Used by `assignment.py`, `leader.py`, `release_fetch.py` and `system/api/cluster_apps.py`.
 """
 
 from __future__ import annotations
@@ -40,11 +40,11 @@ AppValue = ClusterRelease | ClusterApp | Wanted | Hold | ReleaseAccess
 
 
 class ThisNode(NamedTuple):
-    """This home as a node, with the parts of the system process that shared apps need."""
+    """This node, with the components of the system process that cluster apps need."""
 
     home: str
     name: str
-    store: Store  # the shared one
+    store: Store  # the cluster store
     members: Members
     controller: Controller
     boot: BootConnection
@@ -52,18 +52,18 @@ class ThisNode(NamedTuple):
 
 
 def _is_known(name: str) -> bool:
-    """Other entries are only shown to people: `cluster_tree.py`."""
+    """Other entries are informational; see `cluster_tree.py`."""
     return name.partition("/")[2].partition("/")[0] in KINDS
 
 
 def _read(name: str, data: bytes) -> AppValue:
-    """`shop/release/7`, `shop/state` or `shop/wanted`."""
-    found: AppValue = decode(data, KINDS[name.split("/")[1]])
-    return found
+    """Decode an entry such as `shop/release/7`, `shop/state` or `shop/wanted`."""
+    value: AppValue = decode(data, KINDS[name.split("/")[1]])
+    return value
 
 
 class AppRegistry:
-    """All that the shared store has of apps. `apps` is what the leader has written last."""
+    """A mirror of the apps in the cluster store. `apps` is the state that the leader last wrote."""
 
     def __init__(self, store: Store) -> None:
         self.apps: Mapping[str, ClusterApp] = {}
@@ -74,7 +74,7 @@ class AppRegistry:
         self.mirror = Mirror(store, APPS, _read, _is_known)
         self.mirror.on_change.append(self._update)
         self._store = store
-        self._changed = asyncio.Event()  # there is a new one after each change
+        self._changed = asyncio.Event()  # replaced after each change
 
     def _update(self) -> None:
         apps, wanted, releases = dict[str, ClusterApp](), dict[str, Wanted](), dict[str, dict[int, ClusterRelease]]()
@@ -96,90 +96,92 @@ class AppRegistry:
         self._changed = asyncio.Event()
 
     async def until(self, holds: Callable[[], bool], wait_s: float) -> None:
-        """Wait until something is true of the apps, but not longer."""
+        """Wait up to `wait_s` for `holds` to become true."""
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
                 while not holds():
                     await self._changed.wait()
 
-    # --- what is known
+    # --- queries
 
     def is_shared(self, app: str) -> bool:
-        """Whether the nodes have this app together."""
+        """Whether this is a cluster app."""
         state, wanted = self.apps.get(app, ClusterApp()), self.wanted.get(app, NOTHING)
         return bool(state.current) or state.rollout is not None or wanted.request != state.taken
 
     def app_of(self, request: str) -> str:
-        """The app that a request is about; empty when it is none of all nodes."""
+        """The cluster app that a request belongs to; empty if there is none."""
         for app in self.apps.keys() | self.wanted.keys():
             state = self.apps.get(app, ClusterApp())
-            known = self.wanted.get(app), self.holds.get(app), state.rollout
-            if any(one is not None and one.request == request for one in known) or _result(state, request):
+            records = self.wanted.get(app), self.holds.get(app), state.rollout
+            if any(record is not None and record.request == request for record in records) or _result(state, request):
                 return app
         return ""
 
     def result(self, request: str) -> Ended | None:
-        """What became of a request; None while it is open."""
+        """The outcome of a request; None while it is pending."""
         return _result(self.apps.get(self.app_of(request), ClusterApp()), request)
 
     def new_number(self, app: str, own: int) -> int:
-        """The number of the next release of an app. `own`: the greatest that this node has used by itself."""
+        """The next release number of an app. `own` is the highest number that this node has used locally."""
         return 1 + max(own, *self.releases.get(app, {0: None}))
 
     async def request(self, id: str, wait_s: float) -> Request | None:
-        """A request for all nodes, as any other; None when it is none. `wait_s`: until it is over."""
+        """Look up a cluster request as a `Request`, waiting up to `wait_s` for it to finish. None if it is unknown."""
         app = self.app_of(id)
         if not app:
             return None
         await self.until(lambda: self.result(id) is not None or not self.app_of(id), wait_s)
-        end, wanted, known = self.result(id), self.wanted.get(app, NOTHING), self.releases.get(app, {})
-        tried = known.get(end.tried if end is not None else wanted.release)
+        end, wanted, releases = self.result(id), self.wanted.get(app, NOTHING), self.releases.get(app, {})
+        tried = releases.get(end.tried if end is not None else wanted.release)
         args = {"app": app, "release": tried.name if tried is not None else ""}
-        asked = Request(id, "apply", (), wanted.by, wanted.at, args)
+        request = Request(id, "apply", (), wanted.by, wanted.at, args)
         if (hold := self.holds.get(app)) is not None and hold.request == id:
-            asked = Request(id, "hold" if hold.held else "unhold", (), hold.by, hold.at)
+            request = Request(id, "hold" if hold.held else "unhold", (), hold.by, hold.at)
         if end is None:
-            return asked
+            return request
         pending = f"; pending on {end.pending} (offline)" if end.pending else ""
         if end.text:
-            return replace(asked, status="failed" if end.tried else "done", result=end.text + pending, ended_at=end.at)
+            return replace(
+                request, status="failed" if end.tried else "done", result=end.text + pending, ended_at=end.at
+            )
         if not end.has_place:
-            asked = replace(asked, args={**args, "has_place": False})
-        names = {number: release.name for number, release in known.items()}
+            request = replace(request, args={**args, "has_place": False})
+        names = {number: release.name for number, release in releases.items()}
         is_rollback = wanted.is_back if wanted.request == id else end.tried < end.release
         result = _result_text(app, end, names, is_rollback=is_rollback) + pending
-        return replace(asked, status="failed" if end.reason else "done", result=result, ended_at=end.at)
+        return replace(request, status="failed" if end.reason else "done", result=result, ended_at=end.at)
 
-    # --- what is asked for
+    # --- requests
 
     async def publish(self, app: str, releases: Mapping[int, ClusterRelease]) -> None:
-        """Have all nodes know these releases. Raises Conflict when another node has published one at the same time."""
-        ops: list[Op] = [Put(release_key(app, number), encode(one)) for number, one in releases.items()]
+        """Store these releases. Raises Conflict if another node published the same number concurrently."""
+        ops: list[Op] = [Put(release_key(app, number), encode(release)) for number, release in releases.items()]
         compares = [NotExists(op.key) for op in ops if isinstance(op, Put)]
         if ops and not (await self._store.txn(compares, ops)).ok:
             hint = "check `hw releases APP` and try again"
             raise Conflict(f"cannot deploy {app}: another node deployed a release at the same time", hint=hint)
 
     async def want(self, app: str, wanted: Wanted) -> None:
-        """Ask for a release of an app, and wait until this node sees it."""
+        """Request a release, and wait for the request to appear in the mirror."""
         await self._store.put(_key(app, WANTED), encode(wanted))
         await self.until(lambda: self.wanted.get(app) == wanted, SEEN_S)
 
     async def hold(self, app: str, hold: Hold) -> None:
-        """Have all nodes stop the units of an app, or start them again."""
+        """Request a cluster-wide stop or start of an app."""
         await self._store.put(_key(app, HOLD), encode(hold))
         await self.until(lambda: self.holds.get(app) == hold, SEEN_S)
 
     async def control(self, app: str, word: Literal["pause", "resume", "cancel"], by: str) -> Wanted:
-        """Have a release that is on its way wait, continue or return."""
+        """Pause, resume or cancel the deployment in progress."""
         key = _key(app, WANTED)
         entry = (await self._store.get(key)).entry
         state = self.apps.get(app)
         rollout = state.rollout if state is not None else None
         if entry is None or rollout is None or rollout.is_back or (word == "resume" and not rollout.paused):
-            told = "no deployment is paused" if word == "resume" else "no deployment is in progress"
+            reason = "no deployment is paused" if word == "resume" else "no deployment is in progress"
             raise Conflict(
-                f"cannot {word} the deployment of {app}: {told}",
+                f"cannot {word} the deployment of {app}: {reason}",
                 hint="check the state of the app with `hw app ls`",
                 code="no_upgrade",
             )
@@ -196,12 +198,12 @@ SEEN_S = 5.0
 NOTHING = Wanted("", 0, "", 0.0)
 
 
-def _key(app: str, what: str) -> str:
-    return f"{APPS}/{app}/{what}"
+def _key(app: str, suffix: str) -> str:
+    return f"{APPS}/{app}/{suffix}"
 
 
 def release_key(app: str, number: int) -> str:
-    """Where a release is kept."""
+    """The key of a release."""
     return _key(app, f"{RELEASE}/{number}")
 
 
@@ -211,12 +213,12 @@ def access_key(app: str, number: int) -> str:
 
 
 def state_key(app: str) -> str:
-    """Where the leader keeps the state of an app."""
+    """The key of an app's state, which the leader writes."""
     return _key(app, STATE)
 
 
 def _result(app: ClusterApp, request: str) -> Ended | None:
-    return next((one for one in app.ended if one.request == request), None)
+    return next((result for result in app.ended if result.request == request), None)
 
 
 def _result_text(app: str, end: Ended, names: dict[int, str], *, is_rollback: bool) -> str:

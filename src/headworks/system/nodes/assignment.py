@@ -1,10 +1,10 @@
-"""Own share: this node applies what the leader gives it, and reports what came of that.
+"""Applies the leader's assignment to this node and reports the result.
 
-The share is kept in a file, with its place in the history of the shared store. So a node that is cut off, or restarts,
-goes on with what it has, and does not follow a store that was lost or restored (`core/cluster/own_assignment.py`)
-before an operator accepts that: `hw node accept`.
+The assignment is saved to a file with its store revision, so a disconnected or restarted node keeps running it. The
+node ignores a store that was lost or restored (`core/cluster/own_assignment.py`) until an operator runs `hw node
+accept`.
 
-A new release of an app goes the way of `hw deploy` on a single node, with its steps, tests and rollback.
+A new release is rolled out like a local `hw deploy`, including smoke tests and rollback.
 """
 
 from __future__ import annotations
@@ -50,20 +50,20 @@ from headworks.system.requests import validate_release
 from headworks.system.requests.validate import check_extended
 
 COMMIT_S = 60.0
-GATHER_S = 0.1  # changes that come together are reported together
+GATHER_S = 0.1  # batches changes into one report
 TELL_S = 2.0
 ADOPTION_POLL_S = 1.0
-ROUND_BYTES = 100_000_000  # another kernel leaves a little more or less memory
+ROUND_BYTES = 100_000_000  # the memory total varies slightly between kernels
 Change = AssignmentApplied | UpgradeControlled | UpgradeRequested
 
 
 class OwnAssignment:
-    """What this node runs of shared apps."""
+    """This node's assignment of cluster apps."""
 
     def __init__(self, node: ThisNode, fetch: ReleaseFetch, registry: AppRegistry) -> None:
         self.orphans, self._registry = OrphanedApps(node, registry), registry
         self._unheld_at: dict[str, float] = {}  # instances that an operator freed during a store outage
-        self.refuses = ""  # why an earlier share is kept
+        self.refuses = ""  # why the stored assignment is ignored
         self.known = _read(Path(node.home, Layout.NODE_SHARE))
         self._home, self._name, self._store, self._controller = node.home, node.name, node.store, node.controller
         self._fetch, self._boot = fetch, node.boot
@@ -72,22 +72,22 @@ class OwnAssignment:
         self._mirror.on_change.append(self._wake.set)
         fetch.on_change.append(self._wake.set)
         self._seen = self.known.seen
-        self._accepts = False  # an operator wants whatever the store says
+        self._accepts = False  # set by `hw node accept`
         self.with_moving: Callable[[str, AppAssignment | None], AppAssignment | None] = lambda app, share: share
         self.stuck_with: Callable[[], frozenset[str] | None] = lambda: None  # as in `NodeReport`
-        self._problems: dict[str, tuple[str, str]] = {}  # by app: a request that could not begin, and why
+        self._problems: dict[str, tuple[str, str]] = {}  # by app: a request that could not start, and the reason
         self._reported: NodeReport | None = None
         self._reported_to = self._mirror.history
         self._ending: tuple[str, ...] = ()
 
     def on_commit(self, _: State, keys: set[str]) -> None:
-        """What happens to instances and upgrades may be worth a report."""
+        """Schedule a report if a commit affects the instances or rollouts of cluster apps."""
         names, apps = names_in(keys, "upgrade", "releases", "processes", "armed"), self.apps()
         if any(app_of(name) in apps for name in names) or not names.isdisjoint(self._ending):
             self._wake.set()
 
     def apps(self) -> set[str]:
-        """The apps that this node has for others, or still has to end. An orphan counts once its release is here."""
+        """The cluster apps that this node runs or has yet to stop. An orphan counts once its release is prepared."""
         assigned, prepared = self.known.share.apps, self._fetch.has()
         orphans = assigned.keys() & self.orphans.assignments.keys()
         unprepared = {app for app in orphans if assigned[app].release not in prepared.get(app, ())}
@@ -99,7 +99,7 @@ class OwnAssignment:
         return {app: share for app in sorted(apps) if (share := running_assignment(state, app)) is not None}
 
     async def follow(self) -> None:
-        """Follow the share. Runs until it is cancelled."""
+        """Apply assignments until cancelled."""
         await asyncio.gather(self._mirror.follow(), repeat(self._turn, self._wake))
 
     async def _turn(self) -> float | None:
@@ -115,7 +115,7 @@ class OwnAssignment:
                 share = self.with_moving(app, self.known.share.apps.get(app))
                 settled = await self._change(app, share) and settled
         except (Error, OSError):
-            if self.stuck_with() is not None:  # the leader has to know
+            if self.stuck_with() is not None:  # the leader must learn that this node is stuck
                 await self._report(settled=False)
             raise
         await self._report(settled=settled)
@@ -131,7 +131,7 @@ class OwnAssignment:
         self.orphans.forget(superseded | (self.orphans.adopted() & self.apps() & self.known.share.apps.keys()))
 
     async def _restore_orphan(self, app: str) -> bool:
-        """Take one step toward an orphan's former assignment, less its yielded units. Returns whether it is there."""
+        """Take one step toward an orphan's former assignment, less its yielded units. Returns True once reached."""
         former, yielded = self.orphans.assignments[app], self.orphans.yielded.get(app, ())
         units = {name: here for name, here in former.units.items() if name not in yielded}
         former = msgspec.structs.replace(former, units=units, request=f"restore-{self.known.revision}-{app}")
@@ -143,25 +143,27 @@ class OwnAssignment:
             self._keep(msgspec.structs.replace(self.known, leaving=tuple(set(self.known.leaving) - {app})))
         return True
 
-    # --- which share counts
+    # --- accepting assignments
 
     def _take(self) -> None:
-        """Take over the share that the store has, unless something speaks against it."""
-        place = self._mirror.place
-        if place is None:
+        """Adopt the stored assignment, unless it is unreadable or the store was lost or restored."""
+        token = self._mirror.place
+        if token is None:
             return
-        found = self._mirror.values.get("apps", NodeAssignment())
-        if isinstance(found, Corrupt):
-            self._refuse(f"this version of Headworks cannot read the assignment ({found.message.partition(': ')[2]})")
+        assignment = self._mirror.values.get("apps", NodeAssignment())
+        if isinstance(assignment, Corrupt):
+            self._refuse(
+                f"this version of Headworks cannot read the assignment ({assignment.message.partition(': ')[2]})"
+            )
             return
         revision = self._mirror.revisions.get("apps", 0)
-        new = KnownAssignment(place.store_id, place.epoch, revision, found, place.rev)
+        new = KnownAssignment(token.store_id, token.epoch, revision, assignment, token.rev)
         if not self._accepts and (reason := refusal(msgspec.structs.replace(self.known, seen=self._seen), new)):
             self._refuse(reason)
             return
         if self.refuses:
             log("this node accepts assignments from the cluster store again")
-        self.refuses, self._accepts, self._seen = "", False, place.rev
+        self.refuses, self._accepts, self._seen = "", False, token.rev
         if (new.store, new.epoch, revision) != (self.known.store, self.known.epoch, self.known.revision):
             self._keep(follows(self.known, new))
 
@@ -178,18 +180,18 @@ class OwnAssignment:
             files.replace(Path(self._home, Layout.NODE_SHARE), msgspec.json.encode(known), durable=True)
 
     def look_again(self) -> None:
-        """Something that this share depends on has changed."""
+        """Schedule another reconciliation."""
         self._wake.set()
 
     def accept(self) -> None:
-        """An operator says that the store is right."""
+        """Accept the stored assignment on an operator's request, even if the store's history has changed."""
         self._accepts = True
         self._wake.set()
 
-    # --- what follows
+    # --- reconciliation
 
     async def _change(self, app: str, share: AppAssignment | None) -> bool:
-        """Bring an app one step closer to its share. Returns whether it is there."""
+        """Move an app one step toward its assignment. Returns whether it has settled."""
         state, now = self._controller.state, self._controller.now()
         if share is None and app not in state.deployments:
             self._keep(msgspec.structs.replace(self.known, leaving=tuple(set(self.known.leaving) - {app})))
@@ -213,21 +215,21 @@ class OwnAssignment:
         return False
 
     async def _hold(self, app: str, share: AppAssignment | None) -> bool:
-        """Stop the units of an app that is stopped, and start them again after that."""
+        """Stop or start the units of an app as its hold requires."""
         if share is None or not (share.held or app in self.known.freed):
             return True
         state, now = self._controller.state, self._controller.now()
-        asked = hold_event(state, app, held=share.held, node=self._name, now=now)
-        if asked is not None and share.held:
+        event = hold_event(state, app, held=share.held, node=self._name, now=now)
+        if event is not None and share.held:
             hold = self._registry.holds.get(app)
             held_at = hold.at if hold is not None and hold.held else 0.0
-            targets = tuple(name for name in asked.request.targets if self._unheld_at.get(name, 0.0) <= held_at)
-            asked = Requested(msgspec.structs.replace(asked.request, targets=targets)) if targets else None
-        if asked is not None:
-            await self._controller.ask(asked, lambda state: asked.request.id in state.requests, COMMIT_S)
+            targets = tuple(name for name in event.request.targets if self._unheld_at.get(name, 0.0) <= held_at)
+            event = Requested(msgspec.structs.replace(event.request, targets=targets)) if targets else None
+        if event is not None:
+            await self._controller.ask(event, lambda state: event.request.id in state.requests, COMMIT_S)
         elif not share.held:
             self._keep(msgspec.structs.replace(self.known, freed=tuple(set(self.known.freed) - {app})))
-        return asked is None
+        return event is None
 
     async def override_hold(self, instances: Iterable[str]) -> None:
         """Exempt instances from the current `hw app stop` if the store is unavailable: they may be its server."""
@@ -240,7 +242,7 @@ class OwnAssignment:
                 self._unheld_at |= dict.fromkeys(names, self._controller.now().wall)
 
     def _check(self, event: Change) -> None:
-        """Raise Refused for what the loop could not live with."""
+        """Raise Refused if the reconciliation loop could not apply the change."""
         state, now = self._controller.state, self._controller.now()
         if isinstance(event, UpgradeControlled):
             return
@@ -254,7 +256,7 @@ class OwnAssignment:
         check_extended([*new.spec.units.values(), *new.elsewhere.values()], self._home)
         validate_release.check_way(state, old, new, now, self._store.limits.value_bytes_max)
 
-    # --- what others learn
+    # --- reporting
 
     async def _report(self, *, settled: bool) -> None:
         revision = self.known.revision if settled and not self.refuses else 0
@@ -268,20 +270,20 @@ class OwnAssignment:
             stuck_with=self.stuck_with(), capabilities=tuple(sorted(self._fetch.capabilities.available)),
         )  # fmt: skip
         history = self._mirror.history
-        if (report, history) != (self._reported, self._reported_to):  # another history may lack the last one
+        if (report, history) != (self._reported, self._reported_to):  # a new history may lack the last report
             await self._store.put(f"{REPORTS}/{self._name}", encode(report))
             self._reported, self._reported_to = report, history
 
     def last_report(self) -> NodeReport:
-        """The report that the leader has of this node."""
+        """The report that this node last published."""
         return self._reported or NodeReport()
 
     async def publish_holds(self) -> None:
-        """Wait until the leader can know what is held, stopped or started here, if the store answers."""
+        """Wait briefly until the held, stopped and started instances have been reported to the leader."""
         self._wake.set()
         with suppress(TimeoutError):
             async with asyncio.timeout(TELL_S):
-                while _holds(self.last_report().apps.items()) != _holds(self._apps()):
+                while _operator_marks(self.last_report().apps.items()) != _operator_marks(self._apps()):
                     await asyncio.sleep(GATHER_S / 4)
 
     def _apps(self) -> Iterator[tuple[str, AppReport]]:
@@ -294,12 +296,12 @@ class OwnAssignment:
             yield app, report
 
 
-def _holds(reports: Iterable[tuple[str, AppReport]]) -> dict[str, tuple[tuple[str, ...], ...]]:
-    return {app: marks for app, one in reports if any(marks := (one.on_hold, one.stopped, one.started))}
+def _operator_marks(reports: Iterable[tuple[str, AppReport]]) -> dict[str, tuple[tuple[str, ...], ...]]:
+    return {app: marks for app, report in reports if any(marks := (report.on_hold, report.stopped, report.started))}
 
 
 def _is_done(state: State, event: Change) -> bool:
-    """Whether an event is written down."""
+    """Whether an event has been committed."""
     if isinstance(event, UpgradeRequested):
         return event.request.id in state.requests
     deployment = state.deployments.get(event.app)

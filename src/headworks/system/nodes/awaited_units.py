@@ -1,13 +1,13 @@
-"""Awaited units: this node tells the others of units that they wait for, and tells its loop what they say.
+"""Cross-node dependencies: publishes the state of awaited units, and passes that of remote units to the loop.
 
-Only units that another unit names in `depends_on` or `after`, and that may run on another node than that one, are told
-of. So a platform without them writes nothing here.
+A unit is published only if another unit names it in `depends_on` or `after` and may run on a different node. Without
+such units, nothing is written.
 
-A run may be told again: by the next system process, by the next node of its task, or by a write that arrives late. It
-must not replace a newer one then, or `after` would answer it twice. So the store knows what it was told, in an entry
-that takes turns at two keys, as the record of a task does (`task_store.py`).
+A run may be published again by the next system process, by its task's next node, or by a delayed write. It must not
+replace a newer run, or `after` would fire twice. The store therefore records the published runs in an entry that
+alternates between two keys, like a task record (`task_store.py`).
 
-The keys: `model/remote_dependencies.py`. What follows from them: `core/cluster/remote_dependencies.py`.
+The keys are in `model/remote_dependencies.py`, and the decisions in `core/cluster/remote_dependencies.py`.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ from headworks.system.nodes.app_registry import ThisNode
 from headworks.system.nodes.mirror import Mirror, decode, encode
 from headworks.system.nodes.remote_clients import routed_grants
 
-GATHER_S = 0.05  # changes that come together are told together
-AGAIN_S = 0.5  # until the shared store has answered
+GATHER_S = 0.05  # batches changes into one write
+AGAIN_S = 0.5  # the retry interval while the cluster store is unavailable
 TOLD_NODES_MAX = 100
 
 
 class AwaitedUnits:
-    """This node's part in the dependencies between nodes. `started_at`: this process, as its sign of life says."""
+    """This node's side of cross-node dependencies. `started_at` identifies this process, as in its heartbeat."""
 
     def __init__(self, node: ThisNode, started_at: float) -> None:
         self._node, self._started_at = node, started_at
@@ -48,11 +48,11 @@ class AwaitedUnits:
         self._instances.on_change += [self._to_hear.set, self._to_tell.set]
         self._reached.on_change.append(self._to_hear.set)
         self._spec: PlatformSpec | None = None
-        self._units: set[str] = set()  # that are awaited
-        self._clients: list[Client] = []  # on other nodes, of services on this one
-        self._grants: set[str] = set()  # that units here need from other nodes
-        self._untold: dict[str, Reached] = {}  # also of units that have left this node meanwhile
-        self._told: dict[str, str] = {}  # the id that was written last
+        self._units: set[str] = set()  # awaited units
+        self._clients: list[Client] = []  # remote clients of local services
+        self._grants: set[str] = set()  # needed from other nodes by local units
+        self._untold: dict[str, Reached] = {}  # includes units that have since left this node
+        self._told: dict[str, str] = {}  # the last id written
         self._heard: RemoteUnits | None = None
         self.on_commit(node.controller.state, set())
 
@@ -62,11 +62,11 @@ class AwaitedUnits:
         await asyncio.gather(self._instances.follow(), self._reached.follow(), *turns)
 
     def members_changed(self) -> None:
-        """A node came or went."""
+        """Re-evaluate the remote units after a membership change."""
         self._to_hear.set()
 
     def on_commit(self, state: State, keys: set[str]) -> None:
-        """Note what the others have to learn."""
+        """Queue the changes that other nodes need."""
         changed = {unit_of(name) for name in names_in(keys, "processes", "armed")} if self._units else set()
         if state.spec is not self._spec:
             units = state.spec.units if state.spec is not None else {}
@@ -96,12 +96,12 @@ class AwaitedUnits:
         await asyncio.sleep(GATHER_S)
 
     async def _publish_reached(self) -> None:
-        for name, one in list(self._untold.items()):
-            if self._told.get(name) != one.id:
-                await _tell_once(self._node.store, name, replace(one, node=one.node or self._node.name))
-                self._told[name] = one.id
-            self._node.controller.report(ReachedPublished(unit_of(one.run), (one.id,)))
-            if self._untold[name] == one:
+        for name, reached in list(self._untold.items()):
+            if self._told.get(name) != reached.id:
+                await _publish_once(self._node.store, name, replace(reached, node=reached.node or self._node.name))
+                self._told[name] = reached.id
+            self._node.controller.report(ReachedPublished(unit_of(reached.run), (reached.id,)))
+            if self._untold[name] == reached:
                 del self._untold[name]
 
     async def _receive(self) -> float | None:
@@ -110,26 +110,26 @@ class AwaitedUnits:
             if members.trouble and self._heard is None:
                 self._report(RemoteUnits("away"))
             return AGAIN_S
-        living = {node: seen.alive.started_at for node, seen in members.seen.items() if seen.alive is not None}
-        others = {node: one for node, one in self._instances.values.items() if node != name}
+        live = {node: seen.alive.started_at for node, seen in members.seen.items() if seen.alive is not None}
+        others = {node: published for node, published in self._instances.values.items() if node != name}
         reached = {
-            key: one if one.node == name else replace(one, run=f"{one.run}@{one.node}")
-            for key, one in self._reached.values.items()
+            key: run if run.node == name else replace(run, run=f"{run.run}@{run.node}")
+            for key, run in self._reached.values.items()
         }
-        instances, awaits_route = await routed_grants(picture(others, living), self._grants)
+        instances, awaits_route = await routed_grants(picture(others, live), self._grants)
         self._report(RemoteUnits("store", instances, reached))
         await asyncio.sleep(GATHER_S)
         return AGAIN_S if awaits_route else None
 
-    def _report(self, known: RemoteUnits) -> None:
-        if known != self._heard:
-            self._heard = known
-            self._node.controller.report(RemoteUnitsSeen(known))
+    def _report(self, remote_units: RemoteUnits) -> None:
+        if remote_units != self._heard:
+            self._heard = remote_units
+            self._node.controller.report(RemoteUnitsSeen(remote_units))
 
 
-async def _tell_once(store: Store, name: str, run: Reached) -> None:
-    """Write a run, unless the store has had it or a later one of its node. Both the number and the clock must say so:
-    either may go back.
+async def _publish_once(store: Store, name: str, run: Reached) -> None:
+    """Publish a run, unless it or a later run of its node was already published. The run number and the timestamp must
+    both indicate that, because either can go backwards.
     """
     number = run_number(run.run)
     while True:
@@ -139,10 +139,13 @@ async def _tell_once(store: Store, name: str, run: Reached) -> None:
         last = runs.pop(run.node, None)
         if last is not None and number <= last[0] and run.at <= last[1]:
             return
-        told = LastReached(dict([*runs.items(), (run.node, (number, run.at))][-TOLD_NODES_MAX:]), before.serial + 1)
-        created = {f"{TOLD}/{name}/{turn}": 0 for turn in (0, 1)} | {one.key: one.create_rev for one in entries}
+        latest = LastReached(dict([*runs.items(), (run.node, (number, run.at))][-TOLD_NODES_MAX:]), before.serial + 1)
+        created = {f"{TOLD}/{name}/{turn}": 0 for turn in (0, 1)} | {entry.key: entry.create_rev for entry in entries}
         free, old = sorted(created, key=created.__getitem__)
-        ops: list[Op] = [Put(f"{REACHED}/{name}", encode(replace(run, serial=told.serial))), Put(free, encode(told))]
+        ops: list[Op] = [
+            Put(f"{REACHED}/{name}", encode(replace(run, serial=latest.serial))),
+            Put(free, encode(latest)),
+        ]
         ops += [Delete(old)] if created[old] else []
         if (await store.txn([CreateRev(key, rev) for key, rev in created.items()], ops)).ok:
             return

@@ -1,18 +1,18 @@
-"""Shared apps: the apps that several nodes run, and what this node has to do with them.
+"""Cluster apps: wires up the components that run apps across nodes.
 
-    app_registry.py   what the shared store has of apps, and what is asked for
-    leader.py         one node decides for all which of them runs what
-    assignment.py     this node applies its share, and reports
-    release_fetch.py  this node gets releases from the others
-    unit_leases.py    what runs on one node at a time
+    app_registry.py   apps and requests in the cluster store
+    leader.py         computes the assignments of all nodes
+    assignment.py     applies this node's assignment and reports the result
+    release_fetch.py  downloads releases from other nodes
+    unit_leases.py    leases for units that run on one node at a time
     awaited_units.py  `depends_on` and `after` between nodes
     cluster_status.py compares the assignments with the reports
-    cluster_tree.py   what people see of all this in the store
+    cluster_tree.py   informational entries in the store
 
-An app is shared once one of its units has `node:` and it is released on a platform of several nodes. All others stay
-what they are on a platform of one node.
+An app becomes a cluster app when it is deployed in a cluster of several nodes and one of its units sets `node:`. All
+other apps stay local.
 
-Who calls this: `membership.py`; for users `system/api/cluster_apps.py`.
+Used by `membership.py` and `system/api/cluster_apps.py`.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ Value = TypeVar("Value")
 
 
 class ClusterApps:
-    """This node's part in the apps of all nodes."""
+    """This node's components and operations for cluster apps."""
 
     def __init__(
         self, node: ThisNode, started_at: float, store_units: Callable[[State, str], Awaitable[set[str]]]
@@ -104,7 +104,7 @@ class ClusterApps:
         self._store, self._members, self._controller = node.store, node.members, node.controller
 
     def work(self) -> list[Coroutine[Any, Any, None]]:
-        """What runs as long as this home is a node."""
+        """The coroutines that run while this node is a member."""
         return [
             self.registry.mirror.follow(),
             self.fetch.follow(),
@@ -116,11 +116,11 @@ class ClusterApps:
         ]
 
     def close(self) -> None:
-        """This home is no node any more, or this process ends."""
+        """Release resources when the node leaves the cluster or the process exits."""
         self.fetch.close()
 
     def on_commit(self, state: State, keys: set[str]) -> None:
-        """The state of this node has changed."""
+        """Pass a local commit to the components."""
         self.share.on_commit(state, keys)
         self.fetch.on_commit(state, keys)
         self.leases.on_commit(state, keys)
@@ -129,7 +129,7 @@ class ClusterApps:
         self._tree.on_commit(state, keys)
 
     def members_changed(self) -> None:
-        """A node came, went or has other labels."""
+        """Notify the components that a node joined, left or changed its labels."""
         self.leader.members_changed()
         self.edges.members_changed()
         self.fetch.members_changed()
@@ -137,45 +137,47 @@ class ClusterApps:
         self.awaited.members_changed()
 
     def _with_moving(self, app: str, share: AppAssignment | None) -> AppAssignment | None:
-        """The share of this node, with tasks that move to other nodes and were not given back yet."""
+        """Extend the assignment with tasks that are moving to another node and have not been handed over yet."""
         state = self._controller.state
         wanted, deployment = share.units if share is not None else {}, state.deployments.get(app)
         units = state.spec.units if state.spec is not None else {}
-        mine = [name for name, unit in units.items() if unit.app == app and unit.leased and unit.name not in wanted]
-        kept = self.leases.keep_for_now(app, [name for name in mine if not self._is_removed(name)])
+        unassigned = [
+            name for name, unit in units.items() if unit.app == app and unit.leased and unit.name not in wanted
+        ]
+        kept = self.leases.keep_for_now(app, [name for name in unassigned if not self._is_removed(name)])
         if not kept or deployment is None:
             return share
         share = share or AppAssignment(deployment.current, {}, self.registry.apps.get(app, ClusterApp()).request)
         return replace(share, units={**share.units, **{without_app(name): None for name in kept}})
 
     def _is_removed(self, unit: str) -> bool:
-        """Whether an app does not have this unit any more, on any node."""
+        """Whether the unit was removed from its app, rather than moved to another node."""
         app, name = split_app(unit)
         if (current := self.registry.apps.get(app)) is None:
-            return False  # nothing is known yet
+            return False  # the app's state has not been read yet
         release = self.registry.releases.get(app, {}).get(current.goal)
         return not current.goal or (release is not None and name not in release.units)
 
-    # --- for users
+    # --- API operations
 
     def nodes(self) -> list[str]:
         """The names of all nodes."""
         return sorted(self._members.seen)
 
     def is_up(self, node: str) -> bool:
-        """Whether a node gives signs of life."""
+        """Whether a node is sending heartbeats."""
         return self._members.is_up(node)
 
     async def shares(self) -> Mapping[str, NodeAssignment]:
-        """What each node runs, as the leader has written it; none while the shared store is away."""
+        """The leader's assignments by node; empty while the cluster store is unavailable."""
         return {node: share for node, (share, _) in (await self.stored_assignments()).items()}
 
     async def stored_assignments(self) -> Mapping[str, tuple[NodeAssignment, int]]:
-        """The same with their revisions, which nodes report once they have taken them."""
+        """The assignments with their revisions, which nodes report once they have applied them."""
         return await self._listed(SHARES, NodeAssignment)
 
     async def reports(self) -> Mapping[str, NodeReport]:
-        """What each node has said last; none while the shared store is away."""
+        """The latest report of each node; empty while the cluster store is unavailable."""
         return {node: report for node, (report, _) in (await self._listed(REPORTS, NodeReport)).items()}
 
     async def _listed(self, prefix: str, kind: type[Value]) -> Mapping[str, tuple[Value, int]]:
@@ -188,11 +190,11 @@ class ClusterApps:
 
     @property
     def trouble(self) -> str:
-        """Why nothing changes at the moment; empty when the shared store answers."""
+        """Why the cluster store is unavailable; empty if it is available."""
         return self._members.trouble if self._members.cut_off_at else ""
 
     async def has_store(self, wait_s: float) -> bool:
-        """Whether the shared store answers, now or within this time."""
+        """Wait up to `wait_s` for the cluster store, and return whether it is available."""
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
                 while self.trouble:
@@ -200,7 +202,7 @@ class ClusterApps:
         return not self.trouble
 
     def reason(self, app: str, instance: str, node: str) -> str:
-        """Why an instance stays on a node that is drained; empty while it may leave it."""
+        """Why an instance stays on a drained node; empty if it can move."""
         state, unit = self.registry.apps.get(app, ClusterApp()), unit_of(instance)
         release = self.registry.releases.get(app, {}).get(state.current)
         placed = release.units.get(unit) if release is not None else None
@@ -209,26 +211,26 @@ class ClusterApps:
         return state.reasons.get(instance, "")
 
     async def drain(self, node: str, *, draining: bool) -> None:
-        """Have all that can run elsewhere leave a node, or let it come back."""
-        await update(self._store, node, lambda one: replace(one, draining=draining))
+        """Start or stop draining a node."""
+        await update(self._store, node, lambda member: replace(member, draining=draining))
         await self._members.until(lambda seen: node not in seen or seen[node].member.draining == draining, SEEN_S)
 
     def has(self, app: str) -> bool:
-        """Whether the nodes have this app together. This one may have another app of that name for itself."""
+        """Whether this is a cluster app. False if this node has a local app with the same name."""
         return app in self.share.apps() or (self.registry.is_shared(app) and not self.has_own(app))
 
     def had(self, app: str) -> bool:
-        """Whether they had it, and it was removed: then one of its releases can come back to all."""
+        """Whether this is a removed cluster app, whose releases can be reactivated."""
         return app in self.registry.releases and app not in self._controller.state.deployments
 
     def has_own(self, app: str) -> bool:
-        """Whether this node has deployed an app for itself."""
+        """Whether this node has a local app with this name."""
         if self.registry.is_shared(app) and self.share.orphans.can_adopt(app):
             return False
         return app in self._controller.state.deployments and app not in self.share.apps()
 
     def concerns(self, release: Release) -> bool:
-        """Whether a release is for several nodes: one of its units may run elsewhere, or they have the app already."""
+        """Whether a release goes to the cluster: one of its units sets `node:`, or the app is already a cluster app."""
         app, has_choice = release.app, any(unit.node is not None for unit in release.spec.units.values())
         is_orphan = app in self.share.orphans.assignments
         if has_choice and self.registry.is_shared(app) and self.has_own(app) and not is_orphan:
@@ -241,7 +243,7 @@ class ClusterApps:
         return self.has(app) or (has_choice and len(self._members.seen) > 1)
 
     async def deploy(self, release: Release, by: str) -> tuple[int, Wanted]:
-        """Have all nodes get a new release, which is complete here. The result is its number, and the request."""
+        """Deploy a locally built release to the cluster. Returns its number and the request."""
         app, state, registry = release.app, self._controller.state, self.registry
         if self._node.edge:
             raise edge_denied(self.name, f"deploy {app} to the cluster")
@@ -252,15 +254,17 @@ class ClusterApps:
         old = release_of(state, app, deployment.current) if deployment is not None else None
         if old is not None and not registry.is_shared(app) and app not in self.share.orphans.assignments:
             new[old.number] = self._shared(old, alone=True)
-        same = [number for number, one in known.items() if (one.name, one.digest) == (release.name, release.digest)]
+        same = [
+            number for number, other in known.items() if (other.name, other.digest) == (release.name, release.digest)
+        ]
         reserved = await self.share.orphans.highest_number(app)
         same = [number for number in same if not known[number].alone and number > reserved]
-        used = max((one.number for one in releases_of(state, app)), default=0)
+        used = max((other.number for other in releases_of(state, app)), default=0)
         number = same[-1] if same else registry.new_number(app, max(used, reserved))
         await self._prepared(release, number)
         if not same:
             new[number] = self._shared(release)
-        await registry.publish(app, {number: one for number, one in new.items() if number not in known})
+        await registry.publish(app, {number: other for number, other in new.items() if number not in known})
         access = await asyncio.to_thread(release_access, self._node.home, release)
         await self._store.put(access_key(app, number), encode(access))
         return number, await self._request_release(app, number, by, before=max(new.keys() - {number}, default=0))
@@ -296,7 +300,7 @@ class ClusterApps:
 
     def _shared(self, release: Release, *, alone: bool = False) -> ClusterRelease:
         known = self.registry.releases.get(release.app, {}) if self.registry.is_shared(release.app) else {}
-        homes = [one.home for _, one in sorted(known.items()) if one.home in self._members.seen]
+        homes = [other.home for _, other in sorted(known.items()) if other.home in self._members.seen]
         home = homes[-1] if homes else self.name
         order = migrations(release.spec.units)
         units = {unit.name: PlacedUnit.of(unit, order.get(name)) for name, unit in release.spec.units.items()}
@@ -305,21 +309,21 @@ class ClusterApps:
         )  # fmt: skip
 
     async def hold(self, app: str, by: str, *, held: bool) -> Request:
-        """Stop all units of an app on all nodes, or let them start again."""
+        """Stop or start all units of an app on all nodes."""
         if held:
             await self._protect_store(app, "stop")
-        asked = Hold(f"r-{secrets.token_hex(5)}", held, by, self._controller.now().wall)
-        await self.registry.hold(app, asked)
-        return Request(asked.request, "hold" if held else "unhold", (), by, asked.at)
+        hold = Hold(f"r-{secrets.token_hex(5)}", held, by, self._controller.now().wall)
+        await self.registry.hold(app, hold)
+        return Request(hold.request, "hold" if held else "unhold", (), by, hold.at)
 
     async def want(self, app: str, number: int, by: str, *, is_back: bool = False) -> Wanted:
-        """Ask for one of the releases; 0: the app is removed."""
+        """Request a release by number. Number 0 removes the app."""
         release = self.registry.releases.get(app, {}).get(number)
         await self._protect_store(app, "change" if number else "remove", release.units if release is not None else ())
         return await self._request_release(app, number, by, is_back=is_back)
 
     async def _protect_store(self, app: str, verb: str, remaining: Collection[str] = ()) -> None:
-        """Refuse a change after which none of the app's units that serve the shared store would remain."""
+        """Refuse a change after which none of the app's units that serve the cluster store would remain."""
         current = self.registry.releases.get(app, {}).get(self.registry.apps.get(app, ClusterApp()).current)
         if current is not None and current.units.keys() <= set(remaining):
             return
@@ -342,11 +346,13 @@ class ClusterApps:
 
 
 def problems(release: Release) -> Iterator[str]:
-    """What several nodes could not do with a release."""
+    """The reasons why a release cannot be deployed to the cluster."""
     units = release.spec.units
     for name, unit in units.items():
-        short, others = without_app(name), {one for one in needs(unit) if one in units}
-        for other in sorted(one for one in others if not same_placement(unit.node, units[one].node)):
+        short, others = without_app(name), {dependency for dependency in needs(unit) if dependency in units}
+        for other in sorted(
+            dependency for dependency in others if not same_placement(unit.node, units[dependency].node)
+        ):
             if reason := _bound_together(unit, units[other]):
                 yield f"{short} {reason}"
         if not may_move(unit.node):
@@ -359,7 +365,7 @@ def problems(release: Release) -> Iterator[str]:
 
 
 def _bound_together(unit: UnitSpec, other: UnitSpec) -> str:
-    """Why a unit cannot be on another node than one that it needs; empty if it can."""
+    """Why a unit must run on the same node as its dependency; empty if it need not."""
     if other.full_name not in _started_by(unit):
         return ""
     if other.node is not None and other.node.every:
@@ -373,7 +379,7 @@ def _bound_together(unit: UnitSpec, other: UnitSpec) -> str:
 
 
 def _bound_to_node(unit: UnitSpec, trigger: Trigger) -> str:
-    """Why only one node can see when this trigger starts a task; empty if all can."""
+    """Why this trigger ties a task to one node; empty if it does not."""
     if isinstance(trigger, File):
         return f"the files in {trigger.folder} are local to one machine"
     if isinstance(trigger, StoreChange):

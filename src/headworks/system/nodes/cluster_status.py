@@ -24,7 +24,7 @@ IDLE_FACTOR = 10  # pause after each comparison, as a multiple of its CPU time
 
 
 class ClusterStatus:
-    """This node's view of the desired and the actual state of all shared apps."""
+    """This node's view of the desired and the actual state of all cluster apps."""
 
     def __init__(self, node: ThisNode, registry: AppRegistry) -> None:
         self._members, self._faults, self._registry = node.members, node.controller.conditions, registry
@@ -35,7 +35,7 @@ class ClusterStatus:
             mirror.on_change.append(self.changed.set)
 
     def cluster(self) -> Cluster | None:
-        """The last known state; None until it has been read from the shared store."""
+        """The last known state; None until it has been read from the cluster store."""
         if any(mirror.place is None for mirror in (self._shares, self._reports, self._registry.mirror)):
             return None
         nodes = {

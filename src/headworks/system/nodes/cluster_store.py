@@ -1,11 +1,10 @@
-"""The shared store: what all nodes of a platform know, such as who belongs to it.
+"""The cluster store: connects to it, and follows it when it moves.
 
-The first node keeps it in its own store, below `/shared`, and serves it to the others on `/v1/nodes/store`; or it is on
-a server that all of them use. The state of a node's units is elsewhere, in a store of its own. So a node that is cut
-off works on; it only learns nothing new.
+By default, the first node hosts it under `/shared` in its local store and serves it at `/v1/nodes/store`. It can also
+be on a database server. Unit state is in each node's local store, so a disconnected node keeps working.
 
-The store can move from one place to another (`store_move.py`). A node that was away learns that from the old place, or
-from the others: it asks them while it is alone.
+The store can be migrated (`store_move.py`). A node that missed a migration learns the new location from the old store,
+or by polling other nodes while it is disconnected.
 """
 
 from __future__ import annotations
@@ -49,8 +48,8 @@ from headworks.system.nodes.store_location import (
     with_texts,
 )
 
-OWN = "/shared"  # where a node that keeps it has it in its own store
-SERVER = "/headworks"  # where it is on a server, each platform below its name
+OWN = "/shared"  # the prefix in the hosting node's local store
+SERVER = "/headworks"  # the prefix on a server, followed by the platform name
 ASK_AGAIN_S = 10.0
 ASK_DOWN_TURNS = 6
 ASK_S = 5.0
@@ -67,7 +66,7 @@ class _Nodes(Membership, Protocol):
 
 
 class ClusterStore:
-    """The store of all nodes, wherever it is. `store` stays the same when it moves."""
+    """The connection to the cluster store. `store` remains valid across migrations."""
 
     def __init__(self, home: str, own: Store, nodes: _Nodes, first_node: str) -> None:
         self.home, self.own, self._nodes = Path(home), own, nodes
@@ -76,23 +75,23 @@ class ClusterStore:
         self.follower.store_id = self.known.store_id
         self.follower.on_arrival = self._arrived
         self.store = Store(self.follower.engine)
-        self.on_kept: Callable[[], None] = lambda: None  # `known` has changed
+        self.on_kept: Callable[[], None] = lambda: None  # called when `known` changes
         self.published: Callable[[], dict[str, Publish] | None] = lambda: None  # this node's ready services
         self.on_published: Callable[[str, dict[str, Publish]], None] = lambda node, services: None  # another node's
         self.moving = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
-        self.file_changed = asyncio.Event()  # another configuration was applied
+        self.file_changed = asyncio.Event()  # set when a new configuration is applied
         self._served = Movable(PrefixedEngine(own.engine, OWN))
 
     @property
     def identity(self) -> Identity:
-        """Who this node is."""
+        """This node's identity."""
         assert self._nodes.identity is not None
         return self._nodes.identity
 
     @property
     def place(self) -> StoreEndpoint:
-        """Where the store is, as far as this node knows."""
+        """The last known location of the store."""
         return self.follower.place
 
     @property
@@ -102,7 +101,7 @@ class ClusterStore:
         return self.follower.error is None and members is not None and not members.cut_off_at
 
     def trouble(self) -> str:
-        """What is wrong while the store is away, and what waits; empty when it answers."""
+        """Describe a store outage and its effects; empty if the store is available."""
         members = self._nodes.members
         reason = self.follower.error.message if self.follower.error is not None else members.trouble if members else ""
         if not reason or members is None or not members.cut_off_at:
@@ -112,7 +111,7 @@ class ClusterStore:
         return f"the cluster store ({self.place}) has been unavailable for {for_s}; {waits} ({reason})"
 
     def others_up(self) -> list[str]:
-        """The other nodes that seem to live."""
+        """The other servers that appear to be up."""
         members = self._nodes.members
         return [
             name
@@ -121,16 +120,18 @@ class ClusterStore:
         ]
 
     def start(self) -> None:
-        """Use the store from now on."""
+        """Start the background tasks that connect to the store."""
         if self.identity.edge:
             from headworks.system.nodes.edge_uplink import EdgeUplink
 
             self._tasks = [start_task(EdgeUplink(self._nodes, self._nodes.refused).run(self.follower.engine))]
             return
-        self._tasks = [start_task(one) for one in (self.follower.run(), self._ask_others(), self._follow_file())]
+        self._tasks = [
+            start_task(coroutine) for coroutine in (self.follower.run(), self._ask_others(), self._follow_file())
+        ]
 
     async def close(self) -> None:
-        """This home is no node any more, or this process ends."""
+        """Disconnect when the node leaves the cluster or the process exits."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -139,7 +140,7 @@ class ClusterStore:
     # --- opening
 
     async def open_at(self, place: StoreEndpoint) -> Engine:
-        """The store at some place. It connects by itself, now and after each loss."""
+        """Open the store at `place`. The engine connects and reconnects automatically."""
         if not place.address:
             return (
                 Movable(PrefixedEngine(self.own.engine, OWN))
@@ -149,8 +150,8 @@ class ClusterStore:
         return Movable(await self.open_server(place.address, self.known.secrets))
 
     async def open_server(self, address: str, secrets: dict[str, StoreSecret]) -> Engine:
-        """The engine on a server. Passwords are those of this home if its platform.yaml names the store, else those
-        that the other nodes have.
+        """Open the engine on a server. Local passwords take precedence if this node's platform.yaml configures that
+        server; otherwise those from other nodes do.
         """
 
         def known() -> dict[str, StoreSecret]:
@@ -172,21 +173,21 @@ class ClusterStore:
         return Remote(connected)
 
     def keeper(self, node: str) -> Peer:
-        """The node that keeps the store. It may have another address now."""
+        """The node that hosts the store, at its current address."""
         members = self._nodes.members
         if node != self.identity.first_node and members is not None and node in members.seen:
             return Peer(node, members.seen[node].member.address)
         return Peer(node, self.identity.first_address)
 
     async def served(self) -> Engine | None:
-        """What other nodes get here: the store, or the old one that says where it is now. None if it was never here."""
+        """The engine to serve to other nodes: the store, or its sealed predecessor. None if it was never here."""
         if self.place.node == self.identity.name:
             return self._served
-        state = await state_of(self._served)  # after a move to this node, others may arrive before it does
+        state = await state_of(self._served)  # after a move here, other nodes may switch before this one
         return self._served if state.seal is not None or state.origin is not None else None
 
     async def _follow_file(self) -> None:
-        """Follow a platform.yaml that was applied while this node was down. `hw apply` does it before it returns."""
+        """Act on a platform.yaml that was applied while this node was down. Otherwise `hw apply` does that itself."""
         while True:
             self.file_changed.clear()
             wanted, wait_s = self._nodes.configured_store(), None
@@ -201,90 +202,90 @@ class ClusterStore:
                 async with asyncio.timeout(wait_s):
                     await self.file_changed.wait()
 
-    # --- what nodes tell each other
+    # --- exchanging store notices
 
     def _arrived(self, place: StoreEndpoint) -> None:
-        """The store is used at another place than before."""
+        """Record that the follower has switched to `place`."""
         is_new = place.number != self.known.place.number
         self.keep(replace(self.known, place=place, store_id=self.follower.store_id))
         self._nodes.store_arrived(self.keeper(place.node) if place.node else Peer("", ""), str(place) if is_new else "")
 
     def keep(self, known: StoreLocation) -> None:
-        """Remember this, also after a restart."""
+        """Save the store location."""
         if known != self.known:
             self.known = known
             self.on_kept()
             save_store_location(self.home, known)
 
     def notice(self) -> StoreNotice:
-        """What other nodes need to use the store. If it is on a server, they can also invite others."""
-        place = self.place
-        secrets = newest(self.known.secrets, own_secrets(self.home, place.address)) if place.address else {}
-        address = self.keeper(place.node).address if place.node else ""
-        key = self.authority_key() if place.address else ""
+        """The details that other nodes need to connect. For a store on a server, this includes the CA key."""
+        endpoint = self.place
+        secrets = newest(self.known.secrets, own_secrets(self.home, endpoint.address)) if endpoint.address else {}
+        address = self.keeper(endpoint.node).address if endpoint.node else ""
+        key = self.authority_key() if endpoint.address else ""
         routes = self.known.routes if self.answers else ()
         return StoreNotice(
-            place, secrets, node_address=address, authority_key=key, routes=routes, published=self.published()
+            endpoint, secrets, node_address=address, authority_key=key, routes=routes, published=self.published()
         )
 
     def authority_key(self) -> str:
-        """The key that signs the certificates of new nodes, if this one has it."""
+        """The CA key; empty if this node does not have it."""
         try:
             return (self.home / Layout.NODE_AUTHORITY_KEY).read_text()
         except FileNotFoundError:
             return ""
 
     def learn(self, notice: StoreNotice) -> None:
-        """Keep passwords and the key that another node has sent, and its routes unless this one knows better."""
+        """Save the passwords and CA key from a notice, and its routes unless the local ones are current."""
         if notice.authority_key and not self.authority_key():
             files.replace((self.home / Layout.NODE_AUTHORITY_KEY), notice.authority_key.encode(), durable=True)
-        knows_better = self.answers and notice.place.number <= self.place.number
-        routes = self.known.routes if knows_better else notice.routes or self.known.routes
+        is_current = self.answers and notice.place.number <= self.place.number
+        routes = self.known.routes if is_current else notice.routes or self.known.routes
         self.keep(replace(self.known, secrets=newest(self.known.secrets, notice.secrets), routes=routes))
 
     async def take(self, notice: StoreNotice, wait_s: float) -> None:
-        """Go where another node says that the store is, unless this one knows better."""
+        """Switch to the location in a notice, unless this node already has a newer one."""
         self.learn(notice)
         self.follower.go(notice.place, notice.move)
         await self.follower.arrived(notice.place, wait_s)
 
     async def _ask_others(self) -> None:
-        """Ask other nodes where the store is while this one cannot use it. Now and then also those that seem to be
-        down: perhaps they are at a newer place, and this node has missed that.
+        """Poll other nodes for the store's location while it is unavailable. Otherwise, occasionally poll those that
+        appear to be down, in case this node has missed a migration.
         """
         for turn in itertools.count():
             names = self._nodes.peers.names
             if self.answers and (self.authority_key() or not self.place.address):
                 names = sorted(set(names) - set(self.others_up())) if turn % ASK_DOWN_TURNS == 0 else []
-            for found in await asyncio.gather(*(self.ask(name, "GET", None, ASK_S) for name in names)):
-                if found is not None and found.place.number >= self.place.number:
-                    self.learn(found)
-                    self.follower.go(found.place, found.move)
+            for notice in await asyncio.gather(*(self.ask(name, "GET", None, ASK_S) for name in names)):
+                if notice is not None and notice.place.number >= self.place.number:
+                    self.learn(notice)
+                    self.follower.go(notice.place, notice.move)
             await asyncio.sleep(ASK_AGAIN_S)
 
     async def ask(
         self, name: str, method: str, notice: StoreNotice | None, timeout_s: float, query: str = ""
     ) -> StoreNotice | None:
-        """What another node answers about the store; None if it cannot be reached. Raises the error that it answers."""
+        """Exchange notices with a node. Returns None if it is unreachable, and raises the error if it rejects one."""
         if self.identity.edge or (self._nodes.members is not None and self._nodes.members.is_edge(name)):
             return None  # notices contain the CA key and passwords, and redirect the receiver
         body = msgspec.json.encode(notice) if notice is not None else b""
         try:
-            answer = await self._nodes.peers.ask(name, Question(method, f"{STORE_PATH}{query}", body), timeout_s)
+            reply = await self._nodes.peers.ask(name, Question(method, f"{STORE_PATH}{query}", body), timeout_s)
         except Error:
             return None
-        if answer.status >= 400:
-            if notice is None:  # an older version, or it is no node any more
+        if reply.status >= 400:
+            if notice is None:  # an older version, or no longer a member
                 return None
-            raise from_dict(msgspec.json.decode(answer.body))
-        response = msgspec.json.decode(answer.body, type=StoreNotice)
+            raise from_dict(msgspec.json.decode(reply.body))
+        response = msgspec.json.decode(reply.body, type=StoreNotice)
         if response.published is not None:
             self.on_published(name, response.published)
         return response
 
 
 async def open_server(platform: str, address: str, secrets: Callable[[], dict[str, StoreSecret]]) -> Engine:
-    """The engine on a server, below the name of the platform. `secrets` is asked for each connection."""
+    """Open the engine on a server, under the platform's prefix. `secrets` is called for each connection."""
     prefix = f"{SERVER}/{platform}"
     return (await open_cluster(address, prefix, lambda text: with_texts(text, secrets()))).engine
 
@@ -298,8 +299,8 @@ async def discard_moved_store(own: Store, node: str) -> None:
 
 def _read(home: Path, first_node: str) -> StoreLocation:
     try:
-        found = read_store_location(home)
+        location = read_store_location(home)
     except Corrupt as error:
         log(str(error))
-        found = None
-    return found or StoreLocation(StoreEndpoint(node=first_node))
+        location = None
+    return location or StoreLocation(StoreEndpoint(node=first_node))

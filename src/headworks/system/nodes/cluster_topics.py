@@ -1,14 +1,14 @@
 """Shared topics: one node stores the embedded topics, and the others reach its broker through the topic link.
 
     /topics/place        the node that stores them; written when a node first needs topics
-    /topics/own/NODE     a node that keeps topics of its own instead
+    /topics/own/NODE     a node that uses local topics instead
     /topics/kafka        the service to which they were migrated (`hosted_topics.py`)
 
-That node is the first one; without a first node, the one that needs topics first. Only a user changes it. A node with
-records on its disk keeps its own topics until a user says otherwise. While the shared store is away, all stays as it
-was (`nodes/topic_location.py`).
+The storing node is the first node or, in a cluster without one, the node that first needs topics. Only a user changes
+it. A node that already has records keeps its local topics until a user decides otherwise. During a cluster store
+outage, the saved location stays in effect (`nodes/topic_location.py`).
 
-Who calls this: `topics_start.py`. Read next: `nodes/topic_link.py`, `processes/broker.py`.
+Used by `topics_start.py`. Read next: `nodes/topic_link.py`, `processes/broker.py`.
 """
 
 from __future__ import annotations
@@ -52,10 +52,10 @@ from headworks.system.processes.declared_topics import with_converted_schemas
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 
 TOPICS, PLACE, OWN, KAFKA = "/topics", "place", "own/", "kafka"
-ASK_S, SOON_S = 3.0, 0.2  # between two looks whether the storing node answers; while it is expected to begin
-PATIENCE_S = 20.0  # for a node that is up to start its broker
+ASK_S, SOON_S = 3.0, 0.2  # between probes of the storing node: normally, and while it is starting
+PATIENCE_S = 20.0  # for a live node to start its broker
 STORE_S = 5.0
-WHY_S = 2.0  # so long `hw why` waits for the storing node
+WHY_S = 2.0  # how long `hw why` waits for the storing node
 GRACE_S = 2.0
 MIGRATION_S, PORTS_S = 1.0, 15.0  # between checks for the end of a migration, and for replaced Kafka members
 BY = "a change of this node's topic location"
@@ -72,7 +72,7 @@ def _decode_entry(name: str, data: bytes) -> Named | HostedKafka:
 
 
 class ClusterTopics:
-    """Decides which topics this node uses, runs the link, and knows whether the storing node answers."""
+    """Chooses this node's topic location, runs the link, and monitors the storing node."""
 
     def __init__(self, home: str, nodes: Nodes, broker: Broker, boot: BootConnection) -> None:
         self._home, self._nodes, self._broker = home, nodes, broker
@@ -83,7 +83,7 @@ class ClusterTopics:
         self._following: asyncio.Task[None] | None = None
         self._updating = asyncio.Lock()
         self._wake, self._ask = asyncio.Event(), asyncio.Event()
-        self._is_free = False  # the broker of this home has ended, so the link can have its address
+        self._is_free = False  # the local broker has exited, so the link can bind its address
         self._settings = self._written = b""  # of the link
         self.is_reached, self._failed_at, self._asked_at = False, 0.0, 0.0
         self._away, self._moving = "", MovingTopics(home)
@@ -98,7 +98,7 @@ class ClusterTopics:
         self.changed()
 
     def changed(self) -> None:
-        """The members, the configuration or the need for topics may have changed."""
+        """Schedule an update after a change to the members, the configuration or the need for topics."""
         self._wake.set()
 
     async def follow(self) -> None:
@@ -113,7 +113,7 @@ class ClusterTopics:
         finally:
             self._follow(None)
 
-    # --- which topics this node uses
+    # --- topic location
 
     async def _turn(self) -> float | None:
         self._follow(self._nodes.shared)
@@ -126,13 +126,13 @@ class ClusterTopics:
             return SOON_S
         try:
             async with asyncio.timeout(STORE_S):
-                await self._tell_others()
-        except (Error, TimeoutError):  # the store is away
+                await self._publish_location()
+        except (Error, TimeoutError):  # the store is unavailable
             return STORE_S
-        place = self._broker.topic_place
-        if self._broker.is_paused or (place.kafka and not place.kafka_url):
+        location = self._broker.topic_place
+        if self._broker.is_paused or (location.kafka and not location.kafka_url):
             return MIGRATION_S
-        return PORTS_S if place.kafka else None
+        return PORTS_S if location.kafka else None
 
     @property
     def _published_kafka(self) -> HostedKafka | None:
@@ -141,9 +141,9 @@ class ClusterTopics:
 
     def has_switched(self) -> bool:
         """Whether the migration is in the cluster store, and no service of this node has the old address."""
-        place, instances = self._broker.topic_place, self._broker.controller.state.instances.values()
+        location, instances = self._broker.topic_place, self._broker.controller.state.instances.values()
         runs = {instance.run.id for instance in instances if instance.run is not None}
-        return bool(self._published_kafka and place.kafka_url) and runs.isdisjoint(place.stale_runs)
+        return bool(self._published_kafka and location.kafka_url) and runs.isdisjoint(location.stale_runs)
 
     def _follow(self, store: Store | None) -> None:
         if store is not self._store:
@@ -156,11 +156,11 @@ class ClusterTopics:
                 self._following = start_task(self._mirror.follow())
 
     async def update(self, chosen: Choice | None = None, migrated_to: HostedKafka | None = None) -> None:
-        """Bring the place of this node up to date. A record that its broker takes while it ends keeps it here."""
+        """Update the topic location. If the broker accepts a record while it shuts down, the topics stay local."""
         async with self._updating:
             has_ended, members = not self._broker.process.run, self._nodes.members
             seen = members.seen if members is not None else last_seen(Path(self._home))
-            self._members = {name: one.member for name, one in seen.items()}
+            self._members = {name: node.member for name, node in seen.items()}
             before = self._broker.topic_place
             entry = self._mirror.values.get(PLACE) if self._mirror is not None else None
             known = replace(before, node=entry.node, is_needed=True) if entry is not None else before
@@ -171,89 +171,87 @@ class ClusterTopics:
                 known = replace(known, kafka=replace(migrated_to, node=before.here))
             elif (kafka := self._published_kafka) and (not known.kafka or known.kafka.revision < kafka.revision):
                 known = replace(known, kafka=kafka)
-            self._identity, place = await asyncio.to_thread(self._place, known, before)
-            is_paused = place.role == "stores" and not place.kafka and hosted_topics.is_migrating(self._home)
+            self._identity, location = await asyncio.to_thread(self._place, known, before)
+            is_paused = location.role == "stores" and not location.kafka and hosted_topics.is_migrating(self._home)
             if is_paused != self._broker.is_paused:
                 self._broker.is_paused = is_paused
                 self._broker.process.wake.set()
             self._is_free = has_ended and not self._broker.process.run
-            if place != before:
-                self._moved(before, place)
-            is_switch = place.role != "own" and bool(place.kafka_url) and not before.kafka_url
-            self._restart_stages(place, is_new=is_switch or place.shared_address != before.shared_address)
+            if location != before:
+                self._moved(before, location)
+            is_switch = location.role != "own" and bool(location.kafka_url) and not before.kafka_url
+            self._restart_stages(location, is_new=is_switch or location.shared_address != before.shared_address)
             self.process.wake.set()
             self._ask.set()
 
     def _place(self, known: TopicLocation, before: TopicLocation) -> tuple[Identity | None, TopicLocation]:
-        """In a thread: who this node is, and its place, which is on the disk afterwards."""
+        """Load this node's identity, then compute and save its topic location. Runs in a thread."""
         try:
             identity = identities.load(self._home)
-        except Corrupt:  # `hw status` says so, and the topics stay where they were
+        except Corrupt:  # `hw status` reports this, and the location stays unchanged
             return None, before
         if identity is None:
             topic_location.remove(self._home)
             return None, TopicLocation()
         node = known.node if known.is_needed else identity.first_node
-        chosen = "" if node == identity.name else known.chosen  # it will have records that no choice was about
+        chosen = "" if node == identity.name else known.chosen  # the choice did not cover the records it will store
         if identity.edge:  # it must keep working while it is offline
             chosen = "own"
-        has = not chosen and node != identity.name and any(with_records(Path(self._home)))
-        role = role_of(node, identity.name, chosen, has_records=has)
+        has_records = not chosen and node != identity.name and any(with_records(Path(self._home)))
+        role = role_of(node, identity.name, chosen, has_records=has_records)
         port = known.port or (free_port(Path(self._home)) if role == "own" else 0)
-        place = TopicLocation(role, node, identity.name, known.is_needed, chosen, port, known.stale_runs)
-        if place.shared_address != before.shared_address:
-            place = replace(place, stale_runs=tuple(running_stages(self._broker.controller.state)))
+        location = TopicLocation(role, node, identity.name, known.is_needed, chosen, port, known.stale_runs)
+        if location.shared_address != before.shared_address:
+            location = replace(location, stale_runs=tuple(running_stages(self._broker.controller.state)))
         if known.kafka is not None:
             kafka = hosted_topics.with_current_ports(self._home, known.kafka)
-            place = replace(
-                place, kafka=kafka, kafka_url=hosted_topics.prepare_access(identity, kafka) or known.kafka_url
+            location = replace(
+                location, kafka=kafka, kafka_url=hosted_topics.prepare_access(identity, kafka) or known.kafka_url
             )
-        if place.kafka_url and (not before.kafka_url or role != before.role):
+        if location.kafka_url and (not before.kafka_url or role != before.role):
             clients = running_clients(self._broker.controller.state, only_shared=role == before.role == "own")
-            place = replace(place, stale_runs=tuple(clients))
-        if place != topic_location.read(self._home):
-            topic_location.save(self._home, place)
-        return identity, place
+            location = replace(location, stale_runs=tuple(clients))
+        if location != topic_location.read(self._home):
+            topic_location.save(self._home, location)
+        return identity, location
 
-    def _moved(self, before: TopicLocation, place: TopicLocation) -> None:
-        if (place.role, place.node) != (before.role, before.node):
+    def _moved(self, before: TopicLocation, location: TopicLocation) -> None:
+        if (location.role, location.node) != (before.role, before.node):
             self.is_reached, self._away, self._failed_at = False, "", 0.0
-            if place.is_needed or place.role == "own":
-                log(described(place))
-        self._broker.move(place)
+            if location.is_needed or location.role == "own":
+                log(described(location))
+        self._broker.move(location)
 
-    def _restart_stages(self, place: TopicLocation, *, is_new: bool) -> None:
-        """A stage learns at its start where `shared:` is. If it ran on, it would deliver to a topic of that name on
-        this node, and those records would never reach the shared one. A request for each, so that none waits.
+    def _restart_stages(self, location: TopicLocation, *, is_new: bool) -> None:
+        """Restart the units that resolved `shared:` before it changed. They would otherwise write to a local topic of
+        that name, and the records would never reach the shared one. Each gets its own request, so none waits.
         """
         controller = self._broker.controller
-        if place.here and (is_new or place.stale_runs) and not controller.state.shutting_down:
-            running = running_clients(controller.state) if place.kafka_url else running_stages(controller.state)
+        if location.here and (is_new or location.stale_runs) and not controller.state.shutting_down:
+            running = running_clients(controller.state) if location.kafka_url else running_stages(controller.state)
             for run, instance in running.items():
-                if is_new or run in place.stale_runs:
+                if is_new or run in location.stale_runs:
                     name = f"t-{hashlib.blake2b(run.encode(), digest_size=5).hexdigest()}"
                     request = Request(name, "restart", (instance.name,), BY, controller.now().wall)
                     controller.report(Requested(request))
 
-    async def _tell_others(self) -> None:
-        """Name the node that stores the topics, if none is named and they are needed; say whether this one has its
-        own.
-        """
-        place, mirror, store = self._broker.topic_place, self._mirror, self._store
-        if mirror is None or store is None or mirror.place is None or not place.here:
+    async def _publish_location(self) -> None:
+        """Publish the storing node if none is set and topics are needed, and whether this node has local topics."""
+        location, mirror, store = self._broker.topic_place, self._mirror, self._store
+        if mirror is None or store is None or mirror.place is None or not location.here:
             return
-        is_needed = place.is_needed or self._broker.is_needed() or self._is_needed_for_edges(place.here)
+        is_needed = location.is_needed or self._broker.is_needed() or self._is_needed_for_edges(location.here)
         is_edge = self._identity is not None and self._identity.edge
         if PLACE not in mirror.values and not self._broker.external and is_needed and not is_edge:
-            key, node = f"{TOPICS}/{PLACE}", place.node if place.node in self._members else place.here
+            key, node = f"{TOPICS}/{PLACE}", location.node if location.node in self._members else location.here
             await store.txn((CreateRev(key, 0),), (Put(key, encode(Named(node))),))
         published, is_server = self._published_kafka, self._identity is not None and not self._identity.edge
-        if is_server and place.kafka and (not published or published.revision < place.kafka.revision):
-            await store.put(f"{TOPICS}/{KAFKA}", encode(place.kafka))
-        is_own, name = place.role == "own" and not self._broker.external, f"{OWN}{place.here}"
+        if is_server and location.kafka and (not published or published.revision < location.kafka.revision):
+            await store.put(f"{TOPICS}/{KAFKA}", encode(location.kafka))
+        is_own, name = location.role == "own" and not self._broker.external, f"{OWN}{location.here}"
         if is_own != (name in mirror.values):
             key = f"{TOPICS}/{name}"
-            await store.txn((), (Put(key, encode(Named(place.here))) if is_own else Delete(key),))
+            await store.txn((), (Put(key, encode(Named(location.here))) if is_own else Delete(key),))
 
     def _is_needed_for_edges(self, here: str) -> bool:
         """All servers see this need at once. Only the oldest live one acts, so that the location is predictable."""
@@ -263,29 +261,32 @@ class ClusterTopics:
         live = (server.name for server in members.servers() if members.is_up(server.name))
         return here == min(live, key=lambda name: (members.seen[name].member.joined_at, name), default="")
 
-    # --- what users ask
+    # --- API operations
 
     def with_own_topics(self) -> list[str]:
-        """The nodes that keep topics of their own."""
-        place, known = self._broker.topic_place, self._mirror.values if self._mirror is not None else {}
-        told = {one.node for name, one in known.items() if name.startswith(OWN)} - {place.here, place.node}
-        return sorted((told & self._members.keys()) | ({place.here} if place.role == "own" else set()))
+        """The nodes that use local topics."""
+        location, entries = self._broker.topic_place, self._mirror.values if self._mirror is not None else {}
+        published = {entry.node for name, entry in entries.items() if name.startswith(OWN)} - {
+            location.here,
+            location.node,
+        }
+        return sorted((published & self._members.keys()) | ({location.here} if location.role == "own" else set()))
 
     async def choose(self, choice: Choice) -> None:
-        """Keep topics of its own on this node, or use the shared ones."""
-        place = self._broker.topic_place
+        """Switch this node between local and shared topics."""
+        location = self._broker.topic_place
         if choice != "own":
             require_server(self._identity, "give up the local topics")
-        if place.role == "stores" and choice == "own":
+        if location.role == "stores" and choice == "own":
             hint = "run `hw node topics here` on another node first; nothing was changed"
             raise Refused(
-                f"cannot switch {place.here} to local topics: it stores the topics of the whole cluster", hint=hint
+                f"cannot switch {location.here} to local topics: it stores the topics of the whole cluster", hint=hint
             )
         await self.update(choice)
         self.changed()
 
     async def store_here(self) -> None:
-        """Make this the node that stores the topics of all. No record is copied."""
+        """Make this node store the shared topics. No records are copied."""
         require_server(self._identity, "store the topics of the cluster")
         here, store = self._broker.topic_place.here, self._nodes.shared
         assert store is not None
@@ -300,43 +301,43 @@ class ClusterTopics:
             raise Unavailable(text, hint="run `hw node topics` to check whether the change took effect") from None
 
     def warning(self) -> str:
-        """That this node has its own topics, although no user has asked for it."""
-        place = self._broker.topic_place
-        if place.role != "own" or place.chosen or not place.node or place.node == place.here:
+        """A warning if this node uses local topics without a user having chosen that."""
+        location = self._broker.topic_place
+        if location.role != "own" or location.chosen or not location.node or location.node == location.here:
             return ""
         text = (
-            f"{place.here} keeps its local topics because they contain records, while other nodes use the topics "
-            f"on {place.node}"
+            f"{location.here} keeps its local topics because they contain records, while other nodes use the topics "
+            f"on {location.node}"
         )
         return f"{text}; see `hw node topics`"
 
-    # --- whether the storing node answers
+    # --- availability of the storing node
 
     def trouble(self) -> str:
-        """Why a node that uses the topics of another one cannot do so. Reads the log of the link."""
+        """Why the topics on another node are unavailable. Reads the link's log."""
         return self.process.trouble() or self._away
 
     @property
     def away(self) -> str:
-        """Why the storing node cannot be used; empty while that is not known."""
+        """Why the storing node is unavailable; empty unless an outage has been confirmed."""
         return self._away
 
     async def outage_for(self, unit: UnitSpec) -> str:
-        """Why a stage or a trigger cannot use the storing node at this moment. `away` gives that node time to come
-        back, and is not about nodes with topics of their own.
+        """Probe the storing node on behalf of a stage or trigger, and describe any outage. Unlike `away`, this has no
+        grace period and also covers nodes with local topics.
         """
-        place = self._broker.topic_place
-        if self._broker.external or place.kafka or not needs_other_node(unit, place.role):
+        location = self._broker.topic_place
+        if self._broker.external or location.kafka or not needs_other_node(unit, location.role):
             return ""
         try:
             async with asyncio.timeout(WHY_S):
-                reason = await self._why_not(place)
+                reason = await self._probe(location)
         except TimeoutError:
             reason = f"no response within {WHY_S:g} s"
-        return reason and _away_text(place, reason)
+        return reason and _outage_text(location, reason)
 
     async def come_up(self) -> bool:
-        """Wait until the topics can be used, or a new look has shown that they cannot."""
+        """Wait until the topics are available, or a new probe shows that they are not."""
         began_at = time.monotonic()
         self.changed()
         self._ask.set()
@@ -349,47 +350,47 @@ class ClusterTopics:
         return False
 
     async def _check_link(self) -> float | None:
-        place, began_at = self._broker.topic_place, time.monotonic()
-        if not self._broker.is_elsewhere or not (place.is_needed or self._broker.is_needed()):
+        location, began_at = self._broker.topic_place, time.monotonic()
+        if not self._broker.is_elsewhere or not (location.is_needed or self._broker.is_needed()):
             self.is_reached, self._away, self._failed_at = False, "", 0.0
             return (
-                await self._moving.turn(self._broker.controller.state, place)
-                if self.process.run or place.kafka_url
+                await self._moving.turn(self._broker.controller.state, location)
+                if self.process.run or location.kafka_url
                 else None
             )
-        reason = await self._why_not(place)
-        if place.node != self._broker.topic_place.node:
+        reason = await self._probe(location)
+        if location.node != self._broker.topic_place.node:
             return 0.0
         was_reached, self.is_reached, self._asked_at = self.is_reached, not reason, began_at
         if not reason:
             if self._away:
-                log(f"the topics on {place.node} are available again")
+                log(f"the topics on {location.node} are available again")
             self._away, self._failed_at = "", 0.0
             if not was_reached:
                 self._broker.reached()
             return ASK_S
         self._failed_at = self._failed_at or began_at
-        if self._may_begin(place) and not self._away and began_at < self._failed_at + PATIENCE_S:
+        if self._may_be_starting(location) and not self._away and began_at < self._failed_at + PATIENCE_S:
             return SOON_S
-        text = _away_text(place, reason)
+        text = _outage_text(location, reason)
         if not self._away:
             log(text)
         self._away = text
         return ASK_S / 3
 
-    def _may_begin(self, place: TopicLocation) -> bool:
-        """Whether the storing node may only be starting its broker, or this one its work."""
+    def _may_be_starting(self, location: TopicLocation) -> bool:
+        """Whether a failed probe may only mean that the remote broker or this node is still starting."""
         members = self._nodes.members
         if members is None:
             return not self._nodes.removed_from
-        return not members.trouble and (not place.node or members.is_up(place.node))
+        return not members.trouble and (not location.node or members.is_up(location.node))
 
-    async def _why_not(self, place: TopicLocation) -> str:
+    async def _probe(self, location: TopicLocation) -> str:
         if self._nodes.removed_from:
-            return f"this node was removed from the cluster; run `hw node rm {place.here}` on it to use local topics"
-        if self._identity is None or not place.node:
+            return f"this node was removed from the cluster; run `hw node rm {location.here}` on it to use local topics"
+        if self._identity is None or not location.node:
             return "no node has been chosen to store them yet, which requires the cluster store"
-        if (peer := self._peer(place)) is None:
+        if (peer := self._peer(location)) is None:
             return "that node has left the cluster; run `hw node topics here` to store the topics on this node"
         try:
             context = await asyncio.to_thread(calling_context, self._identity)
@@ -399,30 +400,35 @@ class ClusterTopics:
         writer.transport.abort()
         return ""
 
-    def _peer(self, place: TopicLocation) -> Peer | None:
-        if self._identity is None or place.role == "stores":
+    def _peer(self, location: TopicLocation) -> Peer | None:
+        if self._identity is None or location.role == "stores":
             return None
-        if place.node and place.node == self._identity.first_node:
+        if location.node and location.node == self._identity.first_node:
             return self._identity.first_peer
-        return Peer(place.node, self._members[place.node].address) if place.node in self._members else None
+        return Peer(location.node, self._members[location.node].address) if location.node in self._members else None
 
     # --- the link
 
     def _wanted(self) -> ProcessSpec | None:
-        place, broker = self._broker.topic_place, self._broker
-        if self._identity is None or broker.external or place.kafka or not (place.is_needed or broker.is_needed()):
+        location, broker = self._broker.topic_place, self._broker
+        if (
+            self._identity is None
+            or broker.external
+            or location.kafka
+            or not (location.is_needed or broker.is_needed())
+        ):
             return None
-        if place.role == "stores" and self._members.keys() <= {place.here}:
+        if location.role == "stores" and self._members.keys() <= {location.here}:
             return None
-        own = [broker.bootstrap()] if place.role == "uses" and self._is_free else []
+        own = [broker.bootstrap()] if location.role == "uses" and self._is_free else []
         settings = LinkSettings(
-            self._peer(place),
-            {name: one.serial for name, one in self._members.items() if not one.edge},
+            self._peer(location),
+            {name: member.serial for name, member in self._members.items() if not member.edge},
             frozenset(broker.unit_users()),
             broker.is_closed_to_guests,
             edges=self._edges(),
         )
-        addresses = (*own, *([f"{OWN_HOST}:{place.port}"] if place.port else []))
+        addresses = (*own, *([f"{OWN_HOST}:{location.port}"] if location.port else []))
         self._settings = msgspec.json.encode(settings, order="sorted")
         return ProcessSpec(
             folder=Path(self._home, Layout.LINK_FOLDER),
@@ -432,7 +438,7 @@ class ClusterTopics:
             grace_s=GRACE_S,
             rank=RANK,
             watchdog_s=WATCHDOG_S,
-            settings=" ".join((self._identity.serial, place.node, *addresses)),  # clients connect again after a change
+            settings=" ".join((self._identity.serial, location.node, *addresses)),  # clients reconnect after a change
             prepare=self._prepare,
         )
 
@@ -447,8 +453,8 @@ class ClusterTopics:
 
 
 class MovingTopics:
-    """On a node with topics of its own, a unit that may move still uses the shared ones. So the topics of its app are
-    declared there, too: no other node need have the app.
+    """Declares the topics of movable units on the shared broker when this node has local topics. Such units still use
+    the shared topics, and no other node may have their app.
     """
 
     def __init__(self, home: str) -> None:
@@ -456,35 +462,35 @@ class MovingTopics:
         self._done: tuple[str, dict[str, TopicSpec]] = "", {}
 
     async def turn(self, state: State, place: TopicLocation) -> float | None:
-        """One look; how long until the next one if nothing happens."""
+        """Declare any changed topics. Returns the delay until a retry, or None."""
         units = state.spec.units.values() if state.spec is not None and place.shared_address else ()
         apps = {unit.app for unit in units if uses_shared(unit)} & state.deployments.keys()
-        wanted = {name: one for app in apps for name, one in topics_of(state, state.deployments[app]).items()}
+        wanted = {name: topic for app in apps for name, topic in topics_of(state, state.deployments[app]).items()}
         if wanted and (place.node, wanted) != self._done:
             try:
                 await asyncio.to_thread(self._declare, place, wanted)
-            except Error:  # the storing node is away; the unit or its trigger says so
+            except Error:  # the storing node is unavailable; the unit or its trigger reports that
                 return ASK_S
             self._done = place.node, wanted
         return None
 
-    def _declare(self, place: TopicLocation, wanted: dict[str, TopicSpec]) -> None:
+    def _declare(self, location: TopicLocation, wanted: dict[str, TopicSpec]) -> None:
         from headworks.config.cluster_connection import connection_of
         from headworks.streams.client.connect import connect
         from headworks.streams.client.topics import declare
 
-        with connect(connection_of(self._home, place.kafka_url) or place.shared_address, 0) as client:
-            specs = [with_converted_schemas(self._home, one) for one in wanted.values()]
-            for name, fault in declare(client, specs, embedded=not place.kafka_url).items():
+        with connect(connection_of(self._home, location.kafka_url) or location.shared_address, 0) as client:
+            specs = [with_converted_schemas(self._home, topic) for topic in wanted.values()]
+            for name, fault in declare(client, specs, embedded=not location.kafka_url).items():
                 log(f"shared topic {name} differs from its declaration: {fault}")
 
 
-def _away_text(place: TopicLocation, reason: str) -> str:
+def _outage_text(place: TopicLocation, reason: str) -> str:
     return f"the {'shared ' * (place.role == 'own')}topics on {place.node or 'another node'} are unavailable: {reason}"
 
 
 def running_stages(state: State) -> dict[str, Instance]:
-    """The instances of stages that are meant to run on, by the ids of their runs."""
+    """The stage instances that are running and not being stopped, by run id."""
     units = state.spec.units if state.spec is not None else {}
     stages = {name for name, unit in units.items() if unit.stage is not None}
     return _running(state, stages)
@@ -502,25 +508,29 @@ def running_clients(state: State, *, only_shared: bool = False) -> dict[str, Ins
 
 
 def _running(state: State, units: set[str]) -> dict[str, Instance]:
-    found = (one for one in state.instances.values() if one.unit in units and one.up) if units else ()
-    return {one.run.id: one for one in found if one.run is not None and one.run.stop_at is None}
+    instances = (
+        (instance for instance in state.instances.values() if instance.unit in units and instance.up) if units else ()
+    )
+    return {
+        instance.run.id: instance for instance in instances if instance.run is not None and instance.run.stop_at is None
+    }
 
 
 def with_records(home: Path) -> Iterator[str]:
-    """The topics of this home to which a record was ever written, once for each such partition."""
+    """The local topics that have ever received a record, once per such partition."""
     from headworks.system.triggers.topic_source import next_offset
 
-    for folder in (home / Layout.TOPICS).glob("*-*"):
+    for directory in (home / Layout.TOPICS).glob("*-*"):
         try:
-            is_empty = folder.name.startswith("__") or not next_offset(folder)
-        except (Error, OSError):  # what cannot be read may hold records
+            is_empty = directory.name.startswith("__") or not next_offset(directory)
+        except (Error, OSError):  # an unreadable partition may hold records
             is_empty = False
         if not is_empty:
-            yield folder.name.rpartition("-")[0]
+            yield directory.name.rpartition("-")[0]
 
 
 def described(place: TopicLocation) -> str:
-    """A place in words."""
+    """Describe a topic location for the user."""
     if place.role == "stores":
         return "this node stores the topics of all nodes"
     if place.role == "uses":

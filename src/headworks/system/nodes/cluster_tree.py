@@ -1,17 +1,17 @@
-"""Shared tree: entries of the shared store that show people and programs what the apps of several nodes have.
+"""Informational entries about cluster apps in the cluster store, for users and their programs.
 
 | key | value | written by |
 |---|---|---|
 | `/app/<app>/deploy/<archive>` | an archive that was deployed: JSON with `release` and `digest` | the leader |
 | `/app/<app>/version/<release>` | JSON with `number`, `digest`, `source` and `current` | the leader |
 | `/app/<app>/upgrade/from`, `to` | the names of the releases of an upgrade; empty while there is none | the leader |
-| `/app/<app>/upgrade/queue` | the name of the release that waits for it to end; mostly empty | the leader |
-| `/app/<app>/processes/<instance>@<node>` | a process that lives: JSON with `run`, `pid` and `release` | its node |
+| `/app/<app>/upgrade/queue` | the name of the queued release, if any | the leader |
+| `/app/<app>/processes/<instance>@<node>` | a running process: JSON with `run`, `pid` and `release` | its node |
 
-The entries of processes belong to a lease, so they go when their node dies. No decision depends on any of these: they
-follow a moment later, and nodes do not read them. The same for one node: `system/processes/app_tree.py`.
+Process entries are leased, so they expire when their node dies. All entries lag slightly, and no decision depends on
+them. The single-node equivalent is `system/processes/app_tree.py`.
 
-Who calls this: `leader.py`, `cluster_apps.py`.
+Used by `leader.py` and `cluster_apps.py`.
 """
 
 from __future__ import annotations
@@ -32,15 +32,15 @@ from headworks.system.nodes.app_registry import APPS, AppRegistry, ThisNode
 from headworks.system.nodes.members import ALIVE_S
 
 FOLDERS = ("deploy", "version", "upgrade")
-ARCHIVE = "archive "  # how the source of such a release begins
-GATHER_S = 0.5  # changes that come together are written together
+ARCHIVE = "archive "  # the prefix of `source` for a release deployed from an archive
+GATHER_S = 0.5  # batches changes into one write
 AGAIN_S = 1.0
 WRITES_MAX = 50  # in one transaction
-PROCESSES_MAX = 1000  # of one node: no lease has more entries
+PROCESSES_MAX = 1000  # per node; the limit of entries on one lease
 
 
 class ReleaseTree:
-    """The releases and upgrades of all apps."""
+    """Publishes the releases and upgrades of all apps."""
 
     def __init__(self, store: Store, registry: AppRegistry) -> None:
         self._store, self._registry = store, registry
@@ -67,20 +67,20 @@ class ReleaseTree:
 
     def _wanted(self) -> dict[str, bytes]:
         registry = self._registry
-        found = {
+        entries = {
             f"{APPS}/{app}/{name}": value
             for app, releases in registry.releases.items()
             for name, value in release_entries(releases, registry.apps.get(app, ClusterApp()), registry.wanted.get(app))
         }
-        return {key: value for key, value in found.items() if not key_fault(key)}
+        return {key: value for key, value in entries.items() if not key_fault(key)}
 
     async def _read(self) -> dict[str, bytes]:
-        prefixes = [f"{APPS}/{app}/{folder}" for app in self._registry.releases for folder in FOLDERS]
-        return {one.key: one.value for prefix in prefixes for one in (await self._store.list(prefix)).entries}
+        prefixes = [f"{APPS}/{app}/{section}" for app in self._registry.releases for section in FOLDERS]
+        return {entry.key: entry.value for prefix in prefixes for entry in (await self._store.list(prefix)).entries}
 
 
 class ProcessTree:
-    """The processes of this node. `apps`: those that it has together with others."""
+    """Publishes this node's processes. `apps` returns its cluster apps."""
 
     def __init__(self, node: ThisNode, registry: AppRegistry, apps: Callable[[], Collection[str]]) -> None:
         self._node, self._mirror, self._apps = node, registry.mirror, apps
@@ -88,7 +88,7 @@ class ProcessTree:
         self._mirror.on_change.append(self._changed.set)
 
     def on_commit(self, _: State, keys: set[str]) -> None:
-        """Processes may have begun or ended."""
+        """Schedule an update if processes of cluster apps have changed."""
         apps = self._apps()
         if apps and any(app_of(name) in apps for name in names_in(keys, "processes")):
             self._changed.set()
@@ -109,7 +109,7 @@ class ProcessTree:
             await asyncio.sleep(AGAIN_S)
 
     async def _show(self, lease: Lease) -> None:
-        """Until there is nothing to show, or it is not certain any more what the store has."""
+        """Keep the entries current until there are none, the lease is lost, or the store's history changes."""
         written, history = dict[str, bytes](), self._mirror.history
         lost = asyncio.create_task(lease.lost.wait())
         lost.add_done_callback(lambda _: self._changed.set())
@@ -128,29 +128,34 @@ class ProcessTree:
 
     def _wanted(self) -> dict[str, bytes]:
         apps = self._apps()
-        found = process_entries(self._node.controller.state, apps, self._node.name) if apps else ()
-        return dict(sorted(found)[:PROCESSES_MAX])
+        entries = process_entries(self._node.controller.state, apps, self._node.name) if apps else ()
+        return dict(sorted(entries)[:PROCESSES_MAX])
 
 
 def changes(had: Mapping[str, bytes], wanted: Mapping[str, bytes], lease: int = 0) -> Iterator[list[Op]]:
-    """The transactions that make the one of the other. Deletions come first, and apart: they make room. Pure."""
-    gone: list[Op] = [Delete(key) for key in sorted(had.keys() - wanted.keys())]
-    new: list[Op] = [Put(key, value, lease) for key, value in wanted.items() if had.get(key) != value]
-    for ops in (gone, new):
+    """The transactions that turn `had` into `wanted`. Deletions come first and separately, to free space. Pure."""
+    deletes: list[Op] = [Delete(key) for key in sorted(had.keys() - wanted.keys())]
+    puts: list[Op] = [Put(key, value, lease) for key, value in wanted.items() if had.get(key) != value]
+    for ops in (deletes, puts):
         yield from (ops[at : at + WRITES_MAX] for at in range(0, len(ops), WRITES_MAX))
 
 
 def release_entries(
     releases: Mapping[int, ClusterRelease], app: ClusterApp, wanted: Wanted | None
 ) -> Iterator[tuple[str, bytes]]:
-    """Keys below the app, and their values. Of equal keys the last one counts. Pure."""
-    for number, one in sorted(releases.items(), key=lambda pair: (pair[0] == app.current, pair[0])):
-        about = {"number": number, "digest": one.digest, "source": one.source, "current": number == app.current}
-        yield f"version/{one.name}", msgspec.json.encode(about)
-        if one.source.startswith(ARCHIVE):
+    """An app's entries, with keys relative to the app. The last of duplicate keys wins. Pure."""
+    for number, release in sorted(releases.items(), key=lambda pair: (pair[0] == app.current, pair[0])):
+        fields = {
+            "number": number,
+            "digest": release.digest,
+            "source": release.source,
+            "current": number == app.current,
+        }
+        yield f"version/{release.name}", msgspec.json.encode(fields)
+        if release.source.startswith(ARCHIVE):
             yield (
-                f"deploy/{one.source.removeprefix(ARCHIVE)}",
-                msgspec.json.encode({"release": one.name, "digest": one.digest}),
+                f"deploy/{release.source.removeprefix(ARCHIVE)}",
+                msgspec.json.encode({"release": release.name, "digest": release.digest}),
             )
     rollout, numbers = app.rollout, (0, 0)
     if rollout is not None:
@@ -161,11 +166,11 @@ def release_entries(
 
 
 def process_entries(state: State, apps: Collection[str], node: str) -> Iterator[tuple[str, bytes]]:
-    """Keys and values of the processes that live on this node. Pure."""
+    """The entries of this node's running processes. Pure."""
     for instance in state.instances.values():
         run = instance.run
         if run is not None and run.pid is not None and app_of(instance.name) in apps:
             app, name = split_app(instance.name)
-            about = {"run": run.id, "pid": run.pid, "release": run.version}
+            fields = {"run": run.id, "pid": run.pid, "release": run.version}
             if not key_fault(key := f"{APPS}/{app}/processes/{name}@{node}"):
-                yield key, msgspec.json.encode(about)
+                yield key, msgspec.json.encode(fields)

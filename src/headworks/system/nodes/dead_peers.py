@@ -1,7 +1,7 @@
 """Close nginx's connections to nodes that have become unreachable, so that clients reconnect to another instance.
 
 Clients cannot detect such a failure, because the local nginx acknowledges their keepalives, and nginx offers no
-keepalive interval for upstream connections. Membership is no guide either: it is unknown while the shared store is
+keepalive interval for upstream connections. Membership is no guide either: it is unknown while the cluster store is
 unavailable, and a node whose system process is down still serves its ports. So the peers are probed directly.
 
 Used by `published_ports.py`.

@@ -52,7 +52,7 @@ BOOKMARK_S = 4.0
 
 
 class EdgeView:
-    """See `store.engine.Engine`. `moves` counts the store's migrations, after which lease IDs can be reused."""
+    """A restricted `store.engine.Engine`. `moves` counts store migrations, after which lease IDs can be reused."""
 
     def __init__(
         self, engine: Engine, node: str, members: Members, grants: EdgeGrants, moves: Callable[[], int]

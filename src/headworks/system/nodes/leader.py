@@ -1,12 +1,12 @@
-"""Leader: one node decides for all where the instances of shared apps run.
+"""The leader: one elected node places the instances of all cluster apps.
 
-    members · reports · what was asked for ─► core/cluster/leader.py ─► the shares of all nodes
+    members · reports · requests ─► core/cluster/leader.py ─► the assignments of all nodes
 
-Each write of the leader is refused by the store once another one leads. Only nodes that have the shared store at hand
-can lead: while the first node keeps it, a leader elsewhere would only be another way to lose both.
+Writes are fenced, so the store rejects them once another node leads. Only nodes with direct access to the store are
+candidates: while the first node hosts it, a leader elsewhere would only add a point of failure.
 
-A leader that has just connected to the store gives nodes some time to report before it counts them as gone: after a
-restart of the store all of them have to connect again. A node that it has seen go, even before its election, is gone.
+After connecting, the leader gives unseen nodes a grace period, because all nodes must reconnect after a store restart.
+A node whose heartbeat it saw expire, even before the election, gets no grace period.
 """
 
 from __future__ import annotations
@@ -40,18 +40,18 @@ from headworks.system.nodes.mirror import Mirror, decode, encode
 NAME = "leader"
 SHARES, REPORTS = "/share", "/report"
 LEASE_S = 6.0
-PATIENCE_S = 8.0  # for nodes that a leader has not seen since it is connected
+PATIENCE_S = 8.0  # the grace period for nodes not seen since the leader connected
 AGAIN_S = 1.0
-FORGOTTEN_MAX = 20  # at once
+FORGOTTEN_MAX = 20  # expired releases deleted per transaction
 NOT_AT_HAND = ("remote", "none")
 
 
 class LeadershipLost(Exception):
-    """Another node leads now."""
+    """Another node has become the leader."""
 
 
 class Leader:
-    """This node as a candidate."""
+    """Campaigns for leadership and acts as the leader once elected."""
 
     def __init__(self, node: ThisNode, registry: AppRegistry, check_ins: CheckIns) -> None:
         self._name, self._store, self._members, self._registry = node.name, node.store, node.members, registry
@@ -61,17 +61,17 @@ class Leader:
         self._reports = Mirror(node.store, REPORTS, lambda _, data: decode(data, NodeReport))
         self._reports.on_change.append(self._wake.set)
         registry.mirror.on_change.append(self._wake.set)
-        self._gone: dict[str, float | None] = {}  # since when; None for nodes that live
+        self._gone: dict[str, float | None] = {}  # down since when; None for live nodes
         self._apps: dict[str, ClusterApp] = {}
         self._shares: dict[str, NodeAssignment] = {}
         self._revisions: dict[str, int] = {}
 
     def members_changed(self) -> None:
-        """A node came, went, or is drained."""
+        """Schedule a new plan after a node joined, left or was drained."""
         self._wake.set()
 
     async def run(self) -> None:
-        """Lead whenever it is this node's turn. Runs until it is cancelled."""
+        """Campaign and lead until cancelled."""
         while True:
             if self._store.limits.engine in NOT_AT_HAND:
                 await asyncio.sleep(PATIENCE_S)
@@ -88,14 +88,14 @@ class Leader:
             except LeadershipLost:
                 log("another node is now the leader")
             except Moved:
-                pass  # the same store is somewhere else
+                pass  # the store was migrated
             except Error as error:
                 log(f"cannot act as leader: {error.message}; retrying")
             await asyncio.sleep(AGAIN_S)
 
     async def _lead(self, leadership: Leadership) -> None:
-        work = self._reports.follow(), self._wake_when_lost(leadership), self._tree.follow(leadership)
-        following = [start_task(one) for one in work]
+        coroutines = self._reports.follow(), self._wake_when_lost(leadership), self._tree.follow(leadership)
+        tasks = [start_task(coroutine) for coroutine in coroutines]
         try:
             history = await self._history()
             await self._read()
@@ -117,13 +117,13 @@ class Leader:
                 else:
                     await self._until(AGAIN_S)
         finally:
-            for task in following:
+            for task in tasks:
                 task.cancel()
 
     async def _history(self) -> tuple[str, int]:
-        """A restored store may still name this leader, but has lost what it remembers to have written."""
-        place = (await self._store.status()).token
-        return place.store_id, place.epoch
+        """The store's id and epoch. A restored store may still list this leader but lack its recent writes."""
+        token = (await self._store.status()).token
+        return token.store_id, token.epoch
 
     async def _wake_when_lost(self, leadership: Leadership) -> None:
         await leadership.lost.wait()
@@ -135,7 +135,7 @@ class Leader:
                 await self._wake.wait()
 
     async def _read(self) -> None:
-        """What the leader before has written: from now on only this one changes it."""
+        """Load the previous leader's assignments. From now on, only this leader changes them."""
         entries = (await self._store.list(SHARES)).entries
         names = {entry.key: name_in(entry.key) for entry in entries}
         self._shares = {names[entry.key]: decode(entry.value, NodeAssignment) for entry in entries}
@@ -157,29 +157,29 @@ class Leader:
         )
 
     def _nodes(self, now: float, since: float) -> tuple[dict[str, Node], float]:
-        """All members, and when to look at them again."""
-        again_at, found = inf, dict[str, Node]()
+        """All members, and when to evaluate them again."""
+        again_at, nodes = inf, dict[str, Node]()
         for name, seen in self._members.seen.items():
             if seen.alive is not None:
                 self._gone[name] = None
-            elif name == self._name and self._members.connected_s() < AGAIN_S:  # as after a power cut: it is here
+            elif name == self._name and self._members.connected_s() < AGAIN_S:  # no heartbeat yet after a restart
                 self._gone[name], again_at = None, min(again_at, now + AGAIN_S)
             elif name not in self._gone and name not in self._members.were_up and now < since + PATIENCE_S:
                 again_at = min(again_at, since + PATIENCE_S)
             elif self._gone.get(name) is None:
                 self._gone[name] = now
             report = self._reports.values.get(name, NodeReport())
-            found[name] = Node(
+            nodes[name] = Node(
                 name, seen.member.labels, report.memory_bytes, report.cpus, seen.member.draining, self._gone.get(name),
                 report.ends_runs, report.stuck_with, capabilities=frozenset(report.capabilities), edge=seen.member.edge,
             )  # fmt: skip
-        return found, again_at
+        return nodes, again_at
 
     async def _write(self, leadership: Leadership, plan: Plan) -> None:
-        """Write down what has changed. Another leader may continue after each transaction."""
+        """Store the changes in a plan. Another leader may take over between any two transactions."""
         for name, app in plan.apps.items():
             if app != self._apps.get(name):
-                if not app.current and app.rollout is None:  # its runs must not start anything when it comes back
+                if not app.current and app.rollout is None:  # old runs must not fire triggers after a redeployment
                     for prefix in (REACHED, TOLD):
                         for entry in (await self._store.list(f"{prefix}/{name}")).entries:
                             await self._txn(leadership, [Delete(entry.key)])
@@ -196,18 +196,18 @@ class Leader:
                     new = new.after(self._shares[node], self._revisions[node])
                 self._revisions[node] = await self._txn(leadership, [Put(assignment_key(node), encode(new))])
                 self._shares[node] = new
-        for node in self._shares.keys() - plan.shares.keys():  # it was removed
+        for node in self._shares.keys() - plan.shares.keys():  # removed nodes
             keys = assignment_key(node), f"{REPORTS}/{node}", f"{AWAITED}/{node}", f"{CHECK_INS}/{node}"
             await self._txn(leadership, map(Delete, keys))
             del self._shares[node]
 
     async def _txn(self, leadership: Leadership, ops: Iterable[Op]) -> int:
-        done = await leadership.txn((), ops)
-        if not done.ok:
+        result = await leadership.txn((), ops)
+        if not result.ok:
             raise LeadershipLost
-        return done.rev
+        return result.rev
 
 
 def assignment_key(node: str) -> str:
-    """Where the share of a node is: below a prefix of its own, which the node watches."""
+    """The key of a node's assignment. Each node has its own prefix to watch."""
     return f"{SHARES}/{node}/apps"

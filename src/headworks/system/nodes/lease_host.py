@@ -1,6 +1,6 @@
-"""Lease host: what the leases of units need of their node. The simulation has a host of its own.
+"""The interface between unit leases and their node. The simulation has its own implementation.
 
-Who calls this: `unit_leases.py`.
+Used by `unit_leases.py`.
 """
 
 from __future__ import annotations
@@ -20,30 +20,30 @@ from headworks.system.nodes.task_store import HasState
 
 
 class Host(HasState, Protocol):
-    """A node, as its leases see it."""
+    """The node on which `UnitLeases` runs."""
 
     stuck: asyncio.Event  # set while its state cannot be committed
 
     @property
     def ends_runs(self) -> bool:
-        """Whether boot can end runs at a deadline."""
+        """Whether boot can kill runs at a deadline."""
 
     @property
     def refuses(self) -> str:
-        """Why this node does not follow the shared store, if so."""
+        """Why this node ignores the cluster store; empty if it does not."""
 
     @property
     def history(self) -> tuple[str, int]:
-        """The shared store and its epoch, as this node knows them from before."""
+        """The id and epoch of the cluster store that this node last accepted."""
 
     async def alive(self) -> frozenset[str] | None:
-        """The runs that live according to boot; None while boot is away."""
+        """The runs that boot reports as alive; None while boot is unavailable."""
 
     def report(self, *events: Event) -> None:
-        """Tell the loop."""
+        """Send events to the reconciliation loop."""
 
     async def renew(self, until: Mapping[str, float]) -> None:
-        """Tell boot until when these runs may live; 0: they end now."""
+        """Send boot the deadlines of these runs. A deadline of 0 kills a run immediately."""
 
 
 class ThisHost:
@@ -57,20 +57,20 @@ class ThisHost:
 
     @property
     def state(self) -> State:
-        """See `Host`."""
+        """The last committed state."""
         return self._controller.state
 
     @property
     def ends_runs(self) -> bool:
-        """See `Host`."""
+        """Whether boot can kill runs at a deadline."""
         return self._boot.ends_runs
 
     @property
     def refuses(self) -> str:
-        """See `Host`."""
+        """Why this node ignores the cluster store; empty if it does not."""
         return self._share.refuses
 
     async def renew(self, until: Mapping[str, float]) -> None:
-        """See `Host`. A boot that is away has ended these runs, and Linux has seen to it."""
+        """Send boot the deadlines. Errors are ignored: if boot has died, the kernel has killed these runs."""
         with suppress(Error):
             await self._boot.boot.call("lease", runs=until)

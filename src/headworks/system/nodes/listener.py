@@ -1,15 +1,14 @@
-"""Where other nodes reach this one: the API over TLS, on a port of its own.
+"""The node port: serves the API to other nodes over TLS.
 
-The certificate of a caller says which node it is, and the members say whether it still belongs to the platform. A
-program without a certificate may only ask to join (`api/application.py`). A certificate of another authority fails in
-the handshake.
+A client's certificate identifies its node, which must still be a member. A client without a certificate (a guest) may
+only join (`api/application.py`). A certificate from another CA fails the handshake.
 
-A connection for topics is not answered here: the topic link gets it untouched (`nodes/topic_link.py`).
+Connections for topics are handed to the topic link unread (`nodes/topic_link.py`).
 
-Slow or malformed clients keep no node out. Those that have sent nothing yet, those in their handshake and guests each
-have a limit of their own, at which the oldest of that kind has to go.
+Slow or malformed clients cannot lock out nodes: silent connections, handshakes and guests each have their own limit, at
+which the oldest is dropped.
 
-Boot keeps a duplicate of the listening socket. So calls that come while this process is replaced wait for the next one.
+Boot holds a duplicate of the listening socket, so connections queue while the system process is replaced.
 """
 
 from __future__ import annotations
@@ -38,20 +37,20 @@ if TYPE_CHECKING:
 
 SILENT_MAX = HANDSHAKES_MAX = GUESTS_MAX = 100
 HANDSHAKE_S = 5.0
-GUEST_S = 30.0  # a machine that joins asks once on each connection
+GUEST_S = 30.0  # a joining machine sends one request per connection
 SHUTDOWN_S = 2.0
 PAUSE_S = 1.0  # after an error, such as too many open files
-PORTS = 100  # that are tried when none is named
+PORTS = 100  # ports to try when none is configured
 BOOT_S = 5.0
-KEEP_ALIVE = {socket.TCP_KEEPIDLE: 15, socket.TCP_KEEPINTVL: 5, socket.TCP_KEEPCNT: 3}  # a cable may be unplugged
+KEEP_ALIVE = {socket.TCP_KEEPIDLE: 15, socket.TCP_KEEPINTVL: 5, socket.TCP_KEEPCNT: 3}  # detects dead links
 GUEST = "guest"  # a caller without a certificate
 
 IsMember = Callable[[str, str], Awaitable[bool]]  # by name and serial number of the certificate
 
 
 def open_socket(home: str, listen: str) -> tuple[socket.socket, str]:
-    """A listening socket and its address: the one that boot keeps of an earlier system process, or a new one. Without a
-    port, the usual one or the next that is free. Raises Unavailable.
+    """Return a listening socket and its address, reusing the one that boot holds if possible. Without a port, bind the
+    first free one from the default upwards. Raises Unavailable.
     """
     with suppress(Error):
         name = f"{NODE_SOCKET}{listen}"
@@ -62,10 +61,10 @@ def open_socket(home: str, listen: str) -> tuple[socket.socket, str]:
         try:
             return _bound(host, number), joined(host, number)
         except OSError as error:
-            reason = str(error.strerror or error).partition(" (")[0].lower()  # Python adds where it has tried
-    place = f"port {port or PORT}" if not host else joined(host, port or PORT)
+            reason = str(error.strerror or error).partition(" (")[0].lower()  # Python appends the address
+    target = f"port {port or PORT}" if not host else joined(host, port or PORT)
     hint = "choose another address with --address or --listen; nothing was changed"
-    raise Unavailable(f"cannot listen on {place}: {reason}", hint=hint)
+    raise Unavailable(f"cannot listen on {target}: {reason}", hint=hint)
 
 
 def _bound(host: str, port: int) -> socket.socket:
@@ -77,20 +76,20 @@ def _bound(host: str, port: int) -> socket.socket:
 
 
 def keep_in_boot(home: str, listen: str, sock: socket.socket) -> None:
-    """Have boot keep the socket for the next system process."""
-    with suppress(Error, OSError):  # without it, calls are refused while this process is replaced
-        if ask(home, "hello", timeout_s=BOOT_S).get("cloexec"):  # else units would inherit it
+    """Hand boot a duplicate of the socket for the next system process."""
+    with suppress(Error, OSError):  # otherwise connections are refused while this process is replaced
+        if ask(home, "hello", timeout_s=BOOT_S).get("cloexec"):  # otherwise units would inherit it
             return_listener(home, f"{NODE_SOCKET}{listen}", sock)
 
 
 def give_up(home: str, listen: str) -> None:
-    """Boot keeps this socket no longer."""
+    """Have boot close its duplicate of the socket."""
     with suppress(Error):
         ask(home, "unlisten", timeout_s=BOOT_S, name=f"{NODE_SOCKET}{listen}")
 
 
 def is_closing(home: str) -> bool:
-    """Whether boot ends the platform: then no other system process follows."""
+    """Whether the platform is shutting down, so that no system process will follow this one."""
     try:
         return bool(ask(home, "hello", timeout_s=BOOT_S)["closing"])
     except Error:
@@ -98,7 +97,7 @@ def is_closing(home: str) -> bool:
 
 
 class NodeListener:
-    """Accepts callers on a socket, and has `server` answer them."""
+    """Accepts and authenticates connections, then hands them to `server`."""
 
     def __init__(self, server: Server, identity: Identity, is_member: IsMember, sock: socket.socket) -> None:
         self.sock = sock
@@ -106,7 +105,7 @@ class NodeListener:
         self.has_edges: Callable[[], bool] = lambda: False
         self._server, self._is_member = server, is_member
         self._context, self._link = _context(identity), Path(identity.home, Layout.LINK_SOCKET)
-        self._silent: dict[socket.socket, asyncio.TimerHandle] = {}  # in all three the oldest is the first
+        self._silent: dict[socket.socket, asyncio.TimerHandle] = {}  # all three are ordered oldest first
         self._greeted: dict[asyncio.Task[None], None] = {}
         self._guests: dict[asyncio.Transport, asyncio.TimerHandle] = {}
         sock.setblocking(False)
@@ -125,7 +124,7 @@ class NodeListener:
             silence_s = EDGE_TIMEOUT_S if self.has_edges() else HANDSHAKE_S
             self._silent[client] = loop.call_later(silence_s, self._hang_up, client)
             loop.add_reader(client, self._begin, client)
-            await asyncio.sleep(0)  # `sock_accept` lets nothing else run while clients are waiting
+            await asyncio.sleep(0)  # `sock_accept` does not yield while connections are queued
 
     def _unwatch(self, client: socket.socket) -> None:
         self._silent.pop(client).cancel()
@@ -136,7 +135,7 @@ class NodeListener:
         client.close()
 
     def _begin(self, client: socket.socket) -> None:
-        """A client has sent something, or has hung up."""
+        """Dispatch a connection once it has sent data or closed."""
         try:
             greeting = client.recv(GREETING_BYTES_MAX, socket.MSG_PEEK)
             if is_for_link := asks_for_topics(greeting):
@@ -156,8 +155,8 @@ class NodeListener:
         task.add_done_callback(lambda done: self._greeted.pop(done, None))
 
     async def _greet(self, client: socket.socket) -> None:
-        """Find out who calls, and pass the connection on to the server."""
-        with suppress(OSError):  # the client has given up, or is none of ours
+        """Authenticate the client and pass the connection to the server."""
+        with suppress(OSError):  # the client disconnected or failed the handshake
             transport = await self._handshake(client)
             try:
                 async with asyncio.timeout(HANDSHAKE_S):
@@ -172,15 +171,15 @@ class NodeListener:
                 transport.resume_reading()
 
     def _add_guest(self, transport: asyncio.Transport) -> None:
-        for gone in [one for one in self._guests if one.is_closing()]:
-            self._guests.pop(gone).cancel()
+        for closed in [guest for guest in self._guests if guest.is_closing()]:
+            self._guests.pop(closed).cancel()
         if len(self._guests) >= GUESTS_MAX:
             self._end_guest(next(iter(self._guests)))
         self._guests[transport] = asyncio.get_running_loop().call_later(GUEST_S, self._end_guest, transport)
 
     def _end_guest(self, transport: asyncio.Transport) -> None:
         self._guests.pop(transport).cancel()
-        if not transport.is_closing():  # else the Python of Debian 12 raises an error
+        if not transport.is_closing():  # Debian 12's Python raises on a closing transport
             transport.abort()
 
     async def _handshake(self, client: socket.socket) -> asyncio.Transport:
@@ -201,7 +200,7 @@ class NodeListener:
             raise
 
     async def _caller(self, certificate: dict[str, Any] | None) -> str:
-        """`node:NAME`, `edge:NAME`, `removed:NAME` for a node that is no member any more, or `guest`."""
+        """`node:NAME`, `edge:NAME`, `removed:NAME` for a former member, or `guest`."""
         if not certificate:
             return GUEST
         name, is_edge = certified_node(certificate)
@@ -212,12 +211,12 @@ class NodeListener:
         return f"removed:{name}"
 
     def disconnect(self, node: str, after_s: float) -> None:
-        """End the connections of a node that was removed; not those that it gets if it joins again meanwhile."""
+        """Close a removed node's current connections. If it rejoins meanwhile, its new ones stay open."""
         self._server.disconnect(f"node:{node}", after_s)
         self._server.disconnect(f"edge:{node}", after_s)
 
     async def close(self) -> None:
-        """Accept no more callers, and give requests that are under way a moment. Boot may still keep the socket."""
+        """Stop accepting and wait briefly for requests in progress. Boot may still hold the socket."""
         self._accepting.cancel()
         for client in list(self._silent):
             self._hang_up(client)
@@ -228,7 +227,7 @@ class NodeListener:
 
 
 class _Waiting(asyncio.Protocol):
-    """A connection whose caller is not known yet: nothing is read."""
+    """Pauses reading until the client is authenticated."""
 
     def connection_made(self, transport: Any) -> None:
         transport.pause_reading()
@@ -237,5 +236,5 @@ class _Waiting(asyncio.Protocol):
 def _context(identity: Identity) -> ssl.SSLContext:
     context = with_own_keys(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), identity)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.verify_mode = ssl.CERT_OPTIONAL  # a machine that wants to join has none yet
+    context.verify_mode = ssl.CERT_OPTIONAL  # a joining machine has no certificate yet
     return context

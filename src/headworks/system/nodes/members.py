@@ -1,10 +1,10 @@
-"""Members: the nodes of the platform, as the shared store tells them.
+"""The cluster's member list and heartbeats.
 
     /node/NAME     a member; removing it locks the node out
-    /alive/NAME    leased: a node that dies is missed after 6 s, an edge node after 5 min
+    /alive/NAME    leased: the heartbeat, which expires after 6 s, or 5 min for an edge node
 
-Each node watches both, and keeps what it saw last in a file. So it knows its callers while the store is away, also
-after a restart. Only the store can say who lives: while it is away, that is not known.
+Each node watches both prefixes and saves the result to a file, so it can authenticate its peers during a store outage,
+even after a restart. Liveness is unknown during an outage.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ Value = TypeVar("Value")
 
 
 class Member(msgspec.Struct, frozen=True):
-    """`/node/NAME`. `serial`: of its certificate. `by`: who invited it."""
+    """`/node/NAME`. `serial` is its certificate's serial number, and `by` is who invited it."""
 
     address: str
     serial: str
@@ -50,17 +50,17 @@ class Member(msgspec.Struct, frozen=True):
     knows_edges: bool = False  # its version enforces the permissions of edge nodes
 
     def has_labels(self, labels: dict[str, str]) -> bool:
-        """Whether it has these, and none of those with an empty value."""
+        """Whether the member has these labels. An empty value requires the label to be absent."""
         return all(self.labels.get(name, "") == value for name, value in labels.items())
 
     def with_labels(self, labels: dict[str, str]) -> Member:
-        """This member with these, too, and without those with an empty value."""
+        """A copy with these labels added. An empty value removes the label."""
         merged = {name: value for name, value in {**self.labels, **labels}.items() if value}
         return msgspec.structs.replace(self, labels=merged)
 
 
 class Alive(msgspec.Struct, frozen=True):
-    """`/alive/NAME`: what a living node says of itself. `place`: its home, and the start of its machine."""
+    """`/alive/NAME`: a node's heartbeat. `place` is its machine's boot id and its home."""
 
     version: str
     units: int
@@ -70,7 +70,7 @@ class Alive(msgspec.Struct, frozen=True):
 
 
 class Seen(msgspec.Struct, frozen=True):
-    """A member as it was seen last. `alive` is None when it is down; `since_at`: since when it is up or down."""
+    """The last known state of a member. `alive` is None while it is down; `since_at` is when it went up or down."""
 
     member: Member
     alive: Alive | None
@@ -78,62 +78,62 @@ class Seen(msgspec.Struct, frozen=True):
 
 
 def node_key(name: str) -> str:
-    """Where a member is kept."""
+    """The key of a member record."""
     return f"{NODES}/{name}"
 
 
 def joining_key(name: str) -> str:
-    """Where a member is noted that has not used the shared store yet: `admission.py` says why."""
+    """The key that marks a member that has not connected yet; see `admission.py`."""
     return f"{JOINING}/{name}"
 
 
 def last_seen(home: Path) -> dict[str, Seen]:
-    """The members as this node saw them last."""
+    """Load the saved member list."""
     try:
         return msgspec.json.decode((home / Layout.NODE_MEMBERS).read_bytes(), type=dict[str, Seen])
     except (OSError, msgspec.DecodeError):
-        return {}  # the store tells it again
+        return {}  # it will be read from the store again
 
 
 class Members:
-    """What this node knows of all. `about` says what it tells of itself."""
+    """This node's view of the members, and its own heartbeat, which `about` supplies."""
 
     def __init__(
         self, home: Path, name: str, store: Store, about: Callable[[], Alive], alive_s: float = ALIVE_S
     ) -> None:
         self._file, self._name, self._store, self._about = home / Layout.NODE_MEMBERS, name, store, about
         self._alive_s, self._lease = alive_s, -1
-        self._copied_at = 0.0  # since when another home is seen to run as this node
-        self._entries: dict[str, dict[str, bytes]] = {}  # by prefix, as the store has them now
+        self._copied_at = 0.0  # when another home was first seen running as this node
+        self._entries: dict[str, dict[str, bytes]] = {}  # the store's current entries, by prefix
         self.seen: dict[str, Seen] = last_seen(home)
-        self.were_up: set[str] = set()  # as the store has said since this node is connected
-        self.trouble = ""  # why nothing is known of others
-        self.cut_off_at = time.time()  # since when; 0 while the shared store answers
+        self.were_up: set[str] = set()  # nodes seen up since this node connected
+        self.trouble = ""  # why the store is unavailable
+        self.cut_off_at = time.time()  # when the outage began; 0 while the store is available
         self._connected_at = 0.0
-        self._updated = asyncio.Event()  # set when `seen` changes; then there is a new one
-        self.changed = asyncio.Event()  # set it when this node has something else to tell of itself
+        self._updated = asyncio.Event()  # set and replaced when `seen` changes
+        self.changed = asyncio.Event()  # set it to rewrite this node's heartbeat
         self.on_change: Callable[[set[str]], None] = lambda removed: None
         self.on_connection: Callable[[], None] = lambda: None  # the store was lost or has recovered
 
     async def is_member(self, name: str, serial: str) -> bool:
-        """Whether this certificate is that of a member. One that is not known yet is looked up in the store."""
+        """Whether this certificate belongs to a member. Unknown ones are looked up in the store."""
         if (seen := self.seen.get(name)) is not None and is_same(seen.member, serial):
             return True
         try:
-            found = (await self._store.get(node_key(name))).value
+            value = (await self._store.get(node_key(name))).value
         except Error:
             return False
-        return found is not None and is_same(_decoded(found, Member), serial)
+        return value is not None and is_same(_decoded(value, Member), serial)
 
     async def until(self, holds: Callable[[dict[str, Seen]], bool], wait_s: float) -> None:
-        """Wait until this is true of `seen`, but not longer: the store may be away."""
+        """Wait up to `wait_s` for `holds(seen)` to become true."""
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
                 while not holds(self.seen):
                     await self._updated.wait()
 
     def connected_s(self) -> float:
-        """For how long this node has been connected to the shared store."""
+        """How long this node has been connected to the cluster store."""
         return time.monotonic() - self._connected_at if self._connected_at and not self.trouble else 0.0
 
     def may_be_copy(self) -> bool:
@@ -149,28 +149,28 @@ class Members:
         return [Peer(name, seen.member.address) for name, seen in self.seen.items() if not seen.member.edge]
 
     def is_up(self, name: str) -> bool:
-        """Whether a node lives, as far as is known."""
+        """Whether a node was up when last seen."""
         return name in self.seen and self.seen[name].alive is not None
 
     async def follow(self, prefix: str) -> None:
-        """Watch one kind of entries. Runs until it is cancelled."""
+        """Watch one prefix until cancelled."""
         while True:
             try:
                 rev = -1
                 async for batch in self._store.watch(prefix):
-                    if rev < 0:  # from now on nothing is missed
-                        found = await self._store.list(prefix)
-                        self._entries[prefix], rev = {entry.key: entry.value for entry in found.entries}, found.rev
+                    if rev < 0:  # list after the watch has started, so that no change is missed
+                        listing = await self._store.list(prefix)
+                        self._entries[prefix], rev = {entry.key: entry.value for entry in listing.entries}, listing.rev
                         self._update()
                     if events := [event for event in batch.events if event.entry.mod_rev > rev]:
                         _apply(self._entries[prefix], events)
                         self._update()
             except Error:
-                pass  # `stay_alive` tells it
+                pass  # `stay_alive` reports the outage
             await asyncio.sleep(AGAIN_S)
 
     def _update(self) -> None:
-        """Take over what the store says. `since_at` changes when a node comes or goes."""
+        """Rebuild `seen` from the store's entries. `since_at` changes when a node goes up or down."""
         if len(self._entries) < 2:
             return
         if not self.trouble:
@@ -178,17 +178,17 @@ class Members:
         now, seen = time.time(), dict[str, Seen]()
         for key, value in self._entries[NODES].items():
             name = key.removeprefix(f"{NODES}/")
-            living, before = self._entries[ALIVE].get(f"{ALIVE}/{name}"), self.seen.get(name)
+            heartbeat, before = self._entries[ALIVE].get(f"{ALIVE}/{name}"), self.seen.get(name)
             try:
-                member, alive = _decoded(value, Member), _decoded(living, Alive) if living is not None else None
+                member, alive = _decoded(value, Member), _decoded(heartbeat, Alive) if heartbeat is not None else None
             except Corrupt as error:
                 log(f"{error.message}; ignoring node {name}")
                 continue
-            stays = before is not None and (before.alive is None) == (alive is None)
-            seen[name] = Seen(member, alive, before.since_at if before and stays else now)
+            is_unchanged = before is not None and (before.alive is None) == (alive is None)
+            seen[name] = Seen(member, alive, before.since_at if before and is_unchanged else now)
         if self._alive_s > CHALLENGE_S and self._connected_at and f"{ALIVE}/{self._name}" not in self._entries[ALIVE]:
             self.changed.set()  # see `_challenge`
-        self.were_up |= {name for name, one in seen.items() if one.alive is not None}
+        self.were_up |= {name for name, node in seen.items() if node.alive is not None}
         if seen == self.seen:
             return
         serials = {name: entry.member.serial for name, entry in seen.items()}  # a name may have been reused meanwhile
@@ -199,11 +199,11 @@ class Members:
         self._updated = asyncio.Event()
         try:
             files.replace(self._file, msgspec.json.encode(seen), durable=True)
-        except OSError as error:  # a full disk: the store tells it again
+        except OSError as error:  # a full disk; the list can be read from the store again
             log(f"cannot write {self._file}: {error.strerror}")
 
     async def stay_alive(self) -> None:
-        """Hold the lease that shows others that this node lives. Runs until it is cancelled."""
+        """Maintain this node's heartbeat lease until cancelled."""
         while True:
             try:
                 await self._hold_lease()
@@ -222,7 +222,7 @@ class Members:
             lost = asyncio.create_task(lease.lost.wait())
             while lease.is_alive():
                 self.changed.clear()
-                await self._say_alive(lease.id)
+                await self._write_heartbeat(lease.id)
                 if self.trouble:
                     log("the cluster store is available again")
                 if self.trouble or not self._connected_at:
@@ -238,10 +238,8 @@ class Members:
             lost.cancel()
             lease.release()
 
-    async def _say_alive(self, lease: int) -> None:
-        """Write what this node says of itself. Raises Conflict while a copy of its home runs elsewhere: both would do
-        the same work.
-        """
+    async def _write_heartbeat(self, lease: int) -> None:
+        """Write the heartbeat. Raises Conflict while a copy of this home is running, which would duplicate its work."""
         if self._alive_s > CHALLENGE_S and not self._connected_at and not self._copied_at:
             await self._challenge()
         if copy := await self._copy():
@@ -249,10 +247,10 @@ class Members:
             raise Conflict(text, hint="stop one of them", code="copy_runs")
         key, about = f"{ALIVE}/{self._name}", self._about()
         entry = (await self._store.get(key)).entry
-        # If this write arrives late, it must not take the entry from a newer lease: it would end with the old one.
+        # A delayed write must not move the entry from a newer lease to the old one, with which it would expire.
         same = (CreateRev(key, 0),) if entry is None else (CreateRev(key, entry.create_rev), LeaseIs(key, entry.lease))
         if not (await self._store.txn(same, (Put(key, msgspec.json.encode(about), lease),))).ok:
-            await self._say_alive(lease)  # the old entry has just ended
+            await self._write_heartbeat(lease)  # the old entry has just expired
 
     async def _challenge(self) -> None:
         """Delete a heartbeat from before a reboot instead of waiting for a long lease. A running copy restores it."""
@@ -264,8 +262,8 @@ class Members:
             await asyncio.sleep(CHALLENGE_S)
 
     async def _copy(self) -> Alive | None:
-        """Another home that runs as this node. What this one has written before its machine lost power looks the same,
-        but ends soon.
+        """The heartbeat of another home that runs as this node. This home's own heartbeat from before a power failure
+        looks the same, but expires soon.
         """
         own = self._about().place
         while True:
@@ -275,7 +273,7 @@ class Members:
                 self._copied_at = 0.0
                 return None
             self._copied_at = self._copied_at or time.monotonic()
-            is_here = other.place.partition(":")[0] == own.partition(":")[0]  # on a machine that has not lost power
+            is_here = other.place.partition(":")[0] == own.partition(":")[0]  # same boot id, so no power failure
             if is_here or time.monotonic() > self._copied_at + self._alive_s + AGAIN_S:
                 return other
             await asyncio.sleep(AGAIN_S)
@@ -292,7 +290,7 @@ class Members:
         self.were_up.clear()
 
     async def leave(self) -> None:
-        """Tell others at once that this node goes down, if the store answers."""
+        """Delete the heartbeat, if the store is available, so that other nodes see the shutdown at once."""
         if self.trouble:
             return
         with suppress(Error, TimeoutError):
@@ -302,12 +300,12 @@ class Members:
 
 
 async def update(shared: Store, name: str, change: Callable[[Member], Member], new: Member | None = None) -> None:
-    """Change a member. `new`: what it is if there is none; without it, NotFound is raised."""
+    """Update a member record. If there is none, start from `new`, or raise NotFound without it."""
     entry = (await shared.get(node_key(name))).entry
-    known = _decoded(entry.value, Member) if entry is not None else new
-    if known is None:
+    member = _decoded(entry.value, Member) if entry is not None else new
+    if member is None:
         raise not_found(name)
-    changed = change(known)
+    changed = change(member)
     if entry is None or changed != _decoded(entry.value, Member):
         compare = CreateRev(node_key(name), entry.create_rev if entry is not None else 0)
         if not (await shared.txn((compare,), (Put(node_key(name), msgspec.json.encode(changed)),))).ok:
@@ -315,21 +313,21 @@ async def update(shared: Store, name: str, change: Callable[[Member], Member], n
 
 
 def not_found(name: str) -> NotFound:
-    """The error for a name that no node has."""
+    """The error for an unknown node."""
     return NotFound(f"cannot find node {name[:80]!r}", hint="list the nodes with `hw node ls`", code="no_such_node")
 
 
 def is_same(member: Member, serial: str) -> bool:
-    """Whether a certificate with this serial number is that of the member."""
+    """Whether this is the serial number of the member's certificate."""
     return int(member.serial, 16) == int(serial, 16)
 
 
-def _apply(known: dict[str, bytes], events: list[Event]) -> None:
+def _apply(entries: dict[str, bytes], events: list[Event]) -> None:
     for event in events:
         if event.deleted:
-            known.pop(event.key, None)
+            entries.pop(event.key, None)
         else:
-            known[event.key] = event.entry.value
+            entries[event.key] = event.entry.value
 
 
 def _decoded(value: bytes, kind: type[Value]) -> Value:

@@ -74,15 +74,15 @@ if TYPE_CHECKING:
     from headworks.system.nodes.peers import Peers
     from headworks.system.nodes.published_ports import PublishedPorts
 
-JOINED_S = 30.0  # for a new node to reach the shared store
+JOINED_S = 30.0  # for a new node to reach the cluster store
 AGAIN_S = 5.0
 ONE_NODE = "add a node with `hw node invite`"
-SEEN_S = 5.0  # for this node to see a change that it has made
-TOLD_S = 1.0  # for a change to reach the nodes that it concerns
+SEEN_S = 5.0  # for this node to observe its own change
+TOLD_S = 1.0  # for a change to reach the affected nodes
 
 
 class Settings(msgspec.Struct, frozen=True):
-    """What a user says about a node. What is left out stays as it is, or is chosen."""
+    """The user's settings for a node. Omitted values stay unchanged or get a default."""
 
     node: str = ""
     address: str = ""  # where other nodes reach it
@@ -161,9 +161,9 @@ class Nodes:
         self.joined: JoinedNode | None = None
         self.stage_targets: Callable[[], dict[str, list[TargetState]]] = dict
         self.on_members_changed: Callable[[], None] = lambda: None
-        self.on_changed: Callable[[], object] = lambda: None  # also when this home becomes a node, or ceases to be one
+        self.on_changed: Callable[[], object] = lambda: None  # also called on joining and leaving
         self.member_turn: Callable[[Request], Awaitable[str]]  # set by `serving.py`
-        self.removed_from = ""  # the platform whose nodes refuse this one
+        self.removed_from = ""  # the cluster that has removed this node
         self.trouble = ""  # why other nodes cannot reach this one
         self._home, self._own, self._controller, self._boot = home, own, controller, boot
         self._server: Callable[[], Server]
@@ -171,7 +171,7 @@ class Nodes:
         self._tasks: list[asyncio.Task[None]] = []
         self._listening: asyncio.Task[None]
         self._permits = StartPermits(lambda: self.apps, controller)
-        self._turn = asyncio.Lock()  # held while the node becomes something else
+        self._turn = asyncio.Lock()  # serialises membership changes
         self._started_at = time.time()
 
     @property
@@ -201,15 +201,15 @@ class Nodes:
 
     @cached_property
     def peers(self) -> Peers:
-        """The other nodes, to ask them something."""
+        """The client for requests to other nodes."""
         from headworks.system.nodes.peers import Peers
 
         return Peers(self)
 
-    # --- the parts
+    # --- component lifecycle
 
     async def start(self, server: Callable[[], Server]) -> None:
-        """Continue as the node that this home is. `server` makes the one that answers other nodes."""
+        """Resume this home's membership, if any. `server` creates the API server for other nodes."""
         self._server = server
         self._permits.nodes_are_known.set()
         try:
@@ -272,7 +272,7 @@ class Nodes:
         self.on_members_changed()
 
     async def _listen(self, identity: Identity, members: Members, sock: socket.socket | None) -> None:
-        """Accept other nodes, as soon as the address is free."""
+        """Start the listener, retrying until the address is free."""
         from headworks.system.nodes.listener import NodeListener, keep_in_boot, open_socket
 
         while self._listener is None:
@@ -296,14 +296,14 @@ class Nodes:
         await asyncio.to_thread(keep_in_boot, self._home, identity.listen, self._listener.sock)
 
     async def _boot_seen(self, *_: object) -> None:
-        """A new boot: it keeps the socket from now on."""
+        """Hand the socket to a new boot process."""
         if self._listener is not None and self.identity is not None:
             from headworks.system.nodes.listener import keep_in_boot
 
             await asyncio.to_thread(keep_in_boot, self._home, self.identity.listen, self._listener.sock)
 
     async def _end(self, *, is_over: bool) -> None:
-        """End the parts. `is_over`: others shall know at once that this node is down."""
+        """Stop the components. With `is_over`, also tell the other nodes at once that this one is down."""
         if (node := self.joined) is None:
             return
         tasks = *self._tasks, self._listening
@@ -324,7 +324,7 @@ class Nodes:
         self.joined, self._listener, self.trouble = None, None, ""
 
     async def close(self) -> None:
-        """This process ends. The next one continues, unless the platform goes down."""
+        """Stop the components as this process exits. Leases are given up only if the platform is shutting down."""
         if self.identity is not None:
             from headworks.system.nodes.listener import is_closing
 
@@ -332,11 +332,11 @@ class Nodes:
 
     def _about(self) -> Alive:
         spec = self._controller.state.spec
-        units, place = len(spec.units) if spec is not None else 0, f"{boot_id()}:{self._home}"
-        return Alive(headworks.__version__, units, self._started_at, socket.gethostname(), place)
+        units, location = len(spec.units) if spec is not None else 0, f"{boot_id()}:{self._home}"
+        return Alive(headworks.__version__, units, self._started_at, socket.gethostname(), location)
 
     def refused(self) -> None:
-        """This node is no member any more. Its files stay: the next start asks again."""
+        """Handle this node's removal from the cluster. Its files are kept, so the next start checks again."""
         if self.identity is not None and not self.removed_from:
             log(f"this node was removed from {self.identity.platform}; its units keep running")
             self.removed_from = self.identity.platform
@@ -344,11 +344,11 @@ class Nodes:
 
     async def _retire(self) -> None:
         async with self._turn:
-            if self.joined is not None and self.removed_from:  # else it has joined again meanwhile
+            if self.joined is not None and self.removed_from:  # unless it has rejoined meanwhile
                 await self._disconnect(self.joined)
 
     def _members_changed(self, removed: set[str]) -> None:
-        """Lock out nodes that were removed, and follow the first one to another address."""
+        """Disconnect removed nodes, and track the first node's address."""
         if (node := self.joined) is None:
             return
         if node.identity.name not in node.members.seen and not node.identity.first:
@@ -357,7 +357,7 @@ class Nodes:
         node.apps.members_changed()
         node.published.members_changed()
         if self._listener is not None:
-            for name in removed:  # one that has removed itself still gets its answer
+            for name in removed:  # the delay lets a node that removed itself receive the response
                 self._listener.disconnect(name, TOLD_S)
                 self.peers.tunnels.remove(name)
         first = node.members.seen.get(node.identity.first_node)
@@ -365,7 +365,7 @@ class Nodes:
             self.save(first_address=first.member.address)
 
     def save(self, **changes: Any) -> Identity:
-        """Change the identity, also for later processes."""
+        """Update and persist this node's identity."""
         node = self._require_joined()
         node.identity = identities.save(self._home, node.identity._replace(**changes))
         self.on_changed()
@@ -374,7 +374,7 @@ class Nodes:
     # --- changes
 
     async def invite(self, settings: Settings, by: str, *, edge: bool = False) -> Invitation:
-        """An invitation for one machine. The first one makes this the first node."""
+        """Issue a join token. The first one creates the cluster, with this node as its first node."""
         from headworks.system.nodes import admission
 
         async with self._turn:
@@ -392,18 +392,18 @@ class Nodes:
         return spec.engines.get("store", EMBEDDED) if spec is not None else EMBEDDED
 
     async def follow_file(self, wanted: str) -> None:
-        """Have the shared store where platform.yaml says, if that says something new. Raises why it stays."""
+        """Move the cluster store if platform.yaml configures a new location. Raises an error if the move fails."""
         if self.shared_store is not None and wanted != self.shared_store.known.file:
             from headworks.system.nodes.store_move import move_store
 
             await move_store(self.shared_store, wanted)
 
     def store_trouble(self) -> str | None:
-        """Why the shared store cannot be used; empty when it can, None on a platform of one node."""
+        """Why the cluster store is unavailable; empty if it is available, and None on a standalone platform."""
         return self.shared_store.trouble() if self.shared_store is not None else None
 
     def store_arrived(self, keeper: Peer, new_place: str) -> None:
-        """The shared store is used. `keeper`: the node that has it is the first one. `new_place`: if it was moved."""
+        """Handle a switch to the store. `keeper` becomes the first node; `new_place` is set after a migration."""
         if new_place:
             text = f"the cluster store moved to {new_place}"
             log(text)
@@ -412,14 +412,14 @@ class Nodes:
             return
         if node.identity.first_peer != keeper:
             self.save(first_node=keeper.name, first_address=keeper.address)
-        node.members.changed.set()  # its lease was left behind
+        node.members.changed.set()  # its lease stayed in the old store
 
     async def _become_first(self, settings: Settings) -> JoinedNode:
         from headworks.nodes import own_address
         from headworks.nodes.certificates import made
         from headworks.system.nodes.cluster_store import discard_moved_store
 
-        if self.removed_from:  # its files still lead to the store of that cluster
+        if self.removed_from:  # its files still point to that cluster's store
             identities.remove(self._home)
             self.removed_from = ""
         spec, former = self._controller.state.spec, former_membership.load(self._home)
@@ -444,7 +444,7 @@ class Nodes:
         return node
 
     async def join(self, word: str, settings: Settings) -> None:
-        """Make this home a node of the platform that a word invites to. Returns once the others know that it lives."""
+        """Join a cluster with the token `word`. Waits for this node's heartbeat to appear in the store."""
         from headworks.nodes import joining, own_address
         from headworks.nodes.certificates import made
         from headworks.nodes.invitation import read
@@ -461,34 +461,36 @@ class Nodes:
                 lambda: joining.ask_to_join(invitation, authority, name=name, check=True)
             )
             store = await store_of_invitation(invitation, may_join)
-            if self.joined is not None:  # the others have removed it
+            if self.joined is not None:  # it was removed from its cluster
                 await self._disconnect(self.joined)
             if may_join.get("edge") and not settings.listen:  # only its tunnels connect
                 settings = msgspec.structs.replace(settings, listen="127.0.0.1")
             address, listen, sock = await self._open(settings, lambda: own_address.on_the_way_to(invitation.address))
             assert sock is not None
             try:
-                asked = await asyncio.to_thread(lambda: made("request", name=name))
-                fields = {"name": name, "request": asked["request"], "address": address, "labels": settings.labels}
-                answer = await asyncio.to_thread(lambda: joining.ask_to_join(invitation, authority, **fields))
-                keys = KeyFiles(answer["certificate"], asked["key"], authority, store.authority_key)
+                csr = await asyncio.to_thread(lambda: made("request", name=name))
+                fields = {"name": name, "request": csr["request"], "address": address, "labels": settings.labels}
+                admitted = await asyncio.to_thread(lambda: joining.ask_to_join(invitation, authority, **fields))
+                keys = KeyFiles(admitted["certificate"], csr["key"], authority, store.authority_key)
                 follows = not host_and_port(settings.address)[0]
-                known = store.place.node, store.node_address, answer["serial"], follows
-                identity = Identity(name, invitation.platform, address, listen, *known, edge=answer.get("edge", False))
-                place = StoreLocation(store.place, "", store.secrets, self.configured_store(), store.routes)
-                save_store_location(Path(self._home), place)
+                cluster_fields = store.place.node, store.node_address, admitted["serial"], follows
+                identity = Identity(
+                    name, invitation.platform, address, listen, *cluster_fields, edge=admitted.get("edge", False)
+                )
+                location = StoreLocation(store.place, "", store.secrets, self.configured_store(), store.routes)
+                save_store_location(Path(self._home), location)
                 identity = identities.save(self._home, identity, keys)
             except BaseException:
                 sock.close()
                 raise
             node = self._begin(identity, sock)
-            node.apps.share.accept()  # if it had one as another member, that counts no more
+            node.apps.share.accept()  # discard any assignment from a former membership
             await node.members.until(lambda seen: name in seen and seen[name].alive is not None, JOINED_S)
 
     async def _open(
         self, settings: Settings, usual_host: Callable[[], str], before: str = ""
     ) -> tuple[str, str, socket.socket | None]:
-        """Where others reach this node, where it listens, and the socket; None if it listens there `before`."""
+        """Return the advertised address, the listen address and the socket, which is None if `before` still applies."""
         from headworks.system.nodes.listener import open_socket
 
         host, port = host_and_port(settings.address)
@@ -502,7 +504,7 @@ class Nodes:
         return joined(host, port or host_and_port(listen)[1]), listen, sock
 
     async def change(self, settings: Settings, first_address: str = "") -> None:
-        """Change how others reach this node, or how this one reaches the first node."""
+        """Change this node's address, or the address at which it reaches the first node."""
         async with self._turn:
             node = self._require_joined()
             if first_address and not node.identity.first:
@@ -524,7 +526,7 @@ class Nodes:
         follows = identity.follows and not host_and_port(settings.address)[0]
         first = {"first_address": address} if identity.first else {}
         identity = self.save(address=address, listen=listen, follows=follows, **first)
-        with suppress(Error):  # while the shared store is away; it is tried again
+        with suppress(Error):  # retried once the cluster store is available
             await node.addresses.announce()
         if sock is not None:
             await asyncio.sleep(TOLD_S)
@@ -536,8 +538,8 @@ class Nodes:
             self._listening = start_task(self._listen(identity, node.members, sock))
 
     async def remove(self, name: str, *, force: bool = False) -> None:
-        """Remove a node from the platform: from now on the others refuse it. Its units run on. `force`: leave although
-        the shared store does not answer.
+        """Remove a node from the cluster. The other nodes reject it from then on, but its units keep running. With
+        `force`, this node leaves even if the cluster store is unavailable.
         """
         async with self._turn:
             if self.removed_from and (own := identities.load(self._home)) is not None and own.name == name:
@@ -563,7 +565,7 @@ class Nodes:
                 await node.members.until(lambda seen: name not in seen, SEEN_S)
 
     async def _leave(self, node: JoinedNode, *, force: bool) -> None:
-        """Make this home a platform of one node again."""
+        """Make this home a standalone platform again."""
         is_copy = False
         with suppress(Error, TimeoutError):
             async with asyncio.timeout(TOLD_S):
@@ -596,7 +598,7 @@ class Nodes:
         await asyncio.to_thread(give_up, self._home, listen)
 
     async def label(self, name: str, labels: dict[str, str]) -> None:
-        """Give a node these labels, too. One with an empty value is removed."""
+        """Add labels to a node. An empty value removes the label."""
         from headworks.system.nodes.admission import check_edge_labels
 
         if labels:
@@ -604,7 +606,7 @@ class Nodes:
             require_server(node.identity, "change labels")
             if node.members.is_edge(name):
                 check_edge_labels(name, labels)
-            await update(node.cluster_store.store, name, lambda one: one.with_labels(labels))
+            await update(node.cluster_store.store, name, lambda member: member.with_labels(labels))
             await node.members.until(lambda seen: name in seen and seen[name].member.has_labels(labels), SEEN_S)
 
     def _require_joined(self) -> JoinedNode:

@@ -1,9 +1,9 @@
-"""Mirror: what the shared store has below a prefix, as values in memory.
+"""An in-memory mirror of a prefix of the cluster store.
 
-It is read once, and then follows the changes. While the store is away, the mirror has what it had last. Large values
-are compressed, so that the share of a node with thousands of units is one entry.
+The prefix is listed once and then watched. During an outage, the mirror keeps its last values. Large values are
+compressed, so that an assignment with thousands of units fits in one entry.
 
-Who calls this: `assignment.py`, `leader.py`.
+Used by `assignment.py` and `leader.py`, among others.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ Value = TypeVar("Value")
 
 
 def encode(value: Any) -> bytes:
-    """A value for the shared store."""
+    """Encode a value for the cluster store."""
     text = msgspec.json.encode(value)
     return text if len(text) <= PLAIN_BYTES_MAX else zlib.compress(text)
 
 
 def decode(data: bytes, kind: type[Value]) -> Value:
-    """A value of the shared store. Raises Corrupt, with the name of a field that this version does not know."""
+    """Decode a value from the cluster store. Raises Corrupt, naming any field that this version does not support."""
     try:
         if not data.startswith(b"{"):
             unpacked = zlib.decompressobj()
@@ -43,20 +43,20 @@ def decode(data: bytes, kind: type[Value]) -> Value:
 
 
 class Mirror(Generic[Value]):
-    """The values below a prefix, by what follows it in their keys. `wants`: which of these names matter."""
+    """The values under a prefix, by key relative to it. `wants` filters these names."""
 
     def __init__(
         self, store: Store, prefix: str, read: Callable[[str, bytes], Value], wants: Callable[[str], bool] = bool
     ) -> None:
         self.values: dict[str, Value] = {}
         self.revisions: dict[str, int] = {}
-        self.place: Token | None = None  # up to which everything is known; None before the first answer
+        self.place: Token | None = None  # the position of the watch; None before the first response
         self.on_change: list[Callable[[], None]] = []
         self._store, self._prefix, self._read, self._wants = store, prefix, read, wants
 
     @property
     def history(self) -> tuple[str, int] | None:
-        """The store and its epoch. When they change, what this node has written may be gone."""
+        """The store's id and epoch. If they change, earlier writes may have been lost."""
         return None if self.place is None else (self.place.store_id, self.place.epoch)
 
     async def follow(self) -> None:
@@ -73,24 +73,26 @@ class Mirror(Generic[Value]):
         revision = -1
         async for batch in self._store.watch(self._prefix):
             is_first = revision < 0
-            if is_first:  # from now on nothing is missed
-                found = await self._store.list(self._prefix)
-                revision, before, self.revisions = found.rev, self.values, {}
+            if is_first:  # list after the watch has started, so that no change is missed
+                listing = await self._store.list(self._prefix)
+                revision, before, self.revisions = listing.rev, self.values, {}
                 self.values = {}
-                for entry in found.entries:
+                for entry in listing.entries:
                     if self._wants(self._name(entry.key)):
                         self._put(entry, before)
-            news = [one for one in batch.events if one.entry.mod_rev > revision and self._wants(self._name(one.key))]
-            for event in news:
+            events = [
+                event for event in batch.events if event.entry.mod_rev > revision and self._wants(self._name(event.key))
+            ]
+            for event in events:
                 if event.deleted:
                     self.values.pop(self._name(event.key), None)
                     self.revisions.pop(self._name(event.key), None)
                 else:
                     self._put(event.entry, {})
             self.place = batch.token
-            if news or is_first:
-                for tell in self.on_change:
-                    tell()
+            if events or is_first:
+                for notify in self.on_change:
+                    notify()
 
     def _put(self, entry: Entry, before: dict[str, Value]) -> None:
         name = self._name(entry.key)

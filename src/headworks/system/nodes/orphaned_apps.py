@@ -116,7 +116,7 @@ class OrphanedApps:
             self.assignments = assignments
 
     async def publish(self) -> None:
-        """Write the release numbers in use to the shared store."""
+        """Write the release numbers in use to the cluster store."""
         state = self._node.controller.state
         numbers = {app: release.number for app in self.assignments for release in releases_of(state, app)[-1:]}
         if numbers != self._published:

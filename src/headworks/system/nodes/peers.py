@@ -1,13 +1,12 @@
-"""Peers: what this node asks the others, all of them at once.
+"""Concurrent requests to other nodes.
 
-A question of a person is answered with what is known after a few seconds. Nodes that are down are not asked. A machine
-has `ANSWER_S` to take the connection, and a node that is known to be up has `BUSY_S` to answer, since a slow disk may
-hold it up. One that stays silent gets a moment only, until it answers again. Time in which this process itself stands
-still does not count.
+Interactive requests return what is available after a few seconds, and skip nodes that are down. A node has `ANSWER_S`
+to accept the connection and, if it is known to be up, `BUSY_S` to respond, because a slow disk may stall it. After a
+timeout, it gets only `SILENT_S` until it responds again. Stalls of this process do not count.
 
-Connections stay open for a while, so that the next question needs one round trip instead of three, and no handshake.
+Idle connections are pooled, so a later request takes one round trip instead of three, and no handshake.
 
-Who calls this: `system/api/all_nodes.py`.
+Used by `system/api/all_nodes.py`.
 """
 
 from __future__ import annotations
@@ -38,15 +37,15 @@ if TYPE_CHECKING:
     from headworks.system.nodes.members import Members
     from headworks.system.nodes.tunnels import TunnelServer
 
-ANSWER_S = 1.5  # until the answer to a question of a person begins, and between two parts of it
-BUSY_S = 4.0  # … of a node that is up: it may stand still for so long, and keep its lease
-AT_ONCE_MAX = 100  # nodes: so many handshakes take this process less than a second
-SILENT_S = 0.25  # … of a node that has just given none
+ANSWER_S = 1.5  # for an interactive response to begin, and between its chunks
+BUSY_S = 4.0  # the same for a live node, which can stall this long and keep its lease
+AT_ONCE_MAX = 100  # concurrent nodes; this many handshakes take under a second
+SILENT_S = 0.25  # the timeout for a node that has just timed out
 FORGIVEN_S = 30.0
 TICK_S = 0.125
-IDLE_S = 20.0  # the other side hangs up after 30 s
+IDLE_S = 20.0  # the server closes idle connections after 30 s
 IDLE_MAX = 4  # connections to one node
-ADDRESS_S = 60.0  # so long the addresses of a host name are remembered
+ADDRESS_S = 60.0  # how long resolved addresses are cached
 LOOKUPS_MAX = 8
 ANSWER_BYTES_MAX = 256 << 20
 PART_BYTES = 1 << 18
@@ -55,7 +54,7 @@ _Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class Question(NamedTuple):
-    """What a node is asked. `by`: the user who wants to know."""
+    """A request to a node, on behalf of the user `by`."""
 
     method: str
     target: str
@@ -67,7 +66,7 @@ ALIVE = Question("GET", "/livez")
 
 
 class PeerResponse(NamedTuple):
-    """What it has answered."""
+    """A node's response."""
 
     status: int
     body: bytes
@@ -80,7 +79,7 @@ class _Connection(NamedTuple):
 
 
 class Membership(Protocol):
-    """Who this node is, and which others it knows: `Nodes` of `membership.py`. Both are None if it is the only one."""
+    """The part of `membership.Nodes` that peers need. Both properties are None on a standalone platform."""
 
     @property
     def identity(self) -> Identity | None:
@@ -92,12 +91,12 @@ class Membership(Protocol):
 
 
 class Peers:
-    """The other nodes of the platform, as they can be reached from here."""
+    """The client for requests to the other nodes."""
 
     def __init__(self, nodes: Membership) -> None:
         self._nodes = nodes
         self._idle: dict[Peer, list[_Connection]] = {}
-        self._silent: dict[str, float] = {}  # nodes that gave no answer in time, and when
+        self._silent: dict[str, float] = {}  # nodes that timed out, and when
         self._probes: set[asyncio.Task[None]] = set()
         self._context: tuple[Identity, ssl.SSLContext] | None = None
         self._addresses: dict[str, tuple[float, list[str]]] = {}  # of host names
@@ -138,31 +137,31 @@ class Peers:
         return self.tunnels.address_of(name) if self.is_edge(name) else members.seen[name].member.address
 
     async def ask_all(self, questions: Mapping[str, Question]) -> dict[str, PeerResponse | Error]:
-        """What each node answers, or why there is no answer."""
-        turn = asyncio.Semaphore(AT_ONCE_MAX)
+        """Send each node its request, and return its response or the error."""
+        slots = asyncio.Semaphore(AT_ONCE_MAX)
 
         async def ask(name: str, question: Question) -> PeerResponse | Error:
-            async with turn:
+            async with slots:
                 return await self._ask(name, question)
 
-        answers = await asyncio.gather(*(ask(name, question) for name, question in questions.items()))
-        return dict(zip(questions, answers, strict=True))
+        responses = await asyncio.gather(*(ask(name, question) for name, question in questions.items()))
+        return dict(zip(questions, responses, strict=True))
 
     async def _ask(self, name: str, question: Question) -> PeerResponse | Error:
         began = time.monotonic()
         is_silent = began < self._silent.get(name, float("-inf")) + FORGIVEN_S
         try:
-            answer = await self._ask_living(name, question, SILENT_S if is_silent else self._patience_s())
+            response = await self._ask_while_up(name, question, SILENT_S if is_silent else self._patience_s())
         except Error as error:
             if isinstance(error.__cause__, TimeoutError) and not is_silent:
                 self._silent[name] = began
                 start_task(self._probe(name), self._probes)
             return error
         self._silent.pop(name, None)
-        return answer
+        return response
 
-    async def _ask_living(self, name: str, question: Question, timeout_s: float) -> PeerResponse:
-        """As `ask`, but no longer than the node counts as up."""
+    async def _ask_while_up(self, name: str, question: Question, timeout_s: float) -> PeerResponse:
+        """Like `ask`, but gives up as soon as the node is known to be down."""
         self._check_up(name)
         asking = asyncio.ensure_future(self.ask(name, question, timeout_s, ANSWER_S))
         try:
@@ -173,18 +172,18 @@ class Peers:
             asking.cancel()
 
     async def _probe(self, name: str) -> None:
-        """Give a silent node its usual time again as soon as it answers: a moment may never be enough for it."""
+        """Restore a silent node's normal timeout once it responds. The short timeout might never suffice."""
         with suppress(Error):
             await self.ask(name, ALIVE, FORGIVEN_S)
             self._silent.pop(name, None)
 
     def _patience_s(self) -> float:
-        """While the shared store is away, a silent node is probably down."""
+        """The response timeout. It is shorter during a store outage, when a silent node is probably down."""
         members = self._nodes.members
         return BUSY_S if members is not None and not members.cut_off_at else ANSWER_S
 
     def _check_up(self, name: str) -> None:
-        """Raises Unavailable when the shared store says that a node is down."""
+        """Raise Unavailable if the cluster store shows that a node is down."""
         members = self._nodes.members
         if members is not None and name in members.seen and not members.cut_off_at and not members.is_up(name):
             reason = "the edge node is offline" if self.is_edge(name) else "the node is down"
@@ -194,8 +193,8 @@ class Peers:
     async def ask(
         self, name: str, question: Question, timeout_s: float, connect_s: float | None = None
     ) -> PeerResponse:
-        """What one node answers. Raises Unavailable when that does not begin within this time, or stops for so long, or
-        when its machine does not take a new connection within `connect_s`.
+        """Send a request to one node. Raises Unavailable if the response does not begin within `timeout_s` or stalls
+        for that long, or if a new connection takes longer than `connect_s`.
         """
         peer = Peer(name, self.address_of(name))
         if self.is_edge(name):
@@ -216,32 +215,32 @@ class Peers:
             return PeerResponse(status, bytes(body))
         except (OSError, EOFError, asyncio.LimitOverrunError) as error:
             is_early = isinstance(error, EOFError | asyncio.LimitOverrunError)
-            away = unreachable(Unavailable("") if is_early else error, peer)
+            failure = unreachable(Unavailable("") if is_early else error, peer)
             if self.is_edge(name):
                 text = f"cannot contact edge node {name}: no response through its tunnel"
-                away = Unavailable(text, hint=f"try again; commands with `--node {name}` wait longest")
-            away.code = NODE_AWAY
-            raise away from error
+                failure = Unavailable(text, hint=f"try again; commands with `--node {name}` wait longest")
+            failure.code = NODE_AWAY
+            raise failure from error
         finally:
             if connection is not None:
                 connection.writer.transport.abort()
 
     async def ask_patiently(self, name: str, question: Question, timeout_s: float) -> PeerResponse:
-        """What one node answers, if it takes long. Raises Unavailable as soon as that node answers nothing at all."""
+        """Send a long-running request. Raises Unavailable as soon as the node stops responding to probes."""
         self._check_up(name)
         if self.is_edge(name) or not self.managed:  # probes would compete with the response for a slow link
             return await self.ask(name, question, max(timeout_s, EDGE_TIMEOUT_S), CONNECT_S)
         asking = asyncio.ensure_future(self.ask(name, question, timeout_s))
         try:
             while not (await asyncio.wait([asking], timeout=ANSWER_S))[0]:
-                await self._ask_living(name, ALIVE, self._patience_s())
+                await self._ask_while_up(name, ALIVE, self._patience_s())
             return asking.result()
         finally:
             asking.cancel()
 
     async def _begin(self, peer: Peer, question: Question, connect_s: float) -> tuple[_Connection, int, int]:
-        """Send a question: the status and the size of the answer. The other side may just have closed a connection that
-        was open: then it is sent on a new one. What changes something has an id, so it may come twice.
+        """Send a request, and return the connection and the response's status and size. If a pooled connection turns
+        out to be closed, the request is resent. That is safe because mutating requests carry an id.
         """
         idle = self._idle.get(peer, [])
         while idle:
@@ -262,7 +261,7 @@ class Peers:
             self._context = identity, await asyncio.to_thread(context_of, identity)
         host, port = host_and_port(peer.address)
         async with _awake_timeout(connect_s):
-            reader, writer = await _first_of(host, port, await self._addresses_of(host, port))
+            reader, writer = await _connect_first(host, port, await self._addresses_of(host, port))
         try:
             await writer.start_tls(self._context[1], server_hostname=server_name(peer.name, identity.platform))
         except BaseException:
@@ -271,16 +270,16 @@ class Peers:
         return _Connection(reader, writer, time.monotonic())
 
     async def _addresses_of(self, host: str, port: int) -> list[str]:
-        """The addresses of a host name, remembered for a while."""
-        since, found = self._addresses.get(host, (float("-inf"), []))
+        """Resolve a host name, with caching."""
+        since, addresses = self._addresses.get(host, (float("-inf"), []))
         if time.monotonic() > since + ADDRESS_S:
             loop = asyncio.get_running_loop()
-            found = await loop.run_in_executor(self._lookups, host_addresses.looked_up, host, port)
-            self._addresses[host] = time.monotonic(), found
-        return host_addresses.in_order(host, port, found)
+            addresses = await loop.run_in_executor(self._lookups, host_addresses.looked_up, host, port)
+            self._addresses[host] = time.monotonic(), addresses
+        return host_addresses.in_order(host, port, addresses)
 
     def _keep(self, peer: Peer, connection: _Connection) -> None:
-        """Use this connection again."""
+        """Return a connection to the pool."""
         idle = self._idle.setdefault(peer, [])
         if len(idle) < IDLE_MAX:
             idle.append(connection._replace(used_at=time.monotonic()))
@@ -288,7 +287,7 @@ class Peers:
             connection.writer.transport.abort()
 
     def close(self) -> None:
-        """Close the connections that are open, but not used."""
+        """Cancel the probes and close the idle connections."""
         for probe in self._probes:
             probe.cancel()
         for idle in self._idle.values():
@@ -299,8 +298,8 @@ class Peers:
 
 @asynccontextmanager
 async def _awake_timeout(timeout_s: float) -> AsyncIterator[None]:
-    """As `asyncio.timeout`, but counted in ticks: a stall of this process or its machine is one tick, however long. The
-    answer may have arrived meanwhile, or the question may not have left yet.
+    """Like `asyncio.timeout`, but a stall of this process or machine counts as a single tick. After a stall, the
+    response may already have arrived, or the request may not have been sent yet.
     """
     loop = asyncio.get_running_loop()
     timer: asyncio.Handle
@@ -321,14 +320,14 @@ async def _awake_timeout(timeout_s: float) -> AsyncIterator[None]:
 
 
 async def _sent(connection: _Connection, question: Question) -> tuple[int, int]:
-    """Send a question; return the status and the size of the answer. If that fails, the connection is closed."""
+    """Send a request, and return the response's status and size. Closes the connection on failure."""
     method, target, body, by = question
     fields = {"Host": "headworks", "Content-Length": len(body), ASKED_BY: quote(by)}
     try:
         connection.writer.write(request_head(method, target, fields) + body)
         await connection.writer.drain()
-        status, answered = await receive_head(connection.reader)
-        size = int(answered.get(b"content-length", b"0"))
+        status, headers = await receive_head(connection.reader)
+        size = int(headers.get(b"content-length", b"0"))
         if size > ANSWER_BYTES_MAX:
             raise EOFError
         return status, size
@@ -337,20 +336,20 @@ async def _sent(connection: _Connection, question: Question) -> tuple[int, int]:
         raise
 
 
-async def _first_of(host: str, port: int, numbers: list[str]) -> _Streams:
-    """A connection to the first address that takes one, as `host_addresses.connected` makes it in a thread."""
-    waiting, attempts = list(numbers), dict[asyncio.Task[_Streams], str]()
+async def _connect_first(host: str, port: int, addresses: list[str]) -> _Streams:
+    """Connect to the first address that accepts. The async equivalent of `host_addresses.connected`."""
+    waiting, attempts = list(addresses), dict[asyncio.Task[_Streams], str]()
     problem: BaseException = OSError("the host has no address")
     try:
         while waiting or attempts:
             if waiting:
-                number = waiting.pop(0)
-                attempts[asyncio.create_task(asyncio.open_connection(number, port, limit=PART_BYTES))] = number
+                address = waiting.pop(0)
+                attempts[asyncio.create_task(asyncio.open_connection(address, port, limit=PART_BYTES))] = address
             next_s = host_addresses.NEXT_S if waiting else None
             for attempt in (await asyncio.wait(attempts, timeout=next_s, return_when=asyncio.FIRST_COMPLETED))[0]:
-                number = attempts.pop(attempt)
+                address = attempts.pop(attempt)
                 if (error := attempt.exception()) is None:
-                    host_addresses.remember(host, port, number)
+                    host_addresses.remember(host, port, address)
                     return attempt.result()
                 problem = error
         raise problem
@@ -361,7 +360,7 @@ async def _first_of(host: str, port: int, numbers: list[str]) -> _Streams:
 
 
 def decoded(node: str, answer: PeerResponse | Error, shape: Any) -> Any:
-    """The answer of a node in this shape. Raises its error."""
+    """Decode a node's response as `shape`, or raise its error."""
     if isinstance(answer, Error):
         raise answer
     try:

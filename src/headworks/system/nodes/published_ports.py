@@ -1,14 +1,14 @@
-"""Published ports: this node tells the others which services it has, and runs the nginx through which all reach them.
+"""Published ports: announces this node's services, and runs the nginx that forwards them between nodes.
 
-    /serves/NODE    the published services that a node has ready, by their names
+    /serves/NODE    a node's ready published services, by name
 
-A node that is down serves nothing, whatever stands there.
+The entry of a node that is down is ignored.
 
     store_routes.py        the routes to a store that is itself behind a published port
     nginx_control.py       reloads, and why one failed
     dead_peers.py          connections to nodes that have died
 
-Who calls this: `membership.py`. What nginx does: `headworks/nodes/published.py`.
+Used by `membership.py`. The nginx configuration is in `headworks/nodes/published.py`.
 """
 
 from __future__ import annotations
@@ -52,16 +52,16 @@ from headworks.system.nodes.nginx_control import NginxControl
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 
 SERVES = "/serves"
-FAILURES_MAX = 2  # in a row: until then clients wait for the next start, afterwards they go to other nodes
+FAILURES_MAX = 2  # consecutive failures for which clients wait for a restart before they go to other nodes
 ENDED = frozenset({Status.FAILED, Status.DONE, Status.SKIPPED})  # no start follows
 AGAIN_S = 5.0
-REFRESH_S = 300.0  # certificates are renewed, and machines get other addresses
+REFRESH_S = 300.0  # picks up renewed certificates and changed addresses
 RELOAD_S = 0.2  # between checks whether nginx has loaded its configuration
 FAILED_S = 2.0  # the same after a failure
-TAKEN_S = 0.5  # so often a port is tried that something else has
-LOOKUPS_MAX = 16  # nodes whose addresses are tried at the same time
+TAKEN_S = 0.5  # between retries of a port that is in use
+LOOKUPS_MAX = 16  # concurrent address lookups
 GRACE_S = 3.0
-RANK = -1.0  # after all units, which may use it until their end
+RANK = -1.0  # stops after all units, which may use it until they exit
 
 
 class ServiceDirectory:
@@ -92,7 +92,7 @@ class ServiceDirectory:
 
 
 class PublishedPorts:
-    """What this node serves, and reaches of others. `identity`: None once this home is no node any more."""
+    """Announces local services and forwards remote ones. `identity` returns None once the node has left."""
 
     def __init__(
         self, node: ThisNode, identity: Callable[[], Identity | None], shared: ClusterStore, edges: EdgeGrants
@@ -110,9 +110,9 @@ class PublishedPorts:
         shared.on_published = self._use_report
         shared.on_kept = self._wake.set
         self._spec = node.controller.state.spec
-        self._here = _published(node.controller.state)  # the services that belong to this node
-        self._served: Served | None = None  # those that are ready, as the others know it
-        self._ports: Ports | None = None  # what nginx has to serve; None: nothing
+        self._here = _published(node.controller.state)  # the services assigned to this node
+        self._served: Served | None = None  # the ready services, as last announced
+        self._ports: Ports | None = None  # what nginx must serve; None if it is not needed
         self._nginx = NginxControl(self._folder)
         self._installed: tuple[str, tuple[int, int]] | None = None  # nginx's stream module and version, once needed
         self._missing: NotFound | None = None  # set while nginx is needed but not installed
@@ -120,14 +120,14 @@ class PublishedPorts:
         self._loop = asyncio.get_running_loop()
         self._ports_known, self._check_peers = asyncio.Event(), asyncio.Event()
         self._node_ports: set[int] = set()  # on which nginx may have connected to other nodes
-        self._has_addresses = False  # whether the right one is known of each node that serves something
+        self._has_addresses = False  # whether the address of each serving node is confirmed
         self._is_loaded = True  # whether nginx has the configuration that was written last
         self._forwarded: frozenset[str] = frozenset()  # the local entries of the last loaded configuration
         self._taken: frozenset[int] = frozenset()
         self._process = OwnProcess(node.boot, "@nginx", self._wanted)
 
     def on_commit(self, state: State, _: set[str]) -> None:
-        """Look again whether other services belong to this node, or are ready. Most platforms publish none."""
+        """Schedule an update if this node's published services or their readiness have changed."""
         if state.spec is not self._spec:
             self._spec, self._here = state.spec, _published(state)
             self._wake.set()
@@ -135,7 +135,7 @@ class PublishedPorts:
             self._wake.set()
 
     def members_changed(self) -> None:
-        """A node came, went or has another address."""
+        """Schedule an update after a node joined, left or changed its address."""
         self._wake.set()
 
     async def follow(self) -> None:
@@ -148,7 +148,7 @@ class PublishedPorts:
         )
 
     async def stop(self) -> None:
-        """This home is no node any more."""
+        """Stop nginx when the node leaves the cluster."""
         self._identity = lambda: None
         self._ports = self._missing = None
         self._report()
@@ -192,22 +192,22 @@ class PublishedPorts:
             again_s = AGAIN_S
         if self._ports is not None and self._ports.taken:
             again_s = TAKEN_S
-        if self._mirror.place is None:  # what the store has is not known yet
+        if self._mirror.place is None:  # the store has not been read yet
             return again_s
         if ready != self._known() and not self._node.edge:
             try:
                 await self._node.store.put(f"{SERVES}/{self._node.name}", encode(ready))
-            except Error:  # the store is away
+            except Error:  # the store is unavailable
                 return again_s or AGAIN_S
         self._served = ready
         return again_s
 
     def _known(self) -> Served:
-        """What the others know."""
+        """The services that this node last announced."""
         return self._directory.by_node.get(self._node.name, {}) if self._served is None else self._served
 
     def _ready(self, state: State) -> Served:
-        """The services that are ready here, or were and start again."""
+        """The local services that are ready, or are restarting after having been ready."""
         known = self._known()
         return {
             name: publish
@@ -243,8 +243,10 @@ class PublishedPorts:
             self._missing = error
             return None
         self._node_ports |= {host_and_port(node.address)[1] for node in others.values()}
-        wanted = {one.port for node in others.values() for one in node.served.values()}
-        taken = await asyncio.to_thread(self._nginx.taken_ports, wanted - {one.port for one in self._here.values()})
+        wanted = {publish.port for node in others.values() for publish in node.served.values()}
+        taken = await asyncio.to_thread(
+            self._nginx.taken_ports, wanted - {publish.port for publish in self._here.values()}
+        )
         for port in sorted(taken - self._taken):
             log(f"cannot forward 127.0.0.1:{port} to other nodes: the port is in use; retrying")
         self._taken = taken
@@ -264,10 +266,10 @@ class PublishedPorts:
         }
 
     def _routes(self, nodes: Mapping[str, Neighbour]) -> Sequence[store_routes.Route]:
-        """Who serves the ports of the shared store. It is kept for the next start."""
+        """Update the routes to the cluster store's ports, and save them for the next start."""
         shared = self._shared
         routes = store_routes.renewed(shared.known.routes, shared.place.address, nodes, is_current=shared.answers)
-        with suppress(OSError):  # a full disk: other nodes know them, too
+        with suppress(OSError):  # a full disk; other nodes have them too
             shared.keep(replace(shared.known, routes=routes))
         return routes
 
@@ -284,7 +286,7 @@ class PublishedPorts:
     # --- the process
 
     async def _supervise(self) -> None:
-        await self._ports_known.wait()  # else a running nginx would count as outdated
+        await self._ports_known.wait()  # otherwise a running nginx would count as outdated
         await self._process.adopt()
         self._wake.set()
         await self._process.follow()
@@ -314,19 +316,19 @@ class PublishedPorts:
         )
 
     def _prepare(self) -> None:
-        """Write the configuration, and have nginx read it if that has changed something."""
+        """Write the configuration, and reload nginx if it has changed."""
         ports = self._ports
         if ports is None:
             return
         serving = {name: node for name, node in ports.others.items() if node.served}
         with ThreadPoolExecutor(LOOKUPS_MAX, "addresses") as threads:
-            numbered = dict(zip(serving, threads.map(_with_number, serving.values()), strict=True))
-        self._has_addresses = all(is_right for _, is_right in numbered.values())
-        others = {**ports.others, **{name: node for name, (node, _) in numbered.items()}}
+            resolved = dict(zip(serving, threads.map(_with_number, serving.values()), strict=True))
+        self._has_addresses = all(is_confirmed for _, is_confirmed in resolved.values())
+        others = {**ports.others, **{name: node for name, (node, _) in resolved.items()}}
         secrets = sorted(Path(self._node.home, Layout.SECRETS).glob("*.pem"))
-        found = {file.stem: str(file) for file in secrets if _is_certificate(file)}
+        certificates = {file.stem: str(file) for file in secrets if _is_certificate(file)}
         try:
-            self._is_loaded = self._nginx.load(ports._replace(others=others, certificates=found))
+            self._is_loaded = self._nginx.load(ports._replace(others=others, certificates=certificates))
         except OSError as error:
             self._set_failure(f"cannot write the nginx configuration for the published ports: {error}")
             raise
@@ -364,7 +366,7 @@ def _find_nginx() -> tuple[str, tuple[int, int]]:
 
 
 def _published(state: State) -> Mapping[str, Publish]:
-    """The published services that belong to this node."""
+    """The published services assigned to this node."""
     units = state.spec.units if state.spec is not None else {}
     published = {}
     for name, unit in units.items():
@@ -387,16 +389,16 @@ def _is_served(state: State, name: str, port: int, *, was_ready: bool) -> bool:
 
 
 def _is_ready(instance: Instance, *, was_ready: bool) -> bool:
-    """Whether clients may come here."""
+    """Whether clients may be routed to this instance."""
     is_wanted = instance.up and not instance.held and instance.status not in ENDED
     starts_again = was_ready and is_wanted and instance.failures <= FAILURES_MAX
     return instance.status in HEALTHY or starts_again
 
 
 def _is_certificate(file: Path) -> bool:
-    """Whether nginx can use it: else it would not start at all."""
+    """Whether nginx can load this file. An invalid one would keep it from starting."""
     try:
-        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(file, password="")  # else OpenSSL asks the terminal
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(file, password="")  # otherwise OpenSSL prompts for it
         return True
     except OSError as error:
         wanted = "expected the certificate chain and an unencrypted key in PEM format, each starting on a new line"
@@ -405,11 +407,11 @@ def _is_certificate(file: Path) -> bool:
 
 
 def _with_number(node: Neighbour) -> tuple[Neighbour, bool]:
-    """Its address as a number, and whether that is the right one. Without a name server it serves nothing."""
+    """The node with its IP address, and whether that is confirmed. If the lookup fails, it serves nothing."""
     host, port = host_and_port(node.address)
     try:
-        number, is_right = host_addresses.chosen(host, port)
-        return node._replace(address=joined(number, port)), is_right
+        address, is_confirmed = host_addresses.chosen(host, port)
+        return node._replace(address=joined(address, port)), is_confirmed
     except OSError:
         return node._replace(served={}), False
 

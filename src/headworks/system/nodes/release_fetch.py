@@ -1,7 +1,7 @@
-"""Release fetch: this node prepares each release of which it may have to run a part, before it has to.
+"""Prefetches every release whose units may be assigned to this node.
 
-A background job gets the source from a node that has it, and builds it (`operations/releases/fetching.py`). It runs on
-while the system process is replaced, and the next one waits for it.
+A background job downloads the source from another node and builds it (`operations/releases/fetching.py`). The job
+survives a replacement of the system process, whose successor waits for it.
 
 A failed preparation is retried with exponential backoff, and at once after a secret changes or the release is requested
 again. A release that was rolled back is not retried.
@@ -45,11 +45,11 @@ class Failure(NamedTuple):
 
 
 class ReleaseFetch:
-    """Which releases this node has, and what keeps it from having others."""
+    """Tracks which releases are prepared on this node, and why others failed."""
 
     def __init__(self, node: ThisNode, registry: AppRegistry) -> None:
         self.on_change: list[Callable[[], None]] = []
-        self.has_from_others: Callable[[str], bool] = lambda app: True  # else this node has deployed it for itself
+        self.has_from_others: Callable[[str], bool] = lambda app: True  # False for a local app
         self._home, self._name, self._controller = node.home, node.name, node.controller
         self._registry, self._members = registry, node.members
         self._jobs = ReleaseJobs(node.home, node.boot, "fetch")
@@ -62,23 +62,23 @@ class ReleaseFetch:
         registry.mirror.on_change.append(self._wake.set)
 
     def close(self) -> None:
-        """This home is no node any more."""
+        """Release resources when the node leaves the cluster."""
         self._jobs.close()
 
     def has(self) -> dict[str, tuple[int, ...]]:
-        """The releases that could run here, by app."""
+        """The prepared releases, by app."""
         return dict(self._has)
 
     def cannot(self) -> dict[str, dict[int, tuple[str, str]]]:
-        """Why others cannot, with the request for which that was tried."""
-        found: dict[str, dict[int, tuple[str, str]]] = {}
+        """The request and the reason of each failed preparation, by app and release."""
+        failures: dict[str, dict[int, tuple[str, str]]] = {}
         for (app, number), failure in self._failed.items():
             if number not in self._has.get(app, ()):
-                found.setdefault(app, {})[number] = failure.request, failure.reason
-        return found
+                failures.setdefault(app, {})[number] = failure.request, failure.reason
+        return failures
 
     def failed(self, app: str, number: int, reason: str, *, again: bool = False) -> None:
-        """A release cannot be prepared here. `again`: the failure is transient, so a rollout keeps waiting."""
+        """Record a failed preparation. With `again`, the failure is transient and a rollout keeps waiting."""
         previous = self._failed.get((app, number))
         backoff_s = AGAIN_S if again or previous is None else min(2 * previous.backoff_s, BACKOFF_S_MAX)
         request = LATER if again else self._request(app)
@@ -92,11 +92,11 @@ class ReleaseFetch:
         self._wake.set()
 
     def rescan(self) -> None:
-        """Release directories have been deleted."""
+        """Rescan after release directories have been deleted."""
         self._wake.set()
 
     def on_commit(self, _: State, keys: set[str]) -> None:
-        """A release that was prepared is known."""
+        """Rescan after a commit that changes the releases."""
         if names_in(keys, "releases"):
             self._wake.set()
 
@@ -110,9 +110,9 @@ class ReleaseFetch:
 
     async def _turn(self) -> float:
         ended = self._attempts.keys() - self._jobs.running.keys()  # before the scan, which must see their results
-        has = await asyncio.to_thread(self._scan_releases, self._controller.state)
-        if has != self._has:
-            self._has = has
+        prepared = await asyncio.to_thread(self._scan_releases, self._controller.state)
+        if prepared != self._has:
+            self._has = prepared
             self._notify()
         await self._update_failures(ended)
         seen = self._members.seen.get(self._name)
@@ -134,7 +134,7 @@ class ReleaseFetch:
                 number: self._due_at(app, number)
                 for node in (own, *edges)
                 for number in to_prepare(node, state, self._registry.wanted.get(app), known)
-                if number not in has.get(app, ()) and (number == state.goal or not self._has_failed(app, number))
+                if number not in prepared.get(app, ()) and (number == state.goal or not self._has_failed(app, number))
             }
             missing = sorted(
                 (number for number, at in due_at.items() if at <= time.monotonic()), key=due_at.__getitem__
@@ -172,17 +172,19 @@ class ReleaseFetch:
         return failure.retry_at if failure is not None and failure.request in (LATER, self._request(app)) else 0.0
 
     def _scan_releases(self, state: State) -> dict[str, tuple[int, ...]]:
-        """The releases of shared apps that are known and have their folders."""
-        found = {}
+        """The cluster releases that are in the local state and have their directory."""
+        prepared = {}
         for app, known in self._registry.releases.items():
             versions = AppFolder(Path(self._home), app).versions
-            ours = [
-                one.number
-                for one in releases_of(state, app)
-                if one.number in known and one.digest == known[one.number].digest and (versions / one.name).is_dir()
+            numbers = [
+                release.number
+                for release in releases_of(state, app)
+                if release.number in known
+                and release.digest == known[release.number].digest
+                and (versions / release.name).is_dir()
             ]
-            found[app] = tuple(ours)
-        return found
+            prepared[app] = tuple(numbers)
+        return prepared
 
     def _has_failed(self, app: str, number: int) -> bool:
         failure = self._failed.get((app, number))
@@ -193,8 +195,8 @@ class ReleaseFetch:
         return wanted.request if wanted is not None else ""
 
     def _notify(self) -> None:
-        for tell in self.on_change:
-            tell()
+        for notify in self.on_change:
+            notify()
 
     async def _start(self, app: str, number: int, release: ClusterRelease) -> None:
         names = dict.fromkeys([release.home, *sorted(self._members.seen)])

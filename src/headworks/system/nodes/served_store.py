@@ -1,4 +1,4 @@
-"""How other nodes reach the shared store here: `/v1/nodes/store`, a WebSocket with the protocol of `store/served`."""
+"""Serves the cluster store to other nodes at `/v1/nodes/store`, a WebSocket with the protocol of `store/served`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from headworks.system.nodes.membership import JoinedNode
 
 KNOWN_S = 5.0  # for this server to learn of a new edge node, or to read the releases after its start
-NOT_HERE = 1008  # the code with which a WebSocket is closed
+NOT_HERE = 1008  # the WebSocket close code
 
 
 def endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None]]:
@@ -27,7 +27,7 @@ def endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None]]:
             engine = await _edge_view(context.nodes.joined, edge)
         else:
             engine = await own.served() if own is not None else None
-        await socket.accept()  # a refusal would have the status 403, which tells a node that it was removed
+        await socket.accept()  # rejecting it would send status 403, which means that the node was removed
         if engine is None:
             await socket.close(NOT_HERE, "this node does not hold the cluster store")
             return

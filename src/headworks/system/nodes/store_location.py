@@ -1,7 +1,7 @@
-"""Where this node finds the shared store, as it keeps that in a file and tells it to other nodes.
+"""The location of the cluster store, as saved on this node and sent to others.
 
-Nodes get passwords of the store from each other: a new machine needs no file for them, and a new password has to be
-written on one node only. A node whose own platform.yaml names the store reads its own `secrets/`.
+Nodes exchange the store's passwords, so a new machine needs no secret files, and a new password has to be written on
+only one node. A node whose own platform.yaml configures the store reads its own `secrets/`.
 """
 
 from __future__ import annotations
@@ -28,16 +28,17 @@ STORE_UNITS_PATH = "/v1/nodes/store/units/{app}"
 
 
 class StoreSecret(msgspec.Struct, frozen=True):
-    """The text of a file with a password, and when it was written."""
+    """The content and modification time of a password file."""
 
     text: str
     at: float
 
 
 class StoreLocation(msgspec.Struct, frozen=True):
-    """`runtime/node/store.json`. `store_id`: that of the store, wherever it is. `secrets`: by kind and name, such as
-    `secret:db`. `file`: what `engines: {store: …}` of this node said when it was last followed. `routes`: the nodes
-    that publish its ports.
+    """`runtime/node/store.json`.
+
+    `store_id` stays the same across migrations. `secrets` are keyed by kind and name, such as `secret:db`. `file` is
+    the last value of `engines: {store: …}` that this node acted on. `routes` lead to the store's published ports.
     """
 
     place: StoreEndpoint = StoreEndpoint()
@@ -48,9 +49,10 @@ class StoreLocation(msgspec.Struct, frozen=True):
 
 
 class StoreNotice(msgspec.Struct, frozen=True):
-    """What one node tells another. `move`: the one that has brought the store there. `node_address`: of the node that
-    keeps it. `authority_key`: for nodes that take in others. `routes`: as in `StoreLocation`, from a node that uses
-    them.
+    """The store's location, as one node sends it to another.
+
+    `move` identifies the migration, and `node_address` is that of the hosting node. `authority_key` lets the receiver
+    admit nodes. `routes` are as in `StoreLocation`, and come only from a node that can use the store.
     """
 
     place: StoreEndpoint
@@ -63,14 +65,14 @@ class StoreNotice(msgspec.Struct, frozen=True):
 
 
 class StoreUnits(msgspec.Struct, frozen=True):
-    """The units of an app that serve the shared store on one node, by their names within the app."""
+    """The units of an app that serve the cluster store on one node, by their names within the app."""
 
     units: list[str]
     schema: str = "hw.store-units/1"
 
 
 def read_store_location(home: Path) -> StoreLocation | None:
-    """What the file says; None without one."""
+    """Load the saved location; None if there is none."""
     path = Path(home, Layout.NODE_STORE)
     try:
         return msgspec.json.decode(path.read_bytes(), type=StoreLocation)
@@ -82,39 +84,39 @@ def read_store_location(home: Path) -> StoreLocation | None:
 
 
 def save_store_location(home: Path, known: StoreLocation) -> None:
-    """Replace the file."""
+    """Save the location durably."""
     (home / Layout.NODE_FOLDER).mkdir(mode=0o700, parents=True, exist_ok=True)
     files.replace(home / Layout.NODE_STORE, msgspec.json.encode(known), durable=True)
 
 
 def own_secrets(home: Path, address: str) -> dict[str, StoreSecret]:
-    """Those that an address names, as far as this home has them."""
-    found = {}
+    """The secrets that an address refers to and that exist in this home."""
+    secrets = {}
     for kind, name in late_references(address):
         path = Path(home, Layout.SECRETS, name) if kind == "secret" else Path(name)
         with suppress(Refused, OSError):
             text = read_secret(str(home), name) if kind == "secret" else read_password(path, f"file `{name}`")
             if text is not None:
-                found[f"{kind}:{name}"] = StoreSecret(text, os.stat(path).st_mtime)
-    return found
+                secrets[f"{kind}:{name}"] = StoreSecret(text, os.stat(path).st_mtime)
+    return secrets
 
 
 def newest(one: Mapping[str, StoreSecret], other: Mapping[str, StoreSecret]) -> dict[str, StoreSecret]:
-    """Of each secret the text that was written last."""
+    """Merge two sets of secrets, keeping the newer value of each."""
     both = {**one, **other}
-    return {name: max((found[name] for found in (one, other) if name in found), key=_age) for name in both}
+    return {name: max((secrets[name] for secrets in (one, other) if name in secrets), key=_written_at) for name in both}
 
 
-def _age(secret: StoreSecret) -> float:
+def _written_at(secret: StoreSecret) -> float:
     return secret.at
 
 
 def with_texts(address: str, secrets: Mapping[str, StoreSecret]) -> str:
-    """The address with its passwords, quoted as in any URL."""
+    """The address with its passwords substituted and URL-quoted."""
 
     def answer(ref: Reference) -> str | None:
-        found = secrets.get(f"{ref.kind}:{ref.name}")
-        return None if found is None else quote(found.text, safe="")
+        secret = secrets.get(f"{ref.kind}:{ref.name}")
+        return None if secret is None else quote(secret.text, safe="")
 
     try:
         return expand(address, answer)

@@ -1,10 +1,10 @@
-"""Moves the shared store to a server, to another one, or into this node's own store. How it is copied: `store/move.py`.
+"""Migrates the cluster store to a server or into this node's local store. The copy is made by `store/move.py`.
 
-First all nodes that are up try whether they could use the new place, so that none is left behind. They also get the
-passwords, and the key that signs the certificates of new nodes: with a server there is no first node, and each can take
-in others. Nodes that are away learn all that when they are back.
+All live servers first test the new location, so that none is left behind. They also receive the passwords and the CA
+key: with an external store there is no first node, and any server can admit nodes. Nodes that are down catch up when
+they return.
 
-Who calls this: `system/api/nodes.py`, and `membership.py` when platform.yaml names another place.
+Used by `system/api/nodes.py`, and by `membership.py` when platform.yaml configures another location.
 """
 
 from __future__ import annotations
@@ -35,16 +35,17 @@ from headworks.system.nodes.cluster_store import OWN, ClusterStore, open_server
 from headworks.system.nodes.store_location import StoreNotice, own_secrets
 from headworks.system.nodes.store_routes import to_other_machines
 
-CHECK_S = 20.0  # for a node to try the new place
-FOUND_S = 5.0  # for this node to find the present place after a start
-TOLD_S = 15.0  # for a node to arrive there
-CUT_OFF = StoreEndpoint(-1)  # what a node answers that cannot use the present place
+CHECK_S = 20.0  # for a node to test the new location
+FOUND_S = 5.0  # for this node to reach the current location after a start
+TOLD_S = 15.0  # for a node to switch
+CUT_OFF = StoreEndpoint(-1)  # the response of a node that cannot use the current location
 
 
 async def move_store(shared: ClusterStore, address: str, *, replacing: bool = False, force: bool = False) -> None:
-    """Move the shared store to an address, or with `embedded` into this node's own store. Returns once all nodes that
-    are up use it there. Errors say whether it stays. `replacing`: remove the store of another platform there.
-    `force`: also if a node that is up cannot be reached for the check.
+    """Move the cluster store to an address, or with `embedded` into this node's local store.
+
+    Returns once the live nodes have switched. Errors state whether the store has moved. `replacing` overwrites another
+    platform's store there; `force` proceeds even if a live node cannot be reached for the test.
     """
     require_server(shared.identity, "move the cluster store")
     check_address(address)
@@ -53,7 +54,7 @@ async def move_store(shared: ClusterStore, address: str, *, replacing: bool = Fa
 
 
 async def _move_store(shared: ClusterStore, address: str, *, replacing: bool, force: bool) -> None:
-    with suppress(Error):  # else it is away, or was moved before this process began
+    with suppress(Error):  # it may be unavailable, or have moved before this process started
         await shared.follower.arrived(shared.place, FOUND_S)
     own, old = shared.identity, shared.place
     if address == (old.address or (EMBEDDED if old.node == own.name else "")):
@@ -64,9 +65,9 @@ async def _move_store(shared: ClusterStore, address: str, *, replacing: bool, fo
         raise Conflict(message, hint="run `hw store host` again")
     new = StoreEndpoint(number, address) if address != EMBEDDED else StoreEndpoint(number, node=own.name)
     journey = Journey(secrets.token_hex(8), old, new, own.name, replacing)
-    known = {**shared.known.secrets, **own_secrets(shared.home, address)}
-    notice = StoreNotice(new, known, journey.id, own.address if new.node else "", shared.authority_key())
-    engine = PrefixedEngine(shared.own.engine, OWN) if new.node else await shared.open_server(address, known)
+    passwords = {**shared.known.secrets, **own_secrets(shared.home, address)}
+    notice = StoreNotice(new, passwords, journey.id, own.address if new.node else "", shared.authority_key())
+    engine = PrefixedEngine(shared.own.engine, OWN) if new.node else await shared.open_server(address, passwords)
     try:
         notice, users = await _checked(shared, notice, force=force)
         notice = await _moved(shared, engine, journey, notice, users)
@@ -83,20 +84,20 @@ async def switch_nodes(shared: ClusterStore, notice: StoreNotice) -> None:
 
 
 def check_address(address: str) -> None:
-    """Raises Refused for an address that no node could use, and for one whose client is missing here."""
+    """Raise Refused if the address is invalid or its client library is not installed."""
     problem = next(address_problems(address), None) or missing_client(address)
     if problem:
         raise Refused(f"cannot move the cluster store: {problem[0]}", hint=f"{problem[1]}; nothing was changed")
 
 
 async def _checked(shared: ClusterStore, notice: StoreNotice, *, force: bool) -> tuple[StoreNotice, list[str]]:
-    """See that all nodes that are up could use the new place. The result: what to tell them, with the key for new nodes
-    if one of them had it, and which of them can use the present place.
+    """Have all live servers test the new location. Returns the notice, with the CA key if any of them has it, and the
+    servers that can use the current location.
     """
     names = shared.others_up()
-    found = await asyncio.gather(*(_check(shared, name, notice) for name in names))
-    answers = {name: one for name, one in zip(names, found, strict=True) if one is not None}
-    unchecked = ", ".join(name for name in shared.others_up() if name in names and name not in answers)
+    results = await asyncio.gather(*(_check(shared, name, notice) for name in names))
+    responses = {name: response for name, response in zip(names, results, strict=True) if response is not None}
+    unchecked = ", ".join(name for name in shared.others_up() if name in names and name not in responses)
     if unchecked and not force and await is_available(shared):  # during an outage, nodes that seem up may be lost
         raise Refused(
             f"cannot move the cluster store to {notice.place}: {unchecked} could not be reached to test the new "
@@ -105,8 +106,8 @@ async def _checked(shared: ClusterStore, notice: StoreNotice, *, force: bool) ->
             "nothing was changed",
             code="node_unchecked",
         )
-    key = next(filter(None, (notice.authority_key, *(one.authority_key for one in answers.values()))), "")
-    users = [name for name, one in answers.items() if one.place != CUT_OFF]
+    key = next(filter(None, (notice.authority_key, *(response.authority_key for response in responses.values()))), "")
+    users = [name for name, response in responses.items() if response.place != CUT_OFF]
     notice = replace(notice, authority_key=key)
     shared.learn(notice)  # before the node that has the key can be lost
     return notice, users
@@ -117,16 +118,16 @@ async def _check(shared: ClusterStore, name: str, notice: StoreNotice) -> StoreN
     try:
         return await shared.ask(name, "POST", notice, CHECK_S, "?check=1")
     except Error as error:
-        told = (
+        message = (
             f"cannot move the cluster store to {notice.place}: the connection test failed on {name} ({error.message})"
         )
-        raise Refused(told, hint=f"{error.hint or f'fix the problem on {name}'}; nothing was changed") from error
+        raise Refused(message, hint=f"{error.hint or f'fix the problem on {name}'}; nothing was changed") from error
 
 
 async def _moved(
     shared: ClusterStore, engine: Engine, journey: Journey, notice: StoreNotice, users: list[str]
 ) -> StoreNotice:
-    """Copy the store, or only change its address. The result: what to tell the others."""
+    """Copy the store, or only change its address. Returns the notice for the other nodes."""
     old = await _opened(shared, journey.old)
     try:
         if old is not None and await move(old, engine, journey, failpoint(shared.home / Layout.SYSTEM_FOLDER)):
@@ -138,13 +139,13 @@ async def _moved(
     state = await state_of(engine)
     if old is None:
         _check_take_over(shared, journey.new, state, users)
-    place = replace(journey.new, number=1 + max(journey.old.number, state.number))
-    await rename(engine, place)
-    return replace(notice, place=place, move="")
+    endpoint = replace(journey.new, number=1 + max(journey.old.number, state.number))
+    await rename(engine, endpoint)
+    return replace(notice, place=endpoint, move="")
 
 
 async def _opened(shared: ClusterStore, place: StoreEndpoint) -> Engine | None:
-    """The store at its present place; None when that does not answer."""
+    """Open the store at its current location; None if it is unavailable."""
     engine = None
     try:
         engine = await shared.open_at(place)
@@ -157,22 +158,22 @@ async def _opened(shared: ClusterStore, place: StoreEndpoint) -> Engine | None:
 
 
 def _check_take_over(shared: ClusterStore, new: StoreEndpoint, state: StoreState, users: list[str]) -> None:
-    """The present place does not answer, so nothing can be copied. What is at the new place is used if it is this
-    store: the same one under another address, a restored backup, or a copy that was complete.
+    """Check that the new location can be used without copying, because the current one is unavailable. It must already
+    hold this store: the same server under another address, a restored backup, or a complete copy.
     """
-    told = f"cannot move the cluster store: {shared.place} is unreachable"
+    message = f"cannot move the cluster store: {shared.place} is unreachable"
     if users:
         raise Unavailable(
-            f"{told} from this node, but reachable from {users[0]}",
+            f"{message} from this node, but reachable from {users[0]}",
             hint="run the command on that node; nothing was changed",
         )
     if state.origin is None or state.origin.store_id != shared.known.store_id:
         hint = f"start {shared.place}, or restore a backup of it at {new}; nothing was changed"
-        raise Unavailable(f"{told}, and {new} has no copy of the store", hint=hint)
+        raise Unavailable(f"{message}, and {new} has no copy of the store", hint=hint)
 
 
 async def _notify(shared: ClusterStore, name: str, notice: StoreNotice) -> None:
-    """Have another node go there at once. It would also find out by itself."""
+    """Have another node switch at once, rather than when it notices the move."""
     try:
         await shared.ask(name, "POST", notice, TOLD_S)
     except Error as error:
@@ -180,7 +181,7 @@ async def _notify(shared: ClusterStore, name: str, notice: StoreNotice) -> None:
 
 
 async def probe_location(shared: ClusterStore, notice: StoreNotice) -> StoreNotice:
-    """The answer of a node that is asked whether it could use another place. Raises why it could not."""
+    """Test a new location on another node's request. Raises an error if this node cannot use it."""
     if notice.place.address:
         check_address(notice.place.address)
         engine = await shared.open_server(notice.place.address, notice.secrets)
@@ -195,7 +196,7 @@ async def probe_location(shared: ClusterStore, notice: StoreNotice) -> StoreNoti
 
 
 async def is_available(shared: ClusterStore) -> bool:
-    """Whether this node can use the store at its present place."""
+    """Whether this node can use the store at its current location."""
     try:
         async with asyncio.timeout(FOUND_S):
             await state_of(shared.follower.engine)
@@ -205,16 +206,14 @@ async def is_available(shared: ClusterStore) -> bool:
 
 
 async def store_of_invitation(invitation: Invitation, answer: dict[str, Any]) -> StoreNotice:
-    """Where the store is that a new node will share, as it was told when it asked whether it may join. Raises why this
-    machine could not use it.
-    """
-    if (told := answer.get("store")) is None:  # by an earlier version
+    """Read the store's location from the response to a join check. Raises an error if this machine cannot use it."""
+    if (told := answer.get("store")) is None:  # an older version
         return StoreNotice(StoreEndpoint(node=invitation.node), node_address=invitation.address)
     notice = msgspec.convert(told, StoreNotice)
     if notice.place.address:
         try:
             check_address(notice.place.address)
-            if to_other_machines(notice.routes):  # only members get there
+            if to_other_machines(notice.routes):  # reachable only by members
                 await asyncio.to_thread(nginx.program)
             else:
                 engine = await open_server(invitation.platform, notice.place.address, lambda: notice.secrets)

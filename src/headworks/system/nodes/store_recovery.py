@@ -42,9 +42,9 @@ async def recover_store(shared: ClusterStore, state: State, servers: list[str]) 
             raise Refused(f"{FAILED}: this node's member has no complete copy", hint=ELSEWHERE)
         await _check_lost(shared, lost, servers)
         origin, entries = copy
-        place = StoreEndpoint(lost.number + 1, node=shared.identity.name)
-        await restore(PrefixedEngine(shared.own.engine, OWN), entries, origin, place)
-        notice = StoreNotice(place, node_address=shared.identity.address)
+        endpoint = StoreEndpoint(lost.number + 1, node=shared.identity.name)
+        await restore(PrefixedEngine(shared.own.engine, OWN), entries, origin, endpoint)
+        notice = StoreNotice(endpoint, node_address=shared.identity.address)
         await shared.take(notice, SWITCH_S)
         await switch_nodes(shared, notice)
 

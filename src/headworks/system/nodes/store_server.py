@@ -1,7 +1,6 @@
-"""Inspects the server of the shared store: which units of the platform run it, and whether its version is safe.
+"""Inspects the server of the cluster store: which units of the platform run it, and whether its version is safe.
 
-Apps are started and deployed through the shared store, so stopping the app that runs the store could not be undone.
-
+Apps are started and deployed through the cluster store, so stopping the app that runs the store could not be undone.
 Used by `cluster_apps.py` and `system/api/nodes.py`.
 """
 
@@ -53,7 +52,7 @@ def _ports_on_this_machine(address: str) -> set[int]:
 
 
 async def serving_units(shared: ClusterStore, peers: Peers, state: State, app: str) -> set[str]:
-    """The units of an app that serve the shared store on any reachable node."""
+    """The units of an app that serve the cluster store on any reachable node."""
     if not shared.place.address:
         return set()
     names = set(await asyncio.to_thread(local_units, shared.home, state, shared.place.address, app))

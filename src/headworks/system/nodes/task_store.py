@@ -1,12 +1,12 @@
-"""Task store: the records of tasks in the shared store, which this node writes while it has the lease of a task.
+"""Task records in the cluster store, written by the node that holds the task's lease.
 
-A record is written before a run starts, and after each change that concerns the task. A write may arrive late, even
-from a process that has died since: it must not replace a newer one, or a planned time would be run again. So each
-record is a new entry, which replaces exactly the one before: they take turns at two keys.
+A record is written before a run starts and after each change to the task. A delayed write, possibly from a process that
+has since died, must not replace a newer record, or a scheduled run would be repeated. Each record is therefore a new
+entry that replaces exactly its predecessor, alternating between two keys.
 
-A restored store has old records. The node that had a task last writes its own again, before any node may take the task.
+A restored store has stale records. The task's last holder rewrites its record before any node may acquire the task.
 
-Who calls this: `unit_leases.py`. What is in a record, and how a node continues with it: `core/cluster/task_records.py`.
+Used by `unit_leases.py`. The contents of a record and the takeover are in `core/cluster/task_records.py`.
 """
 
 from __future__ import annotations
@@ -28,66 +28,66 @@ TRIES = 5
 
 
 class HasState(Protocol):
-    """Who knows the state of this node."""
+    """Provides this node's state and clock."""
 
     @property
     def state(self) -> State:
         """The last committed state."""
 
     def now(self) -> Now:
-        """This instant."""
+        """The current time."""
 
 
 def keys_of(unit: str) -> tuple[str, str]:
-    """Where the record of a task may be: at one of these keys."""
+    """The two keys between which a task's record alternates."""
     return f"{TASKS}/{unit}/0", f"{TASKS}/{unit}/1"
 
 
 def _began(tenure: str) -> tuple[int, int]:
-    """The epoch and the revision at which a tenure began: those of later ones are greater."""
+    """The epoch and revision at which a tenure began. Later tenures compare greater."""
     epoch, _, revision = tenure.rpartition(":")[2].partition(".")
     return int(epoch), int(revision)
 
 
 class TaskStore:
-    """The records that the node `node` writes."""
+    """Reads and writes the task records of one node."""
 
     def __init__(self, node: str, store: Store, host: HasState) -> None:
         self._node, self._store, self._host = node, store, host
         self._written: dict[str, TaskRecord] = {}
-        self._places: dict[str, dict[str, int]] = {}  # by task: the revisions that created its two entries; 0: none
-        self._renewed: dict[str, int] = {}  # by task: the epoch in which `renew` was done
+        self._places: dict[str, dict[str, int]] = {}  # by task: the create revisions of its two keys; 0 if absent
+        self._renewed: dict[str, int] = {}  # by task: the epoch in which `renew` last completed
         self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     def _own_tenure(self, unit: str) -> str:
         return self._host.state.trigger_states.get(unit, TriggerState(unit)).tenure
 
     async def _read(self, unit: str) -> Entry | None:
-        """The newest record, and where the next one belongs."""
-        found = {entry.key: entry for entry in (await self._store.list(f"{TASKS}/{unit}")).entries}
-        self._places[unit] = {key: found[key].create_rev if key in found else 0 for key in keys_of(unit)}
-        return max(found.values(), key=lambda entry: entry.create_rev, default=None)
+        """Return the newest record, and cache the create revisions of both keys."""
+        entries = {entry.key: entry for entry in (await self._store.list(f"{TASKS}/{unit}")).entries}
+        self._places[unit] = {key: entries[key].create_rev if key in entries else 0 for key in keys_of(unit)}
+        return max(entries.values(), key=lambda entry: entry.create_rev, default=None)
 
     async def is_others(self, unit: str) -> bool:
-        """Whether another node had a task since this one."""
+        """Whether another node has held the task since this one did."""
         entry = await self._read(unit)
         return entry is not None and decode(entry.value, TaskRecord).tenure != self._own_tenure(unit)
 
     async def begin(self, unit: str, epoch: int, created: int) -> tuple[str, TaskRecord | None]:
-        """For a task whose lease this node has just got: the name of its tenure, and the record that it has to take
-        over; None when its own state is the newest.
+        """Begin a tenure after acquiring a task's lease. Returns its name and the record to take over, which is None if
+        the local state is the newest.
         """
         self._written.pop(unit, None)
         own, entry = self._own_tenure(unit), await self._read(unit)
         if entry is None:
             return own or f"{self._node}:{epoch}.{created}", None
         record, new = decode(entry.value, TaskRecord), f"{self._node}:{epoch}.{entry.create_rev}"
-        if own and own in (record.tenure, new):  # `new`: it was taken over, and nothing has changed since
+        if own and own in (record.tenure, new):  # `new`: already taken over, and unchanged since
             return own, None
         return new, record
 
     async def write(self, unit: str, tenure: str, created: int) -> bool:
-        """Write down what this node knows of a task, unless that is there. False: this node has lost the lease."""
+        """Store a task's record if it has changed. Returns False if this node has lost the lease."""
         async with self._turns[unit]:
             state = self._host.state
             spec, before = state.unit(unit), self._written.get(unit)
@@ -96,7 +96,7 @@ class TaskStore:
             record = record_of(state, spec, self._node, self._host.now())
             if before is not None and before == replace(record, at=before.at):
                 return True
-            self._written.pop(unit, None)  # until the answer is there, nothing is sure
+            self._written.pop(unit, None)  # the outcome is unknown until the store responds
             for _ in range(TRIES):
                 if (done := await self._replace(unit, encode(record), created)) is not None:
                     if done:
@@ -105,8 +105,8 @@ class TaskStore:
         raise Unavailable(f"cannot save the task state of {unit}: repeated conflicts with delayed writes")
 
     async def renew(self, unit: str, epoch: int) -> None:
-        """Write again what this node knows of a task from an earlier epoch, unless a later node has had it. Else the
-        next one would run all planned times since the backup again. This needs no lease: it starts nothing.
+        """Rewrite a record from an earlier epoch, unless another node has held the task since. Otherwise the next
+        holder would repeat every scheduled run since the backup. This needs no lease, because it starts nothing.
         """
         async with self._turns[unit]:
             own = self._own_tenure(unit)
@@ -125,26 +125,28 @@ class TaskStore:
             self._renewed[unit] = epoch
 
     async def _replace(self, unit: str, value: bytes, created: int | None) -> bool | None:
-        """Put a record in the place of the last one, if the entry of its lease was `created` at this revision. None:
-        that was another one than this node knows.
+        """Replace the last record, provided that the lease entry has the create revision `created`. Returns None if the
+        last record was not the expected one.
         """
-        places = self._places.pop(unit, None)
-        if places is None:
+        revisions = self._places.pop(unit, None)
+        if revisions is None:
             await self._read(unit)
-            places = self._places.pop(unit)
-        old, new = sorted(places, key=lambda key: (-places[key], key))
+            revisions = self._places.pop(unit)
+        old, new = sorted(revisions, key=lambda key: (-revisions[key], key))
         lease = f"{LEASES}/{unit}"
-        compares = [CreateRev(key, rev) for key, rev in {lease: created, **places}.items() if rev is not None]
-        ops: list[Op] = [Put(new, value), *([Delete(old)] if places[old] else [])]
-        done = await self._store.txn(compares, ops, (Get(lease),))
-        if done.ok:
-            self._places[unit] = {old: 0, new: done.rev}
+        compares = [CreateRev(key, rev) for key, rev in {lease: created, **revisions}.items() if rev is not None]
+        ops: list[Op] = [Put(new, value), *([Delete(old)] if revisions[old] else [])]
+        result = await self._store.txn(compares, ops, (Get(lease),))
+        if result.ok:
+            self._places[unit] = {old: 0, new: result.rev}
             return True
-        answer = done.results[0]
-        assert isinstance(answer, GetResult)
-        return None if answer.entry is not None and answer.entry.create_rev == created else False
+        lease_result = result.results[0]
+        assert isinstance(lease_result, GetResult)
+        return None if lease_result.entry is not None and lease_result.entry.create_rev == created else False
 
     def has(self, unit: str, run: str) -> bool:
-        """Whether the newest record tells of a living run."""
+        """Whether the last written record contains this run."""
         record = self._written.get(unit)
-        return record is not None and any(one.run is not None and one.run.id == run for one in record.instances)
+        return record is not None and any(
+            instance.run is not None and instance.run.id == run for instance in record.instances
+        )

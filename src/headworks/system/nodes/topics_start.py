@@ -1,4 +1,4 @@
-"""Starts `cluster_topics.py` when the home is a node, or becomes one. A platform of one node never loads it."""
+"""Starts `cluster_topics.py` once the home is a cluster member. A standalone platform never imports it."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class NodeTopics:
-    """`shared` is None until this home is a node."""
+    """Owns the `ClusterTopics`. `shared` is None until this home is a cluster member."""
 
     def __init__(self, home: str, nodes: Nodes, broker: Broker, boot: BootConnection) -> None:
         self.shared: ClusterTopics | None = None
@@ -30,9 +30,9 @@ class NodeTopics:
         nodes.on_changed = self._changed
 
     async def start(self) -> None:
-        """Before the first unit starts: find out which topics it uses."""
+        """Determine the topic location before the first unit starts."""
         if any(Path(self._parts[0], name).exists() for name in (Layout.NODE_IDENTITY, Layout.NODE_TOPICS)):
-            with suppress(Error, OSError):  # a full disk: it is tried again
+            with suppress(Error, OSError):  # a full disk; retried later
                 await self._changed().update()
 
     def _changed(self) -> ClusterTopics:
@@ -45,11 +45,11 @@ class NodeTopics:
         return self.shared
 
     def on_commit(self, _: State, keys: set[str]) -> None:
-        """Another configuration may need topics."""
+        """Re-evaluate the need for topics after a configuration change."""
         if PLATFORM_KEY in keys and self.shared is not None:
             self.shared.changed()
 
     def close(self) -> None:
-        """This process ends; the link runs on."""
+        """Stop as this process exits. The link keeps running."""
         if self._task is not None:
             self._task.cancel()

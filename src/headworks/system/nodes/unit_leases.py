@@ -1,15 +1,15 @@
-"""Unit leases: gets and renews the leases of the units that only one node at a time may start.
+"""Acquires and renews the leases of units that only one node at a time may start.
 
-    shared store ─► this module ─► loop: `UnitLeased`, `LeaseLost` (core/cluster/leases.py)
-                        └────────► boot: until when an exclusive run may live (hwboot/leases.py)
+    cluster store ─► this module ─► loop: `UnitLeased`, `LeaseLost` (core/cluster/leases.py)
+                         └────────► boot: the deadlines of exclusive runs (hwboot/leases.py)
 
-Each unit has an entry in the shared store, which belongs to a lease of this node. Units with the same `lease:` share a
-lease (`store/kept_lease.py`). A new system process takes over what the last one of its home had. Tasks also have a
-record there, with which another node can continue (`task_store.py`).
+Each unit has an entry in the cluster store, attached to one of this node's leases. Units with the same `lease:` share a
+lease (`store/kept_lease.py`). A new system process takes over its predecessor's entries. Tasks also have a record from
+which another node can resume (`task_store.py`).
 
-A node that cannot commit, as on a full disk, starts nothing. It keeps the units that run, and gives up the others.
+A node that cannot commit, as on a full disk, starts nothing. It keeps its running units and releases the others.
 
-Who calls this: `cluster_apps.py`; `system/runs/effects.py` before each start of such a unit.
+Used by `cluster_apps.py`, and by `system/runs/effects.py` before each start of such a unit.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ from headworks.system.nodes.mirror import Mirror, decode, encode
 from headworks.system.nodes.task_store import TaskStore, keys_of
 
 AGAIN_S = 1.0
-MARGIN_S = 1.0  # a node counts the end of its leases so much earlier than the store does
+MARGIN_S = 1.0  # a node treats its leases as expired this much earlier than the store
 LEAVE_S = 1.0
-KEYS_MAX = 1000  # of one lease, on every engine
+KEYS_MAX = 1000  # per lease, on every engine
 OLD_BOOT = "the boot process of this node is outdated; run `hw down` and `hw up` on the node"
 OVER = "its lease has expired"
 SILENT = "the cluster store is not responding"
@@ -50,8 +50,8 @@ MOVES = UnitLease(0, "it moves to another node", is_elsewhere=True)
 
 
 class Held(NamedTuple):
-    """A unit that this node may start. `created`: the revision of its entry. `tenure`: as in `TaskRecord`; empty for
-    services.
+    """A unit whose lease this node holds. `created` is the create revision of its entry. `tenure` is as in
+    `TaskRecord`, and empty for services.
     """
 
     unit: UnitSpec
@@ -62,8 +62,8 @@ class Held(NamedTuple):
 
 
 class LeaseEntry(NamedTuple):
-    """The entry of a unit: when it was created, if it is this node's now, or who has it. `was_mine`: it has been this
-    node's all the time.
+    """A unit's lease entry: its create revision if this node now holds it, or else the holder. `was_mine` means that
+    this node has held it without interruption.
     """
 
     created: int = 0
@@ -72,7 +72,7 @@ class LeaseEntry(NamedTuple):
 
 
 class UnitLeases:
-    """The leases of this node, which is called `me` in the store."""
+    """The unit leases of this node, which `me` identifies in the store."""
 
     def __init__(self, me: UnitHolder, store: Store, host: Host) -> None:
         self._me, self._store, self._host = me, store, host
@@ -81,20 +81,20 @@ class UnitLeases:
         self._wake = asyncio.Event()
         self._holders.on_change.append(self._wake.set)
         self._held: dict[str, Held] = {}
-        self._leases: Counter[KeptLease] = Counter()  # with the number of their units
+        self._leases: Counter[KeptLease] = Counter()  # the number of units on each lease
         self._granting = asyncio.Lock()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._told: dict[str, UnitLease] = {}  # as the loop knows them
-        self._was_told = asyncio.Event()  # there is a new one after each change
+        self._told: dict[str, UnitLease] = {}  # as last reported to the loop
+        self._was_told = asyncio.Event()  # set and replaced after each change
         self._history, self._changed_at = host.history, 0.0
-        self._checked = host.history  # in this history the entries of all held units are known to be there
+        self._checked = host.history  # the history in which all held entries were verified
         self._units: dict[str, UnitSpec] = {}
-        self._moving: dict[str, set[str]] = {}  # by app: tasks that other nodes are to have
-        self._changed: set[str] = set()  # tasks whose records may be old
+        self._moving: dict[str, set[str]] = {}  # by app: tasks that are moving to other nodes
+        self._changed: set[str] = set()  # tasks whose records may be stale
         self._write = asyncio.Event()
-        self.is_removed: Callable[[str], bool] = lambda unit: False  # whether its app has no such unit any more
-        self.on_moved: Callable[[], None] = lambda: None  # a unit was given back, or `stuck_with` has changed
-        self.stuck_with: frozenset[str] | None = None  # while nothing can be committed: the units that it keeps
+        self.is_removed: Callable[[str], bool] = lambda unit: False  # whether the unit was removed from its app
+        self.on_moved: Callable[[], None] = lambda: None  # called when a unit is released or `stuck_with` changes
+        self.stuck_with: frozenset[str] | None = None  # the units that are kept while commits fail
         self._see(host.state)
 
     async def follow(self) -> None:
@@ -111,7 +111,7 @@ class UnitLeases:
                 task.cancel()
 
     def on_commit(self, state: State, keys: set[str]) -> None:
-        """The state of this node has changed."""
+        """Schedule lease changes and record writes after a commit."""
         if PLATFORM_KEY in keys:
             self._see(state)
             self._wake.set()
@@ -127,7 +127,7 @@ class UnitLeases:
     def _see(self, state: State) -> None:
         units, before = state.spec.units if state.spec is not None else {}, self._units
         self._units = {name: unit for name, unit in units.items() if unit.leased and unit.instance_names()}
-        for name in self._units.keys() - before.keys():  # what was told before it was here does not count
+        for name in self._units.keys() - before.keys():  # reports from before the unit arrived are void
             self._told.pop(name, None)
             if (held := self._held.get(name)) is not None and held.tenure:
                 self._forget(name, held)  # the loop has to take it over again
@@ -138,26 +138,26 @@ class UnitLeases:
         self._was_told = asyncio.Event()
 
     async def _turn(self) -> float | None:
-        """Give back what this node does not run any more, and try to get what it lacks."""
+        """Release the leases that this node no longer needs, and try to acquire the missing ones."""
         moving = self._all_moving()
         for name, held in self._held.items():
             if name in moving:
                 self._report_lease(name, MOVES)
             elif self._told.get(name) in (None, MOVES) and name in self._units:
                 self._report_lease(name, UnitLease(held.token))
-        left = {name: held for name, held in self._held.items() if name not in self._units or name in moving}
-        if left:
+        unneeded = {name: held for name, held in self._held.items() if name not in self._units or name in moving}
+        if unneeded:
             state = self._host.state
-            busy = {one.unit for one in state.instances.values() if one.run is not None}
+            busy = {instance.unit for instance in state.instances.values() if instance.run is not None}
             busy |= {name for name in moving & self._units.keys() if state.leases.get(name) != MOVES}
-            left = {name: held for name, held in left.items() if name not in busy}
+            unneeded = {name: held for name, held in unneeded.items() if name not in busy}
         missing = [unit for name, unit in self._units.items() if name not in self._held and name not in moving]
         strays = [name for name in self._own_entries() - self._held.keys() if name not in self._units or name in moving]
-        if not left and not missing and not strays:
+        if not unneeded and not missing and not strays:
             return None
         try:
             self._note_history((await self._store.engine.status()).token)
-            await asyncio.gather(*(self._give_back(name, held) for name, held in left.items()))
+            await asyncio.gather(*(self._give_back(name, held) for name, held in unneeded.items()))
             await asyncio.gather(*map(self._give_back_stray, strays))
         except Error as error:
             for unit in missing:
@@ -166,28 +166,31 @@ class UnitLeases:
         await asyncio.gather(*map(self._try_to_take, missing))
         return AGAIN_S
 
-    def _note_history(self, place: Token) -> None:
-        """A store that was restored or replaced does not know which node had a unit just before."""
-        if (place.store_id, place.epoch) != self._history:
+    def _note_history(self, token: Token) -> None:
+        """Detect a restored or replaced store, which may have lost the units' latest holders."""
+        if (token.store_id, token.epoch) != self._history:
             self._changed_at = boottime() if self._history[0] else 0.0
-            self._history = place.store_id, place.epoch
+            self._history = token.store_id, token.epoch
 
     async def _check_history(self) -> None:
-        """A restored store may still renew a lease, and have lost the entries that this node has made since."""
+        """Verify the held entries after a restore: the store may still renew a lease but have lost its entries."""
         self._note_history((await self._store.engine.status()).token)
         history, held = self._history, dict(self._held)
         if history == self._checked:
             return
-        entries = {one.key: (one.create_rev, one.lease) for one in (await self._store.list(LEASES)).entries}
-        for name, one in held.items():
-            if entries.get(f"{LEASES}/{name}") != (one.created, one.lease.id) and self._held.get(name) is one:
-                self._forget(name, one)
+        entries = {entry.key: (entry.create_rev, entry.lease) for entry in (await self._store.list(LEASES)).entries}
+        for name, holding in held.items():
+            if (
+                entries.get(f"{LEASES}/{name}") != (holding.created, holding.lease.id)
+                and self._held.get(name) is holding
+            ):
+                self._forget(name, holding)
                 self._report_lease(name, UnitLease(0, RESTORED))
         self._checked = history
         self._changed |= held.keys()
         self._write.set()
 
-    # --- taking and giving back
+    # --- acquiring and releasing
 
     async def _try_to_take(self, unit: UnitSpec) -> None:
         try:
@@ -200,7 +203,7 @@ class UnitLeases:
             self._report_lease(unit.full_name, UnitLease(0, error.message))
 
     def _obstacle(self, unit: UnitSpec) -> str:
-        """Why this node must not ask for the lease of a unit now."""
+        """Why this node must not acquire a unit's lease now; empty if it may."""
         if unit.exclusive and not self._host.ends_runs:
             return OLD_BOOT
         if self.stuck_with is not None and unit.full_name not in self.stuck_with:
@@ -210,7 +213,7 @@ class UnitLeases:
         return self._host.refuses
 
     async def _take(self, unit: UnitSpec) -> None:
-        """Get the lease of a unit, or say why not."""
+        """Acquire a unit's lease, or report why that failed."""
         name = unit.full_name
         if unit.kind == "task" and self._runs_of({name}) and await self._records.is_others(name):
             self._report_lease(name, UnitLease(0, "a previous run is still active on this node"))
@@ -218,7 +221,7 @@ class UnitLeases:
         lease = await self._lease(unit.lease_s or UNIT_LEASE_S)
         try:
             entry = await self._put_entry(f"{LEASES}/{name}", lease)
-            if not entry.was_mine and unit.exclusive:  # a run from before must not live: another one may have begun
+            if not entry.was_mine and unit.exclusive:  # kill earlier runs: another node may have started one
                 await self._host.renew(dict.fromkeys(self._runs_of({name}), 0.0))
             if entry.holder is not None:
                 self._report_lease(name, self._held_by(entry.holder))
@@ -237,29 +240,27 @@ class UnitLeases:
         await self._renew_runs(lease, {name})
 
     async def _put_entry(self, key: str, lease: KeptLease) -> LeaseEntry:
-        """Write down that this node has a unit, unless another one has it."""
+        """Create the unit's lease entry, unless another node holds it."""
         own = encode(msgspec.structs.replace(self._me, lease_s=lease.ttl_s))
-        done = await self._store.txn((NotExists(key),), (Put(key, own, lease.id),), (Get(key),))
-        if done.ok:
-            return LeaseEntry(done.rev)
-        answer = done.results[0]
-        assert isinstance(answer, GetResult) and answer.entry is not None
-        entry, holder = answer.entry, decode(answer.entry.value, UnitHolder)
+        result = await self._store.txn((NotExists(key),), (Put(key, own, lease.id),), (Get(key),))
+        if result.ok:
+            return LeaseEntry(result.rev)
+        current = result.results[0]
+        assert isinstance(current, GetResult) and current.entry is not None
+        entry, holder = current.entry, decode(current.entry.value, UnitHolder)
         if not self._is_mine(holder):
             return LeaseEntry(holder=holder)
-        if entry.lease == lease.id:  # an answer was lost. A deletion may still be on its way: make another one
+        if entry.lease == lease.id:  # a response was lost, and a delete may be in flight: recreate the entry
             if not self._runs_of({key.removeprefix(f"{LEASES}/")}):
                 await self._delete(key, entry.create_rev, entry.lease)
             return LeaseEntry()
-        mine = CreateRev(key, entry.create_rev), LeaseIs(key, entry.lease)  # by the last process of this home
+        mine = CreateRev(key, entry.create_rev), LeaseIs(key, entry.lease)  # written by an earlier system process
         if not (await self._store.txn(mine, (Put(key, own, lease.id),))).ok:
-            return LeaseEntry()  # it has just ended
+            return LeaseEntry()  # it has just expired
         return LeaseEntry(entry.create_rev, was_mine=True)
 
     async def _delete(self, key: str, created: int, lease: int, *more: Op) -> None:
-        """Delete an entry of this node. The comparisons keep one that was made or taken over since, however late this
-        arrives.
-        """
+        """Delete an entry of this node. The comparisons keep a delayed request from deleting a newer entry."""
         await self._store.txn((CreateRev(key, created), LeaseIs(key, lease)), (Delete(key), *more))
 
     def _held_by(self, holder: UnitHolder) -> UnitLease:
@@ -270,48 +271,48 @@ class UnitLeases:
         return UnitLease(0, reason, is_elsewhere=True)
 
     async def _give_back(self, name: str, held: Held) -> None:
-        """Nothing of the unit runs here any more: another node need not wait for the end of the lease. The record of a
-        task stays for that node, unless the app does not have the task any more.
+        """Release a stopped unit, so that another node need not wait for the lease to expire. A task's record is kept
+        for that node, unless the task was removed from its app.
         """
         if name in self._units and held.tenure:
             await self._records.write(name, held.tenure, held.created)
-        self._forget(name, held)  # first: if the answer is lost, the entry is a stray
+        self._forget(name, held)  # first, so that a lost response leaves a stray entry
         self._told.pop(name, None)
         record = map(Delete, keys_of(name)) if held.tenure and self.is_removed(name) else ()
         await self._delete(f"{LEASES}/{name}", held.created, held.lease.id, *record)
         self.on_moved()
 
     def units_of(self, node: str) -> set[str]:
-        """The units that run on a node, or may still run there, among those that run on one at a time."""
+        """The leased units that are, or may still be, running on a node."""
         return {name for name, holder in self._holders.values.items() if holder.node == node}
 
     def _own_entries(self) -> set[str]:
-        """The units that this node has, as the store said last."""
+        """The units that this node holds according to the mirror."""
         return {name for name, holder in self._holders.values.items() if self._is_mine(holder)}
 
     def _is_mine(self, holder: UnitHolder) -> bool:
         return (holder.node, holder.place) == (self._me.node, self._me.place)
 
     async def _give_back_stray(self, name: str) -> None:
-        """This node has got the unit, but the answer was lost. Meanwhile other nodes are to have it."""
+        """Release an unneeded entry that this node acquired without receiving the response."""
         key = f"{LEASES}/{name}"
         entry = (await self._store.get(key)).entry
         if entry is not None and self._is_mine(decode(entry.value, UnitHolder)) and not self._runs_of({name}):
             await self._delete(key, entry.create_rev, entry.lease)
 
     def _forget(self, name: str, held: Held) -> None:
-        """This node does not have the unit any more. By now it may have got it again."""
+        """Stop tracking a held unit, unless it has been reacquired meanwhile."""
         if self._held.get(name) is held:
             del self._held[name]
             self._leases[held.lease] -= 1
             self._wake.set()
 
-    # --- while nothing can be committed
+    # --- while commits fail
 
     async def _watch_commits(self) -> None:
-        """The loop learns nothing meanwhile, so boot is asked what still runs."""
+        """Release idle units while commits fail. The state is stale then, so boot is asked what still runs."""
         while await self._host.stuck.wait():
-            await asyncio.sleep(AGAIN_S)  # the next try may succeed
+            await asyncio.sleep(AGAIN_S)  # the next commit may succeed
             while self._host.stuck.is_set():
                 with suppress(Error):
                     await self._give_up_idle()
@@ -319,15 +320,15 @@ class UnitLeases:
             self._set_stuck_with(None)
 
     async def _give_up_idle(self) -> None:
-        """Give up the units of which nothing runs. A task stays while the end of its run is not written down: the next
-        node might repeat that run.
+        """Release the units that have no live run. A task is kept until the end of its run is committed, because the
+        next node might repeat that run.
         """
         state = self._host.state
         await asyncio.gather(*map(self._write_record, list(self._held)))
         alive = await self._host.alive()
         if alive is None or self._host.state is not state or not self._host.stuck.is_set():
             return
-        runs = {one.run.id: one.unit for one in state.instances.values() if one.run is not None}
+        runs = {instance.run.id: instance.unit for instance in state.instances.values() if instance.run is not None}
         units = {name: held.unit for name, held in self._held.items()} | self._units
         kept = {name for run, name in runs.items() if name in units and (run in alive or units[name].kind == "task")}
         self._set_stuck_with(frozenset(kept))
@@ -335,8 +336,8 @@ class UnitLeases:
             held = self._held[name]
             self._forget(name, held)
             self._report_lease(name, UnitLease(0, STUCK))
-            over_at = held.lease.until + MARGIN_S if name in runs.values() else 0.0
-            start_task(self._delete_at(over_at, name, held), self._tasks)
+            expires_at = held.lease.until + MARGIN_S if name in runs.values() else 0.0
+            start_task(self._delete_at(expires_at, name, held), self._tasks)
 
     def _set_stuck_with(self, units: frozenset[str] | None) -> None:
         if units != self.stuck_with:
@@ -345,7 +346,7 @@ class UnitLeases:
             self.on_moved()
 
     async def _delete_at(self, at: float, name: str, held: Held) -> None:
-        """A start may be on its way to boot. So others get the unit only when boot would have killed that."""
+        """Delete an entry at `at`. A start may be in flight to boot, so wait until boot would have killed it."""
         await asyncio.sleep(max(0.0, at - boottime()))
         while not held.lease.is_gone:
             with suppress(Error):
@@ -356,8 +357,8 @@ class UnitLeases:
     # --- tasks
 
     def keep_for_now(self, app: str, moved: Iterable[str]) -> set[str]:
-        """Other nodes are to have these units of an app. The result are tasks that this node has to keep until it has
-        given them back, and their last run has ended.
+        """Mark these units of an app as moving to other nodes. Returns the tasks that this node must keep until it has
+        released them and their last run has ended.
         """
         tasks = {name for name in moved if name in self._units and self._units[name].kind == "task"}
         if tasks != self._moving.get(app, set()):
@@ -369,7 +370,7 @@ class UnitLeases:
         return set().union(*self._moving.values())
 
     async def _write_changed(self) -> float | None:
-        """Have the shared store know what has changed about tasks."""
+        """Write the records of the tasks that have changed."""
         changed, self._changed = self._changed, set()
         try:
             await asyncio.gather(*map(self._write_record, sorted(changed)))
@@ -390,10 +391,16 @@ class UnitLeases:
     # --- renewing
 
     async def _lease(self, length_s: float) -> KeptLease:
-        """A lease of this length with room for one more unit. It lives as long as this process."""
+        """A lease of this length with room for one more unit. It is renewed for the life of this process."""
         async with self._granting:
-            self._leases = Counter({one: many for one, many in self._leases.items() if not one.is_gone})
-            usable = (one for one, many in self._leases.items() if one.length_s == length_s and many < KEYS_MAX)
+            self._leases = Counter(
+                {candidate: count for candidate, count in self._leases.items() if not candidate.is_gone}
+            )
+            usable = (
+                candidate
+                for candidate, count in self._leases.items()
+                if candidate.length_s == length_s and count < KEYS_MAX
+            )
             if (lease := next(usable, None)) is None:
                 lease = await KeptLease.grant(self._store.engine, length_s, MARGIN_S)
                 start_task(self._keep(lease), self._tasks)
@@ -403,7 +410,7 @@ class UnitLeases:
     async def _keep(self, lease: KeptLease) -> None:
         async for _ in lease.beats(self._check_history):
             units = {name for name, held in self._held.items() if held.lease is lease}
-            if lease.is_gone:  # the store was moved or restored, or time has passed unnoticed: ask it what is true
+            if lease.is_gone:  # the store was moved or restored, or the lease expired unnoticed: reacquire
                 for name in units:
                     self._forget(name, self._held[name])
                 return
@@ -415,13 +422,13 @@ class UnitLeases:
                 await self._renew_runs(lease, units)
 
     async def _renew_runs(self, lease: KeptLease, units: set[str]) -> None:
-        """Tell boot until when the runs of exclusive units may live."""
+        """Send boot the new deadline for the runs of exclusive units."""
         if runs := self._runs_of({name for name in units if self._held[name].unit.exclusive}):
             await self._host.renew(dict.fromkeys(runs, lease.until))
 
     def _runs_of(self, units: set[str]) -> list[str]:
         instances = self._host.state.instances.values() if units else ()
-        return [one.run.id for one in instances if one.unit in units and one.run is not None]
+        return [instance.run.id for instance in instances if instance.unit in units and instance.run is not None]
 
     def _report_lease(self, unit: str, new: UnitLease, tenure: str = "", record: TaskRecord | None = None) -> None:
         if self._told.get(unit) != new:
@@ -435,8 +442,8 @@ class UnitLeases:
     # --- starts
 
     async def permit(self, run: str) -> StartPermit:
-        """Wait until it is known whether a run may start, and until other nodes could learn of it. Raises Unavailable
-        if it may not: then it is a start that waits.
+        """Wait until the unit's lease is decided and, for a task, the run is recorded in the store. If the run may not
+        start, report it as withheld and raise Unavailable.
         """
         unit = unit_of(run)
         while unit not in self._told and unit in self._units:
@@ -453,14 +460,14 @@ class UnitLeases:
             is_known = not held.tenure or self._records.has(unit, run)
             if not trouble and is_known and held is self._held.get(unit) and held.lease.is_sure:
                 return StartPermit(held.token, held.lease.until if held.unit.exclusive else 0.0)
-        if (told := self._told.get(unit, UnitLease())).token or not told.reason:
-            told = UnitLease(0, trouble or (held.lease.trouble if held is not None else "") or OVER)
-            self._report_lease(unit, told)
-        self._host.report(StartWithheld(run, told.reason))
-        raise Unavailable(f"cannot start {run}: {told.reason}")
+        if (reported := self._told.get(unit, UnitLease())).token or not reported.reason:
+            reported = UnitLease(0, trouble or (held.lease.trouble if held is not None else "") or OVER)
+            self._report_lease(unit, reported)
+        self._host.report(StartWithheld(run, reported.reason))
+        raise Unavailable(f"cannot start {run}: {reported.reason}")
 
     async def leave(self) -> None:
-        """The platform goes down on this node, and nothing runs: others need not wait."""
+        """End all leases at shutdown, once nothing runs, so that other nodes need not wait for them to expire."""
         with suppress(TimeoutError):
             async with asyncio.timeout(LEAVE_S):
                 await asyncio.gather(*map(self._write_record, list(self._held)), return_exceptions=True)
