@@ -1,9 +1,9 @@
-"""Calls to other nodes: HTTP over TLS, where both sides prove with certificates of the same authority who they are.
+"""Requests to other nodes: HTTP over mutual TLS, with certificates from the cluster's CA.
 
     status, body = call(identity, Peer("edge-1", "10.0.0.7:7443"), "GET", "/v1/nodes")    # blocking: for threads
     connection = await connect(identity, identity.first_peer)                             # messages: for the store
 
-The answer of an error is what every client gets (`headworks/errors.py`).
+Error responses have the same format as for any other client (`headworks/errors.py`).
 """
 
 from __future__ import annotations
@@ -36,22 +36,22 @@ EDGE_KEEP_ALIVE = {
     socket.TCP_KEEPCNT: 6,
     socket.TCP_USER_TIMEOUT: 60_000,
 }
-MESSAGE_BYTES_MAX = 1 << 20  # on connections of the shared store
-ASKED_BY = "asked-by"  # a header: which user of the calling node wants this
+MESSAGE_BYTES_MAX = 1 << 20  # on connections to the cluster store
+ASKED_BY = "asked-by"  # a header with the user on whose behalf the node sends a request
 HOSTNAME_MISMATCH = 62  # X509_V_ERR_HOSTNAME_MISMATCH
-NO_MEMBER = "no_member"  # code of the error for a node that was removed
+NO_MEMBER = "no_member"  # the error code for a removed node
 
 
 def call(
     identity: Identity, node: Peer, method: str, target: str, body: bytes = b"", *, timeout_s: float = 10.0
 ) -> tuple[int, bytes]:
-    """Status and body of a node's answer; raises Unavailable when none comes."""
+    """Send a request, and return the response's status and body. Raises Unavailable if there is no response."""
     message = http_client.request(method, target, body)
     return exchange(context_of(identity), identity.platform, node, message, timeout_s)
 
 
 def exchange(context: ssl.SSLContext, platform: str, node: Peer, message: bytes, timeout_s: float) -> tuple[int, bytes]:
-    """As `call`, also for a program that is no node yet."""
+    """Like `call`, but with an explicit TLS context, for a machine that has not joined yet."""
     try:
         with open_tls(context, platform, node, timeout_s) as connection:
             return http_client.exchange(connection, message, timeout_s)
@@ -60,7 +60,7 @@ def exchange(context: ssl.SSLContext, platform: str, node: Peer, message: bytes,
 
 
 def open_tls(context: ssl.SSLContext, platform: str, node: Peer, timeout_s: float) -> ssl.SSLSocket:
-    """A connection to a node that has proved to be this one, unless the context asks for no proof. Raises OSError."""
+    """Connect to a node and verify its name, unless the context disables verification. Raises OSError."""
     plain = _connected(node.address, timeout_s)
     try:
         return context.wrap_socket(plain, server_hostname=server_name(node.name, platform))
@@ -76,9 +76,7 @@ def _connected(address: str, timeout_s: float) -> socket.socket:
 
 
 async def connect(identity: Identity, node: Peer, path: str = STORE_PATH) -> ClientConnection:
-    """A connection for messages: `send(bytes)`, `recv()`, `close()`. Raises Unavailable, or Denied for a node that was
-    removed from the platform.
-    """
+    """Open a WebSocket to a node. Raises Unavailable, or Denied if this node was removed from the cluster."""
     import asyncio
 
     from websockets.asyncio.client import connect as connect_websocket
@@ -89,7 +87,7 @@ async def connect(identity: Identity, node: Peer, path: str = STORE_PATH) -> Cli
     settings |= {"compression": None, "max_size": MESSAGE_BYTES_MAX}
     try:
         settings["ssl"] = context_of(identity)
-        plain = await asyncio.to_thread(_connected, node.address, CONNECT_S)  # with a socket it asks no proxy
+        plain = await asyncio.to_thread(_connected, node.address, CONNECT_S)  # an explicit socket bypasses proxies
         plain.setblocking(False)
         if identity.edge:
             settings |= {"open_timeout": EDGE_TIMEOUT_S, "close_timeout": 1}
@@ -114,12 +112,12 @@ def _tune_for_edge(connection: socket.socket) -> None:
 
 
 def context_of(identity: Identity) -> ssl.SSLContext:
-    """What this node needs to call others. Raises Unavailable."""
+    """The TLS client context of this node. Raises Unavailable."""
     return with_own_keys(client_context(""), identity)
 
 
 def with_own_keys(context: ssl.SSLContext, identity: Identity) -> ssl.SSLContext:
-    """This context, with the authority, the certificate and the key of a node. Raises Unavailable, with the file."""
+    """Load a node's CA, certificate and key into `context`. Raises Unavailable, naming the unusable file."""
     names = Layout.NODE_AUTHORITY, Layout.NODE_CERTIFICATE, Layout.NODE_KEY
     authority, certificate, key = (Path(identity.home, name) for name in names)
     file = authority
@@ -141,7 +139,7 @@ def with_own_keys(context: ssl.SSLContext, identity: Identity) -> ssl.SSLContext
 
 
 def client_context(authority: str) -> ssl.SSLContext:
-    """What a program needs to know nodes of this authority."""
+    """A TLS client context that trusts the CA certificate `authority`, if given."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_ecdh_curve("prime256v1")  # with OpenSSL 3.0 a handshake takes a third of the time that X25519 needs
@@ -151,7 +149,7 @@ def client_context(authority: str) -> ssl.SSLContext:
 
 
 def unreachable(error: Exception, node: Peer) -> Unavailable:
-    """The error when a node gave no answer, with the reason in words."""
+    """The error for a node that did not respond, with a readable reason."""
     hint = "check that the node is running and that its port is reachable from this machine"
     if isinstance(error, socket.gaierror):
         reason, hint = "the host name does not resolve", "check the host name"

@@ -1,10 +1,10 @@
-"""Certificates: each platform has an authority of its own, which signs one certificate for each node.
+"""The cluster's certificate authority, which signs one certificate per node.
 
-They do not expire, and begin in 1970: machines at the edge have wrong clocks, and are cut off for months. A node is
-locked out by removing it from the members, which the others check at each connection.
+Certificates are valid from 1970 and do not expire, because edge machines have wrong clocks and stay offline for months.
+To revoke one, remove the node from the member list, which is checked on each connection.
 
-The library `cryptography` takes 11 MB of memory, and certificates are made once for each node. So a process of its own
-makes them: `python -m headworks.nodes.certificates`, with a task as JSON on its input. Call `made`.
+`cryptography` takes 11 MB of memory and is needed once per node, so `made` runs it in a subprocess: `python -m
+headworks.nodes.certificates`, with the task as JSON on stdin.
 """
 
 from __future__ import annotations
@@ -30,29 +30,29 @@ KEY_USAGES = (
 
 
 def made(task: str, **fields: str) -> dict[str, str]:
-    """What one of the functions below returns, from a process of its own. Blocks for about 0.3 s."""
+    """Run one of `TASKS` in a subprocess and return its result. Blocks for about 0.3 s."""
     command = [sys.executable, "-X", "utf8", "-m", "headworks.nodes.certificates"]
-    given = json.dumps({"task": task, **fields}).encode()
+    request_json = json.dumps({"task": task, **fields}).encode()
     try:
-        done = subprocess.run(command, input=given, capture_output=True, timeout=PROCESS_S, check=False)
-        answer = json.loads(done.stdout)
+        process = subprocess.run(command, input=request_json, capture_output=True, timeout=PROCESS_S, check=False)
+        result = json.loads(process.stdout)
     except (OSError, ValueError, subprocess.TimeoutExpired) as error:
-        last = done.stderr.decode("utf-8", "replace").strip() if isinstance(error, ValueError) else str(error)
-        raise Unavailable(f"cannot create a certificate: {last.rpartition(chr(10))[2]}", hint="try again") from error
-    if "error" in answer:
-        raise from_dict(answer["error"])
-    return {name: str(text) for name, text in answer.items()}
+        detail = process.stderr.decode("utf-8", "replace").strip() if isinstance(error, ValueError) else str(error)
+        raise Unavailable(f"cannot create a certificate: {detail.rpartition(chr(10))[2]}", hint="try again") from error
+    if "error" in result:
+        raise from_dict(result["error"])
+    return {name: str(text) for name, text in result.items()}
 
 
 def first(platform: str, name: str) -> dict[str, str]:
-    """All that the first node of a platform needs: what `sign` returns, its `key`, and the new authority."""
-    made, asked = authority(platform), request(name)
-    signed = sign(**made, request=asked["request"], name=name, platform=platform)
-    return {**signed, "key": asked["key"], "authority": made["certificate"], "authority_key": made["key"]}
+    """Create a CA and the first node's certificate. Returns the result of `sign`, the node's `key`, and the CA."""
+    ca, csr = authority(platform), request(name)
+    signed = sign(**ca, request=csr["request"], name=name, platform=platform)
+    return {**signed, "key": csr["key"], "authority": ca["certificate"], "authority_key": ca["key"]}
 
 
 def authority(platform: str) -> dict[str, str]:
-    """A new authority: its `certificate` and its `key`."""
+    """Create a CA, and return its `certificate` and `key`."""
     from cryptography import x509
 
     key = _new_key()
@@ -64,7 +64,7 @@ def authority(platform: str) -> dict[str, str]:
 
 
 def request(name: str) -> dict[str, str]:
-    """A new key, and the `request` that an authority needs to sign a certificate for it."""
+    """Create a `key` and a certificate signing `request` for it."""
     from cryptography import x509
 
     key = _new_key()
@@ -73,34 +73,37 @@ def request(name: str) -> dict[str, str]:
 
 
 def sign(certificate: str, key: str, request: str, name: str, platform: str, *, role: str = "") -> dict[str, str]:
-    """The `certificate` of a node, and its `serial`. The authority is given by its certificate and its key."""
+    """Sign a node's request with the CA's `certificate` and `key`. Returns the new `certificate` and its `serial`."""
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric import ec
     from cryptography.hazmat.primitives.serialization import load_pem_private_key
     from cryptography.x509.oid import ExtendedKeyUsageOID
 
     try:
-        asked = x509.load_pem_x509_csr(request[:REQUEST_BYTES_MAX].encode())
-        theirs = asked.public_key()
-        if not asked.is_signature_valid or not isinstance(theirs, ec.EllipticCurvePublicKey):
+        csr = x509.load_pem_x509_csr(request[:REQUEST_BYTES_MAX].encode())
+        node_key = csr.public_key()
+        if not csr.is_signature_valid or not isinstance(node_key, ec.EllipticCurvePublicKey):
             raise ValueError("the signature is invalid or the key type is not supported")
     except ValueError as error:
         raise Refused(f"cannot sign the certificate request: {error}") from error
-    own, ours = x509.load_pem_x509_certificate(certificate.encode()), load_pem_private_key(key.encode(), None)
-    assert isinstance(ours, ec.EllipticCurvePrivateKey)
+    ca_certificate, ca_key = (
+        x509.load_pem_x509_certificate(certificate.encode()),
+        load_pem_private_key(key.encode(), None),
+    )
+    assert isinstance(ca_key, ec.EllipticCurvePrivateKey)
     host = server_name(name, platform)
     names = [x509.DNSName(host), x509.DNSName(f"*.{host.partition('.')[2]}")]
-    builder = _begun(_name(name, role), own.subject, theirs, ours.public_key())
+    builder = _begun(_name(name, role), ca_certificate.subject, node_key, ca_key.public_key())
     builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
     builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
     builder = builder.add_extension(_usage("digital_signature"), critical=True)
-    kinds = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
-    signed = builder.add_extension(kinds, critical=False).sign(ours, _digest())
+    usages = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
+    signed = builder.add_extension(usages, critical=False).sign(ca_key, _digest())
     return {"certificate": _pem(signed), "serial": f"{signed.serial_number:X}"}
 
 
 def _begun(subject: x509.Name, issuer: x509.Name, key: Any, signer: Any = None) -> x509.CertificateBuilder:
-    """What all certificates have."""
+    """A builder with the fields that all certificates share."""
     from datetime import datetime
 
     from cryptography import x509

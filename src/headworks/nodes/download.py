@@ -1,4 +1,4 @@
-"""Downloads from other nodes, of any size: into a file, not into memory. Blocking."""
+"""Streams downloads of any size from other nodes to a file. Blocking."""
 
 from __future__ import annotations
 
@@ -34,25 +34,25 @@ def download(identity: Identity, node: Peer, target: str, path: Path, *, resume:
     try:
         with open_tls(context_of(identity), identity.platform, node, SILENCE_S) as connection:
             connection.sendall(http_client.request_head("GET", target, headers))
-            with connection.makefile("rb") as answer:
-                _receive(answer, path, node, offset, etag_file)
+            with connection.makefile("rb") as response:
+                _receive(response, path, node, offset, etag_file)
     except OSError as error:
-        if error.filename is not None or error.errno in DISK_FULL:  # it is about the file
+        if error.filename is not None or error.errno in DISK_FULL:  # a local file error
             raise
         raise unreachable(error, node) from error
 
 
-def _receive(answer: BufferedReader, path: Path, node: Peer, offset: int, etag_file: Path | None) -> None:
-    status, fields = http_client.read_head(answer)
+def _receive(response: BufferedReader, path: Path, node: Peer, offset: int, etag_file: Path | None) -> None:
+    status, fields = http_client.read_head(response)
     if status not in (200, 206):
-        raise from_dict(json.loads(answer.read(ERROR_BYTES_MAX)))
+        raise from_dict(json.loads(response.read(ERROR_BYTES_MAX)))
     left = int(fields[b"content-length"])
     with path.open("r+b" if status == 206 else "wb") as file:
         if status == 206:
             file.seek(offset)
         elif etag_file is not None:
             files.replace(etag_file, fields.get(b"etag", b""), durable=False)
-        while left and (part := answer.read1(min(left, PART_BYTES))):
+        while left and (part := response.read1(min(left, PART_BYTES))):
             left -= len(part)
             file.write(part)
     if left:

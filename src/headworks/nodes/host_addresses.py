@@ -1,9 +1,8 @@
-"""Host addresses: a name may stand for several, and often only one of them answers, as when a firewall drops IPv6.
+"""Connects to hosts with several addresses, of which only one may work, as when a firewall drops IPv6.
 
-They are tried in turn, and one that stays silent holds up the next for a moment only (RFC 8305). The one that has
-answered comes first from then on.
+Attempts are staggered as in Happy Eyeballs (RFC 8305). The address that last succeeded is tried first.
 
-Who calls this: `calls.py`, `own_address.py`, `system/nodes/peers.py` and `system/nodes/published_ports.py`.
+Used by `calls.py`, `own_address.py`, `system/nodes/peers.py` and `system/nodes/published_ports.py`.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from collections.abc import Iterable
 from contextlib import ExitStack, suppress
 from typing import Any
 
-NEXT_S = 0.25  # until the next address is tried beside one that is silent
+NEXT_S = 0.25  # the delay before the next address is tried in parallel
 PROBE_S = 2.0
 REMEMBERED_MAX = 4096
 
@@ -25,65 +24,67 @@ _answered: dict[tuple[str, int], str] = {}
 
 
 def looked_up(host: str, port: int) -> list[str]:
-    """The addresses of a host as numbers, in the order in which to try them. Raises OSError."""
-    places: list[Any] = [one[4] for one in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
-    numbers = (socket.getnameinfo(place, socket.NI_NUMERICHOST | socket.NI_NUMERICSERV)[0] for place in places)
-    return in_order(host, port, dict.fromkeys(numbers))
+    """Resolve a host to IP addresses, in the order in which to try them. Raises OSError."""
+    sockaddrs: list[Any] = [info[4] for info in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
+    addresses = (
+        socket.getnameinfo(sockaddr, socket.NI_NUMERICHOST | socket.NI_NUMERICSERV)[0] for sockaddr in sockaddrs
+    )
+    return in_order(host, port, dict.fromkeys(addresses))
 
 
 def in_order(host: str, port: int, numbers: Iterable[str]) -> list[str]:
-    """These addresses of a host, with the one first that has answered last."""
-    return sorted(numbers, key=lambda number: number != _answered.get((host, port)))
+    """Sort a host's addresses so that the one that last succeeded comes first."""
+    return sorted(numbers, key=lambda address: address != _answered.get((host, port)))
 
 
 def remember(host: str, port: int, number: str) -> None:
-    """This address of the host has answered."""
+    """Record the address that accepted a connection."""
     if len(_answered) >= REMEMBERED_MAX:
         _answered.clear()
     _answered[host, port] = number
 
 
 def chosen(host: str, port: int) -> tuple[str, bool]:
-    """One address for a program that takes only one, and whether it is the right one: the only one, or one that
-    answers. Raises OSError when the host has none.
+    """Choose a single address for a host, and return whether it is confirmed: it is the only one, or it accepted a
+    connection. Raises OSError if the host has none.
     """
-    numbers = looked_up(host, port)
-    if len(numbers) > 1:
+    addresses = looked_up(host, port)
+    if len(addresses) > 1:
         with suppress(OSError):
-            connection, number = _first_of(numbers, port, PROBE_S)
+            connection, address = _first_of(addresses, port, PROBE_S)
             connection.close()
-            remember(host, port, number)
-            return number, True
-    return numbers[0], len(numbers) == 1
+            remember(host, port, address)
+            return address, True
+    return addresses[0], len(addresses) == 1
 
 
 def connected(host: str, port: int, timeout_s: float) -> socket.socket:
-    """As `socket.create_connection`; the time is for all addresses together."""
-    connection, number = _first_of(looked_up(host, port), port, timeout_s)
-    remember(host, port, number)
+    """Like `socket.create_connection`, but the timeout covers all addresses together."""
+    connection, address = _first_of(looked_up(host, port), port, timeout_s)
+    remember(host, port, address)
     connection.settimeout(timeout_s)
     return connection
 
 
-def _first_of(numbers: list[str], port: int, timeout_s: float) -> tuple[socket.socket, str]:
-    """The first connection that is accepted, and by which address. Raises the reason of the last that has failed."""
-    waiting, until = list(numbers), time.monotonic() + timeout_s
+def _first_of(addresses: list[str], port: int, timeout_s: float) -> tuple[socket.socket, str]:
+    """Return the first connection that is accepted, and its address. Raises the last error if all fail."""
+    waiting, until = list(addresses), time.monotonic() + timeout_s
     problem = OSError("the host has no address")
     with ExitStack() as attempts, selectors.PollSelector() as selector:
         while waiting or selector.get_map():
             if waiting:
-                number = waiting.pop(0)
+                address = waiting.pop(0)
                 try:
-                    attempt = attempts.enter_context(_begun(number, port))
+                    attempt = attempts.enter_context(_begun(address, port))
                 except OSError as error:
                     problem = error
                     continue
-                selector.register(attempt, selectors.EVENT_WRITE, (attempt, number))
+                selector.register(attempt, selectors.EVENT_WRITE, (attempt, address))
             left_s = until - time.monotonic()
             for key, _ in selector.select(min(NEXT_S, left_s) if waiting else left_s):
-                attempt, number = key.data
+                attempt, address = key.data
                 if not (code := attempt.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)):
-                    return attempt.dup(), number
+                    return attempt.dup(), address
                 selector.unregister(attempt)
                 problem = OSError(code, os.strerror(code))
             if time.monotonic() >= until:
@@ -91,12 +92,12 @@ def _first_of(numbers: list[str], port: int, timeout_s: float) -> tuple[socket.s
     raise problem
 
 
-def _begun(number: str, port: int) -> socket.socket:
-    """A socket that is connecting."""
-    family, kind, protocol, _, place = socket.getaddrinfo(number, port, type=socket.SOCK_STREAM)[0]
+def _begun(address: str, port: int) -> socket.socket:
+    """Start a non-blocking connection attempt."""
+    family, kind, protocol, _, sockaddr = socket.getaddrinfo(address, port, type=socket.SOCK_STREAM)[0]
     attempt = socket.socket(family, kind, protocol)
     attempt.setblocking(False)
-    if (code := attempt.connect_ex(place)) not in (0, errno.EINPROGRESS):
+    if (code := attempt.connect_ex(sockaddr)) not in (0, errno.EINPROGRESS):
         attempt.close()
         raise OSError(code, os.strerror(code))
     return attempt

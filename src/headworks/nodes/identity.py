@@ -1,9 +1,9 @@
-"""Identity: who this home is among the nodes of its platform. It is kept in `runtime/node/`.
+"""A node's identity, stored in `runtime/node/`.
 
-A home without it is a platform of one node. Standard library only, and little of it: every `hw` may ask for it.
+A home without one is a standalone platform. Any `hw` command may load this module, so it keeps its imports light.
 
-Certificates name a node `api.NODE.PLATFORM.internal`. No name server knows these names: a node is reached at its
-address, and proves with its certificate that it is the one that was meant.
+Certificates name a node `api.NODE.PLATFORM.internal`. These names are not in DNS: a node is reached by its address and
+authenticated by its certificate.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from headworks.errors import Corrupt, Denied, Refused
 from headworks.home import Layout
 
 SCHEMA = "hw.node/1"
-PORT = 7443  # that nodes listen on unless another is named
+PORT = 7443  # the default node port
 NAME = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", re.ASCII)
 EDGE = "edge"  # the organizational unit in the certificate of an edge node
 CHOICES = ("any", "every")  # in place of a name: `node: any`, `api@every`
@@ -32,7 +32,7 @@ ADDRESS = re.compile(  # a number alone is a port
 
 
 class Peer(NamedTuple):
-    """A node as others reach it."""
+    """A node's name and address."""
 
     name: str
     address: str
@@ -42,14 +42,14 @@ class Identity(NamedTuple):
     """One node. Addresses are `HOST:PORT`, and `[HOST]:PORT` for IPv6."""
 
     name: str
-    platform: str  # as it was called when its authority was made: certificates have this name
+    platform: str  # its name when the CA was created, as used in certificates
     address: str  # where other nodes reach it
-    listen: str  # where its system process listens; without a host: on all of the machine's addresses
-    first_node: str  # the node that has the authority and, without an external store, the shared store
+    listen: str  # where its system process listens; all interfaces if there is no host
+    first_node: str  # the node that has the CA and, unless it is external, the cluster store
     first_address: str
     serial: str  # of its certificate
-    follows: bool = False  # whether its host was found without a user, and changes with the machine
-    home: str = ""  # where it was read from
+    follows: bool = False  # whether the host was detected, and follows the machine's address
+    home: str = ""  # the home that it was loaded from
     edge: bool = False  # only a copy: servers take the role from the certificate
 
     @property
@@ -59,12 +59,12 @@ class Identity(NamedTuple):
 
     @property
     def first_peer(self) -> Peer:
-        """How to reach the first node."""
+        """The first node's name and address."""
         return Peer(self.first_node, self.first_address)
 
 
 class KeyFiles(NamedTuple):
-    """What a node proves with who it is, as PEM. Only the first node has the key of the authority."""
+    """A node's credentials, as PEM. `authority_key` is empty unless the node may admit others."""
 
     certificate: str
     key: str
@@ -73,13 +73,13 @@ class KeyFiles(NamedTuple):
 
 
 def load(home: str | os.PathLike[str]) -> Identity | None:
-    """The identity of this home; None when it is a platform of one node."""
+    """Load the identity of this home; None on a standalone platform."""
     path = Path(home, Layout.NODE_IDENTITY)
     try:
-        found = json.loads(path.read_bytes())
-        texts = {field: str(found[field]) for field in Identity._fields if field not in Identity._field_defaults}
+        fields = json.loads(path.read_bytes())
+        required = {field: str(fields[field]) for field in Identity._fields if field not in Identity._field_defaults}
         return Identity(
-            **texts, follows=found.get("follows") is True, home=os.fspath(home), edge=found.get("edge") is True
+            **required, follows=fields.get("follows") is True, home=os.fspath(home), edge=fields.get("edge") is True
         )
     except FileNotFoundError:
         return None
@@ -89,11 +89,11 @@ def load(home: str | os.PathLike[str]) -> Identity | None:
 
 
 def save(home: str | os.PathLike[str], identity: Identity, keys: KeyFiles | None = None) -> Identity:
-    """Make this the identity of the home. It counts once its last file is there, and outlives a power cut. With `keys`
-    it is a new one, and what the home knew as another node counts no more.
+    """Save a home's identity durably. It takes effect when the last file is written. With `keys`, it is a new identity,
+    and the former member list is discarded.
     """
-    folder = Path(home, Layout.NODE_FOLDER)
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    directory = Path(home, Layout.NODE_FOLDER)
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     if keys is not None:
         files.remove(Path(home, Layout.NODE_MEMBERS))
         names = Layout.NODE_CERTIFICATE, Layout.NODE_KEY, Layout.NODE_AUTHORITY, Layout.NODE_AUTHORITY_KEY
@@ -109,10 +109,10 @@ def save(home: str | os.PathLike[str], identity: Identity, keys: KeyFiles | None
 
 
 def remove(home: str | os.PathLike[str]) -> None:
-    """Make the home a platform of one node again. Only the record of its former membership remains."""
-    files.remove_durably(Path(home, Layout.NODE_IDENTITY))  # first: without it the others mean nothing
-    folder = Path(home, Layout.NODE_FOLDER)
-    for file in folder.iterdir() if folder.is_dir() else ():
+    """Make the home a standalone platform again. Only the record of its former membership remains."""
+    files.remove_durably(Path(home, Layout.NODE_IDENTITY))  # first: without it, the other files are ignored
+    directory = Path(home, Layout.NODE_FOLDER)
+    for file in directory.iterdir() if directory.is_dir() else ():
         if file != Path(home, Layout.NODE_FORMER):
             files.remove_durably(file)
 
@@ -135,7 +135,7 @@ def certified_node(certificate: dict[str, Any]) -> tuple[str, bool]:
 
 
 def checked_name(name: str) -> str:
-    """This name, if a node can have it."""
+    """Return `name`, or raise Refused if it is not a valid node name."""
     if not NAME.fullmatch(name) or name in CHOICES:
         hint = "use up to 63 lower-case letters, digits and `-`, beginning and ending with a letter or digit"
         hint = "choose another name; this one is reserved for selecting nodes" if name in CHOICES else hint
@@ -144,31 +144,29 @@ def checked_name(name: str) -> str:
 
 
 def usual_name() -> str:
-    """What a node is called unless the user says otherwise: the first part of the machine's name."""
+    """The default node name: the first label of the host name."""
     return _label(socket.gethostname().partition(".")[0]) or "node"
 
 
 def server_name(node: str, platform: str) -> str:
-    """How the certificate of a node names its API."""
+    """The name of a node's API in its certificate."""
     return f"api.{node}.{_label(platform) or 'platform'}.internal"
 
 
 def _label(text: str) -> str:
-    """As a part of a host name."""
+    """Convert a string to a DNS label."""
     return re.sub(r"[^a-z0-9]+", "-", text.lower())[:63].strip("-")
 
 
 def host_and_port(address: str) -> tuple[str, int]:
-    """Both parts of an address, either of which may be missing: then the host is empty, or the port 0. Raises Refused
-    for what is no address.
-    """
-    found = ADDRESS.fullmatch(address)
-    if found is None or int(found["port"] or found["only"] or 0) > 65535:
+    """Split an address. A missing host is empty, and a missing port is 0. Raises Refused if it is invalid."""
+    match = ADDRESS.fullmatch(address)
+    if match is None or int(match["port"] or match["only"] or 0) > 65535:
         hint = (
             f"write [{address}], or [{address}]:PORT" if _is_ip6(address) else "use HOST:PORT, or [HOST]:PORT for IPv6"
         )
         raise Refused(f"cannot use {address[:200]!r} as an address", hint=hint)
-    return found["name"] or found["ip6"] or "", int(found["port"] or found["only"] or 0)
+    return match["name"] or match["ip6"] or "", int(match["port"] or match["only"] or 0)
 
 
 def _is_ip6(text: str) -> bool:

@@ -1,14 +1,13 @@
-"""The word that `hw node invite` prints, and `hw node join` takes on the other machine.
+"""The join token that `hw node invite` prints and `hw node join` accepts.
 
-It says where the first node is, and how to recognise it: by the digest of its authority's certificate, so the new node
-trusts no network. A token proves that the new node was invited. The first node keeps only the digest of the token, and
-takes it once.
+It contains the first node's address and the digest of the CA certificate, so the new node need not trust the network. A
+single-use secret proves that the new node was invited; the cluster stores only its digest.
 
-    1 byte     1, the format
-    16 bytes   the beginning of the SHA-256 of the certificate
-    16 bytes   the token
-    …          the names of the platform and the first node, and its address: a line each, in UTF-8
-    4 bytes    CRC-32 of all that
+    1 byte     the format version, 1
+    16 bytes   a prefix of the SHA-256 of the CA certificate
+    16 bytes   the secret
+    …          the platform name, the first node's name and its address, one per line, in UTF-8
+    4 bytes    the CRC-32 of all preceding bytes
 """
 
 from __future__ import annotations
@@ -28,8 +27,8 @@ VALID_S = 3600.0
 
 
 class Invitation(NamedTuple):
-    """What the word says. `authority`: `digest_of_authority` of the platform. `address`: several, with spaces between
-    them, while it is not known which of them other machines reach (`joining.located`).
+    """A decoded join token. `authority` is from `digest_of_authority`. `address` lists several candidates, separated by
+    spaces, until one is known to be reachable (`joining.located`).
     """
 
     platform: str
@@ -40,38 +39,40 @@ class Invitation(NamedTuple):
 
     @property
     def word(self) -> str:
-        """As it is typed."""
+        """The encoded join token."""
         texts = "\n".join([self.platform, self.node, self.address]).encode()
-        said = bytes([FORMAT]) + self.authority + self.token + texts
-        return urlsafe_b64encode(said + zlib.crc32(said).to_bytes(4)).decode().rstrip("=")
+        payload = bytes([FORMAT]) + self.authority + self.token + texts
+        return urlsafe_b64encode(payload + zlib.crc32(payload).to_bytes(4)).decode().rstrip("=")
 
 
 def new_token() -> bytes:
-    """A token that cannot be guessed."""
+    """Generate the secret of a join token."""
     return secrets.token_bytes(PART_BYTES)
 
 
 def digest_of_authority(certificate: str) -> bytes:
-    """By what a new node recognises the authority of a platform."""
+    """The fingerprint by which a new node verifies the CA certificate."""
     inner = re.sub(r"-----[^-]*-----|\s", "", certificate)
     return hashlib.sha256(b64decode(inner)).digest()[:PART_BYTES]
 
 
 def read(word: str) -> Invitation:
-    """What a word says. Raises Refused when it is not as `hw node invite` has printed it."""
-    word = re.sub(r"\s", "", re.split(r"\bjoin\s", word)[-1])  # also the whole line
+    """Decode a join token. Raises Refused if it is corrupt or has a newer format."""
+    word = re.sub(r"\s", "", re.split(r"\bjoin\s", word)[-1])  # also accepts the whole command line
     try:
         data = urlsafe_b64decode(word + "=" * (-len(word) % 4))
-        said, check = data[:-4], data[-4:]
-        if zlib.crc32(said).to_bytes(4) != check:
+        payload, checksum = data[:-4], data[-4:]
+        if zlib.crc32(payload).to_bytes(4) != checksum:
             raise ValueError("checksum mismatch")
-        if said[0] != FORMAT:
+        if payload[0] != FORMAT:
             raise Refused(
                 "cannot use the join token: it was created by a newer version of Headworks",
                 hint="update Headworks on this machine",
             )
-        platform, node, address = said[1 + 2 * PART_BYTES :].decode().split("\n")
-        return Invitation(platform, node, address, said[1 : 1 + PART_BYTES], said[1 + PART_BYTES : 1 + 2 * PART_BYTES])
+        platform, node, address = payload[1 + 2 * PART_BYTES :].decode().split("\n")
+        return Invitation(
+            platform, node, address, payload[1 : 1 + PART_BYTES], payload[1 + PART_BYTES : 1 + 2 * PART_BYTES]
+        )
     except (ValueError, IndexError) as error:
         hint = "copy the whole line printed by `hw node invite`; nothing was changed"
         raise Refused("cannot read the join token: it is corrupt or incomplete", hint=hint, code="bad_word") from error

@@ -1,7 +1,7 @@
-"""How a machine joins: what it asks the first node before it has a certificate.
+"""The client side of joining: the requests that a machine makes before it has a certificate.
 
-`hw node join` asks first whether it may, so that a mistake changes nothing. Then the system process of the new node
-asks for the certificate (`system/nodes/membership.py`). Who answers: `system/api/nodes.py` on the first node.
+`hw node join` first validates the request, so that an error changes nothing. The new node's system process then
+requests the certificate (`system/nodes/membership.py`). The server side is `system/api/nodes.py`.
 """
 
 from __future__ import annotations
@@ -31,9 +31,7 @@ LOCATE_S = 4.0  # for each of several addresses
 
 
 def check_home(home: str | os.PathLike[str], invitation: Invitation) -> None:
-    """Raises Conflict when this home belongs to another platform, or is a node already. A node that the others have
-    removed may join again.
-    """
+    """Raise Conflict if this home belongs to another platform or is already a node. A removed node may rejoin."""
     platform = invitation.platform
     own, text = load(home), f"cannot join {platform}: this home"
     if own is not None and not _was_removed(own):
@@ -52,7 +50,7 @@ def check_home(home: str | os.PathLike[str], invitation: Invitation) -> None:
 
 
 def _was_removed(own: Identity) -> bool:
-    """Whether the first other node that answers refuses this one."""
+    """Whether this node is rejected by the first peer that responds."""
     for peer in _others(own):
         try:
             return call(own, peer, "GET", NODES_PATH)[0] == Denied.http_status
@@ -62,7 +60,7 @@ def _was_removed(own: Identity) -> bool:
 
 
 def _others(own: Identity) -> Iterator[Peer]:
-    """The first node, if there is one, and the others as this home has seen them last."""
+    """The first node, if there is one, and then the other members as last seen."""
     if own.first_node:
         yield own.first_peer
     with suppress(OSError, ValueError, KeyError, TypeError):
@@ -72,36 +70,34 @@ def _others(own: Identity) -> Iterator[Peer]:
 
 
 def located(invitation: Invitation) -> Invitation:
-    """The invitation with the one address at which this machine reaches the first node."""
+    """Narrow the invitation to the address at which this machine reaches the first node."""
     addresses = invitation.address.split(" ")
     if len(addresses) == 1:
         return invitation
     failed: dict[str, Error] = {}
     for address in addresses:
-        one = invitation._replace(address=address)
+        candidate = invitation._replace(address=address)
         try:
-            authority_of(one, LOCATE_S)
-            return one
+            authority_of(candidate, LOCATE_S)
+            return candidate
         except (Unavailable, Denied) as error:
             failed[address] = error
-    elsewhere = [one for one in addresses if not is_here(host_and_port(one)[0])]
+    elsewhere = [address for address in addresses if not is_here(host_and_port(address)[0])]
     raise failed[(elsewhere or addresses)[0]]
 
 
 def authority_of(invitation: Invitation, timeout_s: float = ASK_S) -> str:
-    """The certificate of the platform's authority. The invitation says how to recognise it, so the first node need not
-    prove anything before.
-    """
+    """Download the CA certificate. TLS is not verified, because the result is checked against the token's digest."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     first = Peer(invitation.node, invitation.address)
     hint, host = "", host_and_port(invitation.address)[0]
-    if is_here(host) and not is_loopback(host):  # behind NAT, many machines have the same
+    if is_here(host) and not is_loopback(host):  # behind NAT, many machines have the same address
         named = f"run `hw node invite --address HOST` on {invitation.node} with a different address"
         hint = f"{host} is also an address of this machine; {named}; nothing was changed"
     try:
-        asked = http_client.request("GET", AUTHORITY_PATH)
-        status, body = exchange(context, invitation.platform, first, asked, timeout_s)
+        message = http_client.request("GET", AUTHORITY_PATH)
+        status, body = exchange(context, invitation.platform, first, message, timeout_s)
     except Unavailable as error:
         raise Unavailable(error.message, hint=hint or error.hint) from error
     try:
@@ -117,24 +113,24 @@ def authority_of(invitation: Invitation, timeout_s: float = ASK_S) -> str:
 
 
 def ask_to_join(invitation: Invitation, authority: str, **fields: Any) -> dict[str, Any]:
-    """What the first node answers. Raises the error that it refuses with."""
-    known = {"token": invitation.token.hex(), "machine": _machine(), "reached": invitation.address}
-    message = http_client.request("POST", NODES_PATH, json.dumps({**known, "knows_edges": True, **fields}).encode())
+    """Send a join request, and return the response or raise its error."""
+    common = {"token": invitation.token.hex(), "machine": _machine(), "reached": invitation.address}
+    message = http_client.request("POST", NODES_PATH, json.dumps({**common, "knows_edges": True, **fields}).encode())
     first = Peer(invitation.node, invitation.address)
     status, received = exchange(client_context(authority), invitation.platform, first, message, ASK_S)
     try:
-        answer = json.loads(received)
+        response = json.loads(received)
     except ValueError as error:
         raise Corrupt(f"cannot read the response from {invitation.node} (HTTP {status})") from error
     if status >= 400:
-        raise from_dict(answer)
-    return dict(answer)
+        raise from_dict(response)
+    return dict(response)
 
 
 def _machine() -> str:
-    """By what the first node recognises a machine that asks again after it was interrupted."""
+    """An id by which the first node recognises this machine when it retries an interrupted join."""
     try:
-        known = Path("/etc/machine-id").read_bytes()  # only a digest of it may leave the machine: machine-id(5)
+        machine_id = Path("/etc/machine-id").read_bytes()  # only a digest of it may leave the machine: machine-id(5)
     except OSError:
-        known = b""
-    return hashlib.sha256(b"headworks" + (known.strip() or socket.gethostname().encode())).hexdigest()[:32]
+        machine_id = b""
+    return hashlib.sha256(b"headworks" + (machine_id.strip() or socket.gethostname().encode())).hexdigest()[:32]

@@ -1,16 +1,16 @@
-"""nginx in front of a node: other machines reach everything of it on one port, 443.
+"""The front nginx, which exposes all of a node's services on one port, 443.
 
-nginx looks only at the beginning of a connection and passes all of it on, so TLS ends where the certificates are:
+It routes on the first bytes of a connection and passes TLS through to the process that has the certificate:
 
     without TLS                               sshd of this machine
-    with TLS for api.NODE.PLATFORM.internal   the platform, which asks for the certificate of a node
+    with TLS for api.NODE.PLATFORM.internal   the platform, which requires a node certificate
     … for another name in NODE.PLATFORM.internal   the published ports of this node, for other nodes (`published.py`)
     … for any other name                      the published services that have a name, for browsers (`published.py`)
 
-It is a program and a service of its own, with a configuration that does not change while it runs: a restart or an
-update of the platform interrupts no other connection, and ssh works while the platform is down.
+It runs as a separate service with a static configuration, so restarting or updating the platform interrupts no other
+connections, and SSH works while the platform is down.
 
-Who calls this: `cli/commands/install_nginx.py`, which also installs the service.
+Used by `cli/commands/install_nginx.py`, which also installs the service.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from headworks.home import Layout
 from headworks.nodes.identity import Identity, host_and_port, server_name
 
 PORT = 443
-PREREAD_S = 2  # a client that says nothing for so long is disconnected; those of TLS and ssh begin at once
+PREREAD_S = 2  # silent clients are disconnected after this; TLS and SSH clients send at once
 WORKERS = 2
-CONNECTIONS_MAX = 16384  # of each worker; a client takes two per hop
-BROWSERS_MAX = 12_000  # their connections: the rest is left for nodes and ssh
-CLIENT_CONNECTIONS_MAX = 1000  # from one address, which may be that of a whole site
+CONNECTIONS_MAX = 16384  # per worker; a client takes two per hop
+BROWSERS_MAX = 12_000  # browser connections; the rest is reserved for nodes and SSH
+CLIENT_CONNECTIONS_MAX = 1000  # per address, which a whole site may share
 MODULE = "ngx_stream_module.so"
 MODULE_FOLDERS = ("/usr/lib/nginx/modules", "/usr/lib64/nginx/modules", "/etc/nginx/modules")
 VERSION_MIN = 1, 20  # for `-e` and `ssl_reject_handshake`; Ubuntu 22.04 has 1.18
@@ -42,23 +42,23 @@ PACKAGES = "apt-get install nginx libnginx-mod-stream"
 
 
 class MachineSettings(NamedTuple):
-    """What nginx needs to know of its machine."""
+    """The machine-specific settings of the front nginx."""
 
     listen: Sequence[str] = (str(PORT), f"[::]:{PORT}")
     ssh: str = ""  # the address of sshd; empty: connections without TLS are closed
     folder: str = "/run/nginx-headworks"  # for its sockets and its pid
     module: str = ""  # the file of the stream module, unless nginx has it built in
-    command: str = "hw install-nginx"  # what has written the configuration
+    command: str = "hw install-nginx"  # the command that wrote the configuration
 
 
 def configuration(identity: Identity, front: MachineSettings) -> str:
-    """The whole configuration of nginx. Pure.
+    """Render nginx.conf. Pure.
 
-    Each connection is passed on behind a line with the client's address (`proxy_protocol`), which published services
-    want to know. For the platform and sshd, which do not expect it, nginx takes it away again.
+    Connections are forwarded with the PROXY protocol, because published services need the client's address. nginx
+    strips the header again for the platform and sshd, which do not support it.
     """
-    listen = "\n        ".join(f"listen {place} so_keepalive=15s:5s:3;" for place in front.listen)
-    own, folder = server_name(identity.name, identity.platform), f"unix:{front.folder}"
+    listen = "\n        ".join(f"listen {address} so_keepalive=15s:5s:3;" for address in front.listen)
+    own, sockets = server_name(identity.name, identity.platform), f"unix:{front.folder}"
     internal = re.escape(own.partition(".")[2])
     return f"""\
 # Written by `{front.command}`; calling it again writes it again.
@@ -71,13 +71,13 @@ events {{ worker_connections {CONNECTIONS_MAX}; }}
 stream {{
     map_hash_bucket_size 256;  # for long names
     map $ssl_preread_server_name $named {{
-        {own} {folder}/api;
+        {own} {sockets}/api;
         ~\\.{internal}$ {internal_address(identity, NODES)};
-        "" {folder}/closed;
+        "" {sockets}/closed;
         default browsers;
     }}
     map $ssl_preread_protocol $service {{
-        "" {folder}/{"ssh" if front.ssh else "closed"};  # without TLS
+        "" {sockets}/{"ssh" if front.ssh else "closed"};  # without TLS
         default $named;
     }}
     upstream browsers {{
@@ -98,15 +98,15 @@ stream {{
         proxy_pass $service;
     }}
     server {{
-        listen {folder}/api proxy_protocol;
+        listen {sockets}/api proxy_protocol;
         proxy_pass {reached_at(identity)};
     }}
     server {{
-        listen {folder}/ssh proxy_protocol;
+        listen {sockets}/ssh proxy_protocol;
         {f"proxy_pass {front.ssh}" if front.ssh else 'return ""'};
     }}
     server {{
-        listen {folder}/closed;
+        listen {sockets}/closed;
         return "";
     }}
 }}
@@ -114,34 +114,34 @@ stream {{
 
 
 def reached_at(identity: Identity) -> str:
-    """Where programs of this machine reach the listener of the node."""
+    """The local address of the node's listener."""
     host, port = host_and_port(identity.listen)
     return joined("127.0.0.1" if host in ("", "0.0.0.0", "::") else host, port)
 
 
-NODES, BROWSERS = -1, -2  # for whom published ports are: the listeners beside that of the platform
-DETOUR = -3  # where another web server that has port 443 adds the client's address
+NODES, BROWSERS = -1, -2  # the listeners of published ports, as offsets from the node's listen port
+DETOUR = -3  # where another web server on port 443 adds the PROXY header
 
 
 def internal_address(identity: Identity, whom: int) -> str:
-    """Where nginx of the platform serves published ports, for programs of this machine."""
+    """The local address of one of the platform nginx's listeners. `whom` is its port offset."""
     host, port = host_and_port(reached_at(identity))
     return joined(host, port + whom)
 
 
 def program() -> tuple[str, str]:
-    """nginx, and the file of its stream module; that is empty when it is built in. Raises NotFound."""
-    found = _on_machine()
-    if found is None:
+    """The paths of nginx and its stream module, which is empty if built in. Raises NotFound."""
+    executable = _on_machine()
+    if executable is None:
         raise NotFound("cannot find nginx", hint=PACKAGES)
-    module = next((file for folder in MODULE_FOLDERS if (file := Path(folder, MODULE)).exists()), "")
-    built = _build_info(found)
-    if (installed := _version_in(built)) < VERSION_MIN:
+    module = next((file for directory in MODULE_FOLDERS if (file := Path(directory, MODULE)).exists()), "")
+    build_info = _build_info(executable)
+    if (installed := _version_in(build_info)) < VERSION_MIN:
         hint = "install nginx 1.20 or newer, available in Debian 12, Ubuntu 24.04 and from nginx.org"
         raise NotFound(f"cannot use nginx {installed[0]}.{installed[1]}: it is too old", hint=hint)
-    if not module and not re.search(r"--with-stream(?!\S)", built):
+    if not module and not re.search(r"--with-stream(?!\S)", build_info):
         raise NotFound("cannot use nginx: the `stream` module is missing", hint=PACKAGES)
-    return found, str(module)
+    return executable, str(module)
 
 
 class NginxBinary(NamedTuple):
@@ -178,7 +178,7 @@ def _version_in(build_info: str) -> tuple[int, int]:
 
 
 def instructions(identity: Identity) -> str:
-    """What to change in a web server that has port 443 already, so that it serves both. Pure."""
+    """Instructions for sharing port 443 with an existing web server. Pure."""
     name = server_name(identity.name, identity.platform)
     return f"""\
 Its configuration was not changed. Configure it to pass TLS connections for {name}

@@ -1,4 +1,4 @@
-"""The address under which other machines most likely reach this one."""
+"""Detects the address at which other machines most likely reach this one."""
 
 from __future__ import annotations
 
@@ -18,39 +18,41 @@ from headworks.nodes.identity import PORT, host_and_port
 
 SIOCGIFADDR = 0x8915
 SYS_CARDS = "/sys/class/net"
-GLOBAL = "00"  # the scope of an IPv6 address that other networks know
+GLOBAL = "00"  # the global IPv6 scope in /proc/net/if_inet6
 
 
 def on_the_way_to(address: str) -> str:
-    """The host that another machine sees when this one connects to it: the kernel knows its routes. Of a name with
-    several addresses, one that answers counts.
+    """The source address that the kernel chooses for connections to `address`. For a name with several addresses, a
+    reachable one is used.
     """
     name, port = host_and_port(address)
     host, _ = chosen(name, port or PORT)
-    family, kind, protocol, _, place = socket.getaddrinfo(host, port or PORT, type=socket.SOCK_DGRAM)[0]
+    family, kind, protocol, _, sockaddr = socket.getaddrinfo(host, port or PORT, type=socket.SOCK_DGRAM)[0]
     with socket.socket(family, kind, protocol) as probe:
-        probe.connect(place)  # of a datagram socket: it only chooses the way
+        probe.connect(sockaddr)  # on a datagram socket, this only selects the route
         return str(probe.getsockname()[0])
 
 
 def usual() -> str:
-    """The host of the network card that leads to other networks, else of any. Raises Refused when there is none."""
-    cards = [name for _, name in socket.if_nameindex() if name != "lo"]
-    if found := next(chain(_of_cards(_with_default_route()), _of_cards(cards), _global_ip6()), ""):
-        return found
+    """The address of the interface with the default route, or else of any. Raises Refused if there is none."""
+    interfaces = [name for _, name in socket.if_nameindex() if name != "lo"]
+    if host := next(chain(_ip4_addresses(_with_default_route()), _ip4_addresses(interfaces), _global_ip6()), ""):
+        return host
     raise Refused(
         "cannot determine the address of this machine: no network is available", hint="specify it with --address"
     )
 
 
 def possible() -> list[str]:
-    """All hosts under which others may reach this machine, the usual one first."""
-    cards = [name for _, name in socket.if_nameindex() if name != "lo" and not Path(SYS_CARDS, name, "bridge").exists()]
-    return list(dict.fromkeys([usual(), *_of_cards(cards)]))
+    """All addresses at which other machines may reach this one, starting with `usual`."""
+    interfaces = [
+        name for _, name in socket.if_nameindex() if name != "lo" and not Path(SYS_CARDS, name, "bridge").exists()
+    ]
+    return list(dict.fromkeys([usual(), *_ip4_addresses(interfaces)]))
 
 
 def is_here(host: str) -> bool:
-    """Whether this machine has an address. False for a name."""
+    """Whether this IP address belongs to this machine. False for a host name."""
     with suppress(OSError, ValueError):
         family = socket.AF_INET6 if ip_address(host).version == 6 else socket.AF_INET
         with socket.socket(family, socket.SOCK_DGRAM) as probe:
@@ -59,22 +61,22 @@ def is_here(host: str) -> bool:
     return False
 
 
-def _of_cards(cards: Iterable[str]) -> Iterator[str]:
-    for card in cards:
+def _ip4_addresses(interfaces: Iterable[str]) -> Iterator[str]:
+    for interface in interfaces:
         with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as any_socket:
-            found = fcntl.ioctl(any_socket, SIOCGIFADDR, struct.pack("256s", card.encode()[:15]))
-            yield socket.inet_ntoa(found[20:24])
+            ifreq = fcntl.ioctl(any_socket, SIOCGIFADDR, struct.pack("256s", interface.encode()[:15]))
+            yield socket.inet_ntoa(ifreq[20:24])
 
 
 def _global_ip6() -> Iterator[str]:
     for line in lines_of(Path("/proc/net/if_inet6")):
-        digits, _, _, scope, _, card = line.split()
-        if scope == GLOBAL and card != "lo":
+        digits, _, _, scope, _, interface = line.split()
+        if scope == GLOBAL and interface != "lo":
             yield socket.inet_ntop(socket.AF_INET6, bytes.fromhex(digits))
 
 
 def _with_default_route() -> Iterator[str]:
     for line in lines_of(Path("/proc/net/route")):
-        card, destination = line.split()[:2]
+        interface, destination = line.split()[:2]
         if destination == "00000000":
-            yield card
+            yield interface

@@ -1,10 +1,9 @@
-"""Published ports: other machines use services, wherever they run. Here is the configuration of the nginx that does it.
+"""Renders the configuration of the nginx that makes published services reachable from every node.
 
-    127.0.0.1:PORT of each node      programs there reach the service as if it ran beside them
-    https://NAME, port 443 of all    browsers reach it; TLS ends here
+    127.0.0.1:PORT on each node         for local programs, as if the service ran there
+    https://NAME, port 443 of any node  for browsers; TLS terminates here
 
-A connection to a service on another node goes through port 443 there (`nginx.py`), encrypted, with the certificates of
-both nodes:
+A connection to a service on another node goes through that node's port 443 (`nginx.py`), over mutual TLS:
 
     program ─ nginx ══ TLS ══ nginx ─ service
 
@@ -14,8 +13,8 @@ unreachable node and tries the next one. A *tunnel* forwards the encrypted bytes
 A connection ends when one side stops sending. `proxy_half_close` would carry that state, but nginx would then keep
 the connections of clients that are gone for as long as a service hangs, up to an hour, and they would fill the limits.
 
-The platform runs this nginx, and has it read a new configuration when another node serves something, not when a service
-restarts. Who calls this: `system/nodes/published_ports.py`.
+The platform runs this nginx and reloads it when services move between nodes, not when they restart. Used by
+`system/nodes/published_ports.py`.
 """
 
 from __future__ import annotations
@@ -41,36 +40,36 @@ from headworks.nodes.nginx import (
     internal_address,
 )
 
-Served = Mapping[str, Publish]  # by the names of the services
+Served = Mapping[str, Publish]  # by service name
 LEFT_OUT_S = 10
 NEXT_S = 2  # connect timeout when another instance can take over
 FALLBACKS_MAX = 2  # other nodes to try for a browser request that has not been sent yet
 DIGEST_SOCKET = "digest"  # returns the digest of the active configuration
-BEGIN_S = 10  # for the TLS handshake, and for the head of a request
-BURST_S = 2  # a client may send the requests of so many seconds at once
-NODE_CONNECTIONS_MAX = CLIENT_CONNECTIONS_MAX - 100  # to the ports of one node, which then still lets the platform in
+BEGIN_S = 10  # for the TLS handshake and the request headers
+BURST_S = 2  # the burst size, in seconds of the rate limit
+NODE_CONNECTIONS_MAX = CLIENT_CONNECTIONS_MAX - 100  # to one node's ports; the rest is reserved for the platform
 EDGE_SOCKET = "_"  # the prefix of the sockets through which edge nodes reach ports
 NODE_PORT = "p{}"  # the first part of the server name
 
 
 class Neighbour(NamedTuple):
-    """Another node. `address`: a number, as nginx does not start when it cannot look up a name."""
+    """Another node. `address` is numeric, because nginx does not start if it cannot resolve a name."""
 
     address: str
-    serial: str  # of its certificate; empty while that is not known
-    served: Served  # nothing while it is down
+    serial: str  # of its certificate; empty if unknown
+    served: Served  # empty while it is down
 
 
 class Ports(NamedTuple):
-    """All that this nginx serves. `here`: the services that belong to this node; `ready`: those of them that run."""
+    """The input of the configuration. `here` are this node's services, and `ready` those that are ready."""
 
     identity: Identity
     here: Served
     ready: frozenset[str]
     others: Mapping[str, Neighbour]
-    certificates: Mapping[str, str]  # files for names that browsers use
+    certificates: Mapping[str, str]  # certificate files, by host name
     module: str = ""  # as in `nginx.MachineSettings`
-    taken: frozenset[int] = frozenset()  # by other programs of this machine: with one of them nginx would not start
+    taken: frozenset[int] = frozenset()  # ports that other programs hold, which would keep nginx from starting
     version: tuple[int, int] = VERSION_MIN  # of nginx
     # The local ports that each edge node may use, by serial number. None: unknown; only open connections continue.
     edges: Mapping[str, frozenset[int]] | None = None
@@ -156,11 +155,11 @@ def edge_routes(ports: Ports) -> dict[str, tuple[str, int]]:
 
 
 def _for_nodes(ports: Ports) -> Iterator[str]:
-    """Members may use the ports of this node. nginx asks for their certificates."""
+    """The listener through which members reach this node's ports, authenticated by their certificates."""
     own = server_name(ports.identity.name, ports.identity.platform).partition(".")[2]
-    serials = (one.serial.zfill(len(one.serial) + len(one.serial) % 2) for one in ports.others.values())
+    serials = (node.serial.zfill(len(node.serial) + len(node.serial) % 2) for node in ports.others.values())
     members = "".join(f"        {serial} member;\n" for serial in serials if serial)
-    served = sorted({one.port for one in ports.here.values()})
+    served = sorted({publish.port for publish in ports.here.values()})
     names = "".join(f"        member:{NODE_PORT.format(port)}.{own} 127.0.0.1:{port};\n" for port in served)
     for name, (serial, port) in edge_routes(ports).items():
         names += f"        {serial}:{NODE_PORT.format(port)}.{own} {_unix(ports, name)};\n"
@@ -286,7 +285,7 @@ def _listen_for_browsers(ports: Ports, options: str = "") -> str:
 
 
 def _for_browsers(ports: Ports) -> Iterator[str]:
-    """The services with names. A request that an instance did not answer goes to another one, if it may be repeated."""
+    """A virtual host for each named service. A failed request is retried on another instance if it is idempotent."""
     for name, (unit, rate) in sorted(_named(ports).items()):
         limit = f"limit_req zone={name} burst={BURST_S * rate} nodelay;" if rate else "# no rate limit"
         if rate:
@@ -325,16 +324,16 @@ def _for_browsers(ports: Ports) -> Iterator[str]:
 
 
 def _servers(ports: Ports, unit: str) -> str:
-    """Where a service runs. This node stands there twice: after an instance has failed, another one is tried.
+    """The upstream servers of a service. The local one is listed twice, so that a failed attempt is retried.
 
-    While it is ready here, a node that has failed is left out for some time: without the shared store no leader says
-    that a node is down, and its share of the requests would wait for the timeout.
+    While the service is ready locally, a node that failed is skipped for a while. Otherwise, during a cluster store
+    outage, nothing would mark that node as down, and its share of the requests would wait for the timeout.
     """
     fails = f"max_fails=1 fail_timeout={LEFT_OUT_S}s" if unit in ports.ready else "max_fails=0"
-    places = [f"{_unix(ports, target.socket(unit))} {fails}" for target in _targets(ports, unit)]
-    if unit in ports.ready or not places:  # if it runs nowhere, clients wait for it here, or are refused
-        places += [f"127.0.0.1:{ports.here[unit].port} max_fails=0"] * 2
-    return "".join(f"        server {place};\n" for place in places)
+    servers = [f"{_unix(ports, target.socket(unit))} {fails}" for target in _targets(ports, unit)]
+    if unit in ports.ready or not servers:  # if it runs nowhere, clients wait here or are refused
+        servers += [f"127.0.0.1:{ports.here[unit].port} max_fails=0"] * 2
+    return "".join(f"        server {server};\n" for server in servers)
 
 
 def _remote_units(ports: Ports) -> list[str]:

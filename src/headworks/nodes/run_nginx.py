@@ -1,6 +1,6 @@
-"""Becomes a supervised nginx: `python -m headworks.nodes.run_nginx CONFIGURATION [EXECUTABLE]`.
+"""Execs a supervised nginx: `python -m headworks.nodes.run_nginx CONFIGURATION [EXECUTABLE]`.
 
-An nginx that was killed leaves its sockets behind, and the next one could not listen there.
+It first removes the sockets that a killed nginx leaves behind, which the new one could not bind.
 """
 
 from __future__ import annotations
@@ -24,6 +24,6 @@ if __name__ == "__main__":
     except NotFound as error:
         sys.exit(f"{error.message}: {error.hint}")
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # a service begins with 1,024
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # a service starts with a soft limit of 1,024
     os.chdir(configuration.parent)  # for relative socket paths
     os.execv(program, [program, "-e", "stderr", "-p", str(configuration.parent), "-c", str(configuration)])

@@ -1,10 +1,10 @@
-"""Topic calls: how a connection for a Kafka client is opened to the node that stores the topics.
+"""Opens a Kafka client's connection to the node that stores the topics.
 
-It goes to the address of that node, with the certificates of both, like any call (`calls.py`). It names a protocol of
-its own in its TLS greeting (ALPN), by which the listener there tells it from calls of the API. Then the caller sends a
-line about its client, and gets a line back: empty, or why it is refused. The rest is Kafka's protocol.
+It uses the node's address and mutual TLS, like any request (`calls.py`). The listener distinguishes it from API
+requests by its ALPN protocol. The caller then sends a line that describes its client, and receives an empty line or the
+reason for a refusal. The Kafka protocol follows.
 
-Who calls this: `topic_link.py` for clients, `system/nodes/cluster_topics.py` to see whether it works.
+Used by `topic_link.py` for clients, and by `system/nodes/cluster_topics.py` as a probe.
 """
 
 from __future__ import annotations
@@ -27,13 +27,15 @@ from headworks.streams.relay import CHUNK_BYTES, Streams
 PROTOCOL = "headworks-topics/1"
 GREETING_BYTES_MAX = 4096
 OPEN_S = 5.0
-SILENT_MS = 20_000  # a connection ends when the other machine has confirmed nothing for so long
+SILENT_MS = 20_000  # a connection is dropped when data stays unacknowledged for this long
 KEEP_ALIVE = {socket.TCP_KEEPIDLE: 5, socket.TCP_KEEPINTVL: 5, socket.TCP_KEEPCNT: 3}
 
 
 class LinkSettings(msgspec.Struct, frozen=True):
-    """`runtime/link/settings.json`. `peer`: the node with the topics, unless that is this one. `members`: who may call,
-    with the serial numbers of their certificates. `users`: who runs units here. `is_closed`: others need a password.
+    """`runtime/link/settings.json`.
+
+    `peer` is the storing node, or None if that is this one. `members` maps the permitted nodes to their certificates'
+    serial numbers. `users` are the uids of local units; with `is_closed`, other users need a password.
     """
 
     peer: Peer | None = None
@@ -44,19 +46,19 @@ class LinkSettings(msgspec.Struct, frozen=True):
 
 
 def asks_for_topics(greeting: bytes) -> bool:
-    """Whether the first bytes of a TLS connection name this protocol."""
+    """Whether a TLS ClientHello offers this protocol."""
     return bytes([len(PROTOCOL)]) + PROTOCOL.encode() in greeting
 
 
 def calling_context(identity: Identity) -> ssl.SSLContext:
-    """What `open_link` needs. Raises Unavailable."""
+    """The TLS context for `open_link`. Raises Unavailable."""
     context = context_of(identity)
     context.set_alpn_protocols([PROTOCOL])
     return context
 
 
 def keep_alive(writer: asyncio.StreamWriter, *, edge: bool = False) -> None:
-    """Notice an unplugged cable. A reader that is only slow is not affected unless it takes nothing for as long."""
+    """Detect a dead link. A slow reader is affected only if it reads nothing for the whole timeout."""
     sock = writer.get_extra_info("socket")
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     timers = EDGE_KEEP_ALIVE if edge else {**KEEP_ALIVE, socket.TCP_USER_TIMEOUT: SILENT_MS}
@@ -67,7 +69,7 @@ def keep_alive(writer: asyncio.StreamWriter, *, edge: bool = False) -> None:
 async def open_link(
     context: ssl.SSLContext, platform: str, peer: Peer, client: NodeClient, *, edge: bool = False
 ) -> Streams:
-    """A connection to the broker of `peer`. Raises Unavailable, with the reason."""
+    """Connect to the broker of `peer`. Raises Unavailable with the reason."""
     name, streams = server_name(peer.name, platform), None
     try:
         async with asyncio.timeout(EDGE_TIMEOUT_S if edge else OPEN_S):

@@ -1,14 +1,14 @@
-"""The topic link: `python -m headworks.nodes.topic_link HOME [ADDRESS…]` carries Kafka's protocol between nodes.
+"""The topic link: `python -m headworks.nodes.topic_link HOME [ADDRESS…]` proxies the Kafka protocol between nodes.
 
     client ── link ══ TLS, through port 443 where nginx has it ══ link ── broker
 
-On a node that uses the topics of another one, it listens where its own broker would. On the node that stores them, the
-system process hands it the connections of other nodes (`system/nodes/listener.py`), and it hands the broker a socket
-without TLS for each. So records take no time from the system process, and connections outlive its restart.
+On a node that uses remote topics, the link listens on the local broker's address. On the storing node, the system
+process hands it incoming connections (`system/nodes/listener.py`), and it passes the broker a plaintext socket for
+each. Records therefore bypass the system process, and connections survive its restart.
 
-It keeps no record: a producer gets its acknowledgement from the broker, or loses its connection and tries again.
+The link stores no records: a producer gets its acknowledgement from the broker, or loses its connection and retries.
 
-Who starts it: `system/nodes/cluster_topics.py`. How a connection begins: `topic_calls.py`.
+Started by `system/nodes/cluster_topics.py`. The handshake is in `topic_calls.py`.
 """
 
 from __future__ import annotations
@@ -42,14 +42,14 @@ from headworks.streams.broker.server.server import allow_many_descriptors
 from headworks.streams.handover import NodeClient
 from headworks.streams.relay import CHUNK_BYTES, Streams, relay
 
-HANDSHAKES_MAX = 100  # of callers that have proved nothing yet; the oldest makes room
+HANDSHAKES_MAX = 100  # unauthenticated connections; the oldest is dropped at the limit
 SETTINGS_S = 1.0
-LAST_BYTES_S = 5.0  # for one side to take what the other has sent before it hung up
+LAST_BYTES_S = 5.0  # to flush buffered data after one side has closed
 ROOT = 0
 
 
 class TopicLink:
-    """Both ends: for clients of this node, and for those of others."""
+    """Both ends of the link: outbound for local clients, and inbound for those of other nodes."""
 
     def __init__(self, identity: Identity) -> None:
         self._identity, self._home = identity, Path(identity.home)
@@ -59,12 +59,12 @@ class TopicLink:
         self._answering.minimum_version, self._answering.verify_mode = ssl.TLSVersion.TLSv1_2, ssl.CERT_REQUIRED
         self._answering.set_alpn_protocols([PROTOCOL])
         self._tasks: set[asyncio.Task[None]] = set()
-        self._strangers: dict[asyncio.Task[None], None] = {}  # the oldest is the first
+        self._strangers: dict[asyncio.Task[None], None] = {}  # unauthenticated, oldest first
         self._callers: dict[asyncio.StreamWriter, tuple[str, str, BrokerUser | None]] = {}  # see `_is_member`
         self._told = ""
 
     def refresh(self) -> None:
-        """Follow the settings. A node that was removed, or whose permissions changed, loses its connections."""
+        """Reload the settings, and disconnect nodes that were removed or whose permissions have changed."""
         if content := self._file.changed_content():
             self._settings = msgspec.json.decode(content, type=LinkSettings)
             for writer, caller in self._callers.items():
@@ -86,10 +86,10 @@ class TopicLink:
     # --- clients of this node
 
     def accepted(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """A client has connected."""
-        self._start(self._lead_out((reader, writer)))
+        """Forward a new local client to the storing node."""
+        self._start(self._forward_outbound((reader, writer)))
 
-    async def _lead_out(self, near: Streams) -> None:
+    async def _forward_outbound(self, near: Streams) -> None:
         self.refresh()
         settings, sock = self._settings, near[1].get_extra_info("socket")
         try:
@@ -106,7 +106,7 @@ class TopicLink:
             near[1].transport.abort()
 
     def _log_change(self, text: str) -> None:
-        """Clients try again many times a second, so only changes are printed."""
+        """Log only changes, because clients retry many times a second."""
         if text != self._told:
             self._told = text
             with suppress(OSError):
@@ -115,15 +115,15 @@ class TopicLink:
     # --- clients of other nodes
 
     def take(self, inbox: socket.socket) -> None:
-        """The system process has handed connections over."""
+        """Receive the connections that the system process has handed over."""
         for connection, _ in handover.received(inbox):
             if len(self._strangers) >= HANDSHAKES_MAX:
                 oldest = next(iter(self._strangers))
                 del self._strangers[oldest]
                 oldest.cancel()
-            self._strangers[self._start(self._lead_in(connection))] = None
+            self._strangers[self._start(self._forward_inbound(connection))] = None
 
-    async def _lead_in(self, connection: socket.socket) -> None:
+    async def _forward_inbound(self, connection: socket.socket) -> None:
         task, writer = asyncio.current_task(), None
         assert task is not None
         try:
@@ -134,7 +134,7 @@ class TopicLink:
             self._strangers.pop(task, None)
             await self._serve(far, client)
         except (OSError, EOFError, asyncio.LimitOverrunError, msgspec.DecodeError):
-            pass  # it has given up, or is none of ours
+            pass  # the caller disconnected or failed the handshake
         finally:
             self._strangers.pop(task, None)
             if writer is None:
@@ -191,18 +191,18 @@ async def _hang_up(writer: asyncio.StreamWriter) -> None:
         writer.transport.abort()
 
 
-async def _join(one: Streams, other: Streams) -> None:
-    """Relay until one side ends; the other one still gets what was sent before."""
+async def _join(first: Streams, second: Streams) -> None:
+    """Relay until one side closes, then flush the remaining data to the other."""
     try:
-        await relay(one, other)
+        await relay(first, second)
     finally:
-        await asyncio.gather(_hang_up(one[1]), _hang_up(other[1]), return_exceptions=True)
+        await asyncio.gather(_hang_up(first[1]), _hang_up(second[1]), return_exceptions=True)
 
 
 async def serve(home: Path, addresses: list[str]) -> None:
-    """Serve until a signal ends it."""
-    loop, notify, over = asyncio.get_running_loop(), Notify(), asyncio.Event()
-    loop.add_signal_handler(signal.SIGTERM, over.set)
+    """Serve until SIGTERM."""
+    loop, notify, stopping = asyncio.get_running_loop(), Notify(), asyncio.Event()
+    loop.add_signal_handler(signal.SIGTERM, stopping.set)
     identity = identities.load(home)
     if identity is None:
         raise NotFound("cannot reach other nodes: this home is not part of a cluster")
@@ -212,12 +212,12 @@ async def serve(home: Path, addresses: list[str]) -> None:
         await asyncio.start_server(link.accepted, sock=bind(*host_and_port(address)), limit=CHUNK_BYTES, backlog=1024)
     notify.send("READY=1")
     notify.pulse(loop.call_later)
-    while not over.is_set():
+    while not stopping.is_set():
         link.refresh()
         with suppress(TimeoutError):
             async with asyncio.timeout(SETTINGS_S):
-                await over.wait()
-    os._exit(0)  # it keeps nothing, and clients connect again
+                await stopping.wait()
+    os._exit(0)  # there is no state to save, and clients reconnect
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
-"""Topic place: which node stores the embedded topics of a platform, and which topics this node uses.
+"""Which node stores the cluster's embedded topics, and which topics this node uses.
 
-It is kept in `runtime/node/topics.json`, so a node that is cut off knows it after a restart. A home without that file
-stores its topics itself. Who writes it: `system/nodes/cluster_topics.py`. Who carries the records: `topic_link.py`.
+The location is saved in `runtime/node/topics.json`, so it survives a restart while the node is disconnected. A home
+without that file stores its own topics. `system/nodes/cluster_topics.py` writes it, and `topic_link.py` forwards the
+records.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.model.triggers import Data
 from headworks.streams.kafka.connection import ClusterConnection
 
-Role = Literal["stores", "uses", "own"]  # those of all nodes; those of another node; topics that only it has
+Role = Literal["stores", "uses", "own"]  # hosts the shared topics; uses them remotely; has local topics
 Choice = Literal["", "own", "shared"]
 
 
@@ -53,9 +54,12 @@ class HostedKafka(msgspec.Struct, frozen=True):
 
 
 class TopicLocation(msgspec.Struct, frozen=True):
-    """`node` stores the topics; empty while none was chosen. `here`: this node. `is_needed`: some node has needed
-    them. `chosen`: what a user has said. `port`: where a node with topics of its own reaches the shared ones.
-    `stale_runs`: of stages that were running when `shared_address` changed last, and of services that were running
+    """This node's topic location.
+
+    `node` stores the topics, and is empty until one is chosen. `here` is this node. `is_needed` is set once any node
+    has needed topics. `chosen` is the user's choice. `port` is where a node with local topics reaches the shared ones.
+
+    `stale_runs` are the stages that were running when `shared_address` last changed, and the services that were running
     when this node switched to `kafka`. The migration keeps `role` and `node`, on which trigger positions depend.
     """
 
@@ -76,12 +80,12 @@ class TopicLocation(msgspec.Struct, frozen=True):
 
     @property
     def shared_address(self) -> str:
-        """Where programs of a node with topics of its own find those of all nodes; empty on other nodes."""
+        """The address of the shared topics on a node with local topics; empty on other nodes."""
         return f"127.0.0.1:{self.port}" if self.role == "own" else ""
 
 
 def read(home: str | os.PathLike[str]) -> TopicLocation:
-    """What the file says. A damaged one is written again from what the shared store and the disk say."""
+    """Load the location. A corrupt file reads as the default, and is rebuilt from the cluster store and the disk."""
     try:
         return msgspec.json.decode(Path(home, Layout.NODE_TOPICS).read_bytes(), type=TopicLocation)
     except (FileNotFoundError, msgspec.DecodeError):
@@ -90,47 +94,47 @@ def read(home: str | os.PathLike[str]) -> TopicLocation:
 
 @lru_cache(maxsize=16)
 def remembered(home: str) -> TopicLocation:
-    """As `read`, for the process that writes the file: a thousand starts need not read it a thousand times."""
+    """A cached `read`, for the process that writes the file and needs it at every start of a unit."""
     return read(home)
 
 
 def save(home: str | os.PathLike[str], place: TopicLocation) -> None:
-    """Replace the file."""
+    """Save the location durably."""
     files.replace(Path(home, Layout.NODE_TOPICS), msgspec.json.encode(place), durable=True)
     remembered.cache_clear()
 
 
 def remove(home: str | os.PathLike[str]) -> None:
-    """This home is no node any more."""
+    """Delete the file when the node leaves the cluster."""
     files.remove_durably(Path(home, Layout.NODE_TOPICS))
     remembered.cache_clear()
 
 
 def role_of(node: str, here: str, chosen: Choice, *, has_records: bool) -> Role:
-    """What a node does when `node` stores the topics. Its own records are left behind only if a user says so. Pure."""
+    """The role of `here` when `node` stores the topics. Local records are abandoned only by a user's choice. Pure."""
     if node == here:
         return "stores"
     return "own" if chosen == "own" or (has_records and chosen != "shared") else "uses"
 
 
 def uses_shared(unit: UnitSpec) -> bool:
-    """Whether a unit uses the shared topics on each node: what it reads must not depend on where it is placed."""
+    """Whether a unit uses the shared topics on every node, so that its input does not depend on its placement."""
     return may_move(unit.node)
 
 
 def is_triggered_by_shared(unit: UnitSpec) -> bool:
-    """Whether such a unit has a trigger that reads them."""
+    """Whether a unit uses the shared topics and is triggered by records."""
     return uses_shared(unit) and _has_record_trigger(unit)
 
 
 def needs_other_node(unit: UnitSpec, role: Role) -> bool:
     """Whether a unit, as a stage or by a trigger, is known to use topics that another node stores."""
     addresses = (unit.stage.source, *unit.stage.targets) if unit.stage is not None else ()
-    if any(one.startswith(f"{SHARED}:") for one in addresses):
+    if any(address.startswith(f"{SHARED}:") for address in addresses):
         return role != "stores"
     is_elsewhere = role == "uses" or (role == "own" and uses_shared(unit))
     return is_elsewhere and (_has_record_trigger(unit) or any(map(is_topic, map(without_topic_options, addresses))))
 
 
 def _has_record_trigger(unit: UnitSpec) -> bool:
-    return any(isinstance(one, Data) and one.topic != EVENTS_TOPIC for one in unit.triggers)
+    return any(isinstance(trigger, Data) and trigger.topic != EVENTS_TOPIC for trigger in unit.triggers)
