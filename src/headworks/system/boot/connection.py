@@ -1,8 +1,7 @@
-"""The connection to boot, renewed whenever it breaks.
+"""The connection to the boot process, which reconnects automatically.
 
-After each connect, this process asks boot for its list of processes and passes it to the loop as `BootSeen`. So the
-loop compares the wanted state with the real one. Boot then sends events, beginning with those that it still remembers.
-So nothing is missed while this process or boot is away.
+After connecting, it passes boot's process list to the loop as `BootSeen`, so that the loop can reconcile. Boot then
+streams events, replaying those it retains, so nothing is missed while either process is down.
 
 Next: `messages.py` (boot's messages as events), `system/runs/effects.py` (requests to boot).
 """
@@ -32,12 +31,12 @@ from headworks.system.journals.boot_journal import BootJournal
 from headworks.system.journals.runtime_plans import RuntimePlans
 from headworks.system.loop.controller import Controller
 
-REVIVE_TRIES = 5  # failed connections before boot counts as gone: about a second
+REVIVE_TRIES = 5  # failed connection attempts before boot is presumed dead: about a second
 AGAIN_S, AGAIN_S_MAX = 0.02, 1.0
 
 
 def _restored_start(home: str) -> int | None:
-    """The platform start during which the backup of this home was made; None unless it was restored from one."""
+    """Return the platform start in which this home was backed up, or None if it was not restored from a backup."""
     try:
         return int(Path(home, Layout.RESTORED_START).read_bytes())
     except (OSError, ValueError):
@@ -45,15 +44,16 @@ def _restored_start(home: str) -> int | None:
 
 
 class BootConnection:
-    """Passes boot's messages on to the loop. After each connect, the callbacks in `on_seen` are awaited with the
-    connection and the living runs, before the loop gets `BootSeen`.
+    """Forwards boot's messages to the loop.
+
+    After connecting, it awaits the `on_seen` callbacks with the connection and the live runs, then reports `BootSeen`.
     """
 
     def __init__(self, home: str, clock: Clock, controller: Controller, journal: BootJournal) -> None:
         self.journal = journal
         self._home, self._clock, self._controller = home, clock, controller
         self._boot: BootClient | None = None
-        self.hello: dict[str, Any] = {}  # boot's latest answer to `hello`
+        self.hello: dict[str, Any] = {}  # the latest response to `hello`
         self.plans: RuntimePlans  # set by assemble.py
         self.stops = StopSettings(controller)
         controller.on_commit.append(self.stops.on_commit)
@@ -62,22 +62,22 @@ class BootConnection:
 
     @property
     def up(self) -> bool:
-        """Whether boot answers."""
+        """Whether boot is connected."""
         return self._boot is not None
 
     @property
     def ends_runs(self) -> bool:
-        """Whether boot can end runs when their lease is over. One that was not asked yet is as new as this process."""
+        """Whether boot can kill runs whose lease has expired. Assumed until it has responded to `hello`."""
         return "leases" in self.hello or not self.hello
 
     @property
     def leaving(self) -> bool:
-        """Whether the platform is shutting down: then boot ends all processes in order."""
+        """Whether the platform is shutting down, in which case boot stops all processes in order."""
         return self._controller.state.shutting_down
 
     @property
     def boot(self) -> BootClient:
-        """The connection; raises `Unavailable` while there is none."""
+        """The connection. Raises `Unavailable` while disconnected."""
         if self._boot is None:
             raise Unavailable(
                 f"cannot reach the boot process for {self._home}: not connected",
@@ -86,7 +86,7 @@ class BootConnection:
         return self._boot
 
     async def follow(self) -> None:
-        """Stay connected and pass events on. Runs until it is cancelled."""
+        """Stay connected and forward events until cancelled."""
         tries, problem = 0, Error("connection closed")
         while True:
             try:
@@ -107,15 +107,13 @@ class BootConnection:
             if was_up:
                 tries = 0
                 self._controller.report(BootLost())
-            else:  # it answers, but not correctly
+            else:  # connected, but the handshake failed
                 log(f"cannot communicate with the boot process: {problem}")
                 tries += 1
                 await asyncio.sleep(backoff_s(tries, AGAIN_S, AGAIN_S_MAX))
 
     async def _revive(self) -> None:
-        """Start boot again after it was killed: the new one adopts the children. If systemd started boot, systemd
-        restarts it.
-        """
+        """Restart a killed boot process, unless systemd does. The new process adopts the children."""
         if self.leaving or self.hello.get("guarded"):
             return
         try:
@@ -128,51 +126,51 @@ class BootConnection:
         self.hello = await boot.call("hello", wire=1)
         listed = await boot.call("list")
         seen = messages.boot_seen(self.hello, listed, _restored_start(self._home))
-        for greet in self.on_seen:
-            await greet(boot, set(seen.alive))
+        for callback in self.on_seen:
+            await callback(boot, set(seen.alive))
         self._boot = boot
         self.plans.boot_seen(self.hello)
-        first: list[Event] = [seen]
+        initial_events: list[Event] = [seen]
         if self.hello.get("closing"):
-            first.append(ShutdownBegan())
-        self._controller.report(*first)
-        known = int(listed.get("seq", 0))
-        async for said in boot.events():
-            message = oom_kills.with_oom(said)
+            initial_events.append(ShutdownBegan())
+        self._controller.report(*initial_events)
+        last_seq = int(listed.get("seq", 0))
+        async for raw_message in boot.events():
+            message = oom_kills.with_oom(raw_message)
             if message.get("event") == "ended":
                 message = with_group_kill(group_of(self._home, message["run"]), message)
             self.journal.record_event(message)
             self.plans.on_boot_message(message)
             if str(message.get("run", "")).startswith(messages.OWN):
-                for tell in self.on_own:
-                    tell(message)
-                if message["event"] == "ended":  # the store keeps nothing about it, so boot may forget it
+                for listener in self.on_own:
+                    listener(message)
+                if message["event"] == "ended":  # nothing is stored about it, so boot can forget it now
                     await boot.call("forget", runs=[message["run"]])
                 continue
             corrected = self._clock.corrected(message)
-            event = messages.event_from(corrected, self._clock.steady_of, replayed=int(message["seq"]) <= known)
+            event = messages.event_from(corrected, self._clock.steady_of, replayed=int(message["seq"]) <= last_seq)
             if event is not None and messages.is_accepted(self._controller.state, event):
                 self._controller.report(event)
 
     async def alive(self) -> frozenset[str] | None:
-        """The runs that live according to boot; None while boot is away."""
+        """Return the runs that boot reports as alive, or None while it is unavailable."""
         try:
             return frozenset(messages.boot_seen(self.hello, await self.boot.call("list")).alive)
         except Error:
             return None
 
     async def has_begun(self, run: str) -> bool:
-        """Whether boot has started a run, which may have ended since. Raises `Unavailable` while boot is away."""
-        return any(one["run"] == run for one in (await self.boot.call("list"))["runs"])
+        """Whether boot has started a run, even if it has since exited. Raises `Unavailable` while disconnected."""
+        return any(entry["run"] == run for entry in (await self.boot.call("list"))["runs"])
 
     async def gone(self, state: State) -> frozenset[str]:
-        """Runs that live in this state, but have ended according to boot; none while boot is away."""
+        """Return the runs that are alive in `state` but have exited according to boot; empty while it is down."""
         if (alive := await self.alive()) is None:
             return frozenset()
-        runs = (each.run for each in state.instances.values())
+        runs = (instance.run for instance in state.instances.values())
         return frozenset(run.id for run in runs if run is not None and run.pid and run.id not in alive)
 
     async def refresh(self) -> None:
-        """Ask boot for `hello` again. While boot is away, the previous answer stays."""
+        """Repeat the `hello` request. While boot is unavailable, the previous response is kept."""
         with suppress(Error):
             self.hello = await self.boot.call("hello", wire=1)

@@ -1,9 +1,9 @@
 """Translates boot's messages into events for the loop. Pure.
 
-Boot numbers its events, and repeats to each new client those that it still remembers. Events that describe a lasting
-state (started, ready, ended) count again. Old alarms are skipped, because acting on them twice would end a healthy run.
+Boot numbers its events and replays the retained ones to each new client. Replayed state changes (started, ready, ended)
+are applied again. Replayed alarms are skipped, because acting on them twice would kill a healthy run.
 
-Next: `connection.py`, which holds the connection.
+Next: `connection.py`.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ from headworks.model.state import Exit, State, Status
 from headworks.names import instance_of
 from headworks.sizes import size
 
-OWN = "@"  # how the runs of the platform's own processes begin; no unit is called so, and the loop does not know them
-API_SOCKET = "@system/"  # how boot's names of the API's sockets begin; no unit's name begins like this
-NODE_SOCKET = "@node/"  # the same for the socket on which other nodes call
+OWN = "@"  # run ID prefix of the platform's own processes; no unit name has it, and the loop ignores them
+API_SOCKET = "@system/"  # prefix of boot's names for the API sockets; no unit name has it
+NODE_SOCKET = "@node/"  # likewise, for the socket that other nodes connect to
 LASTING = frozenset({
     "started", "ready", "status", "reloading", "stopping", "extended", "mainpid", "stop_command_failed", "ended",
     "shutdown",
@@ -39,7 +39,7 @@ LASTING = frozenset({
 
 
 def boot_seen(hello: Mapping[str, Any], listed: Mapping[str, Any], restored_start: int | None = None) -> BootSeen:
-    """What boot has, from its answers to `hello` and `list`."""
+    """Build `BootSeen` from the responses to `hello` and `list`."""
     runs = [run for run in listed.get("runs", []) if not run["run"].startswith(OWN)]
     alive = {run["run"]: int(run["pid"]) for run in runs if not run.get("ended")}
     ended = tuple(run["run"] for run in runs if run.get("ended"))
@@ -49,7 +49,7 @@ def boot_seen(hello: Mapping[str, Any], listed: Mapping[str, Any], restored_star
 def event_from(
     message: Mapping[str, Any], steady_of: Callable[[float], float], *, replayed: bool = False
 ) -> Event | None:
-    """The event for one of boot's messages; None when the loop does not need it."""
+    """Convert a message from boot to an event, or return None if the loop does not need it."""
     kind, run = message.get("event"), str(message.get("run", ""))
     if replayed and kind not in LASTING:
         return None
@@ -61,7 +61,7 @@ def event_from(
         return RunStatus(run, str(message.get("text", "")))
     if kind in ("reloading", "stopping"):
         return RunNotified(run, kind)
-    if kind == "extended" and "until_at" in message:  # the first boots did not say it
+    if kind == "extended" and "until_at" in message:  # early versions of boot omit it
         return RunNotified(run, kind, steady_of(float(message["until_at"])))
     if kind == "mainpid":
         return RunNotified(run, kind, int(message["pid"]))
@@ -77,8 +77,9 @@ def event_from(
 
 
 def is_accepted(state: State, event: Event) -> bool:
-    """Whether the loop accepts an event. A program may report that it is ready only if its spec has no probe or log
-    pattern for that. But the end of a reload is always reported by the program itself.
+    """Whether the loop accepts an event.
+
+    A readiness notification is ignored if the unit has a probe or log pattern, except at the end of a reload.
     """
     if not isinstance(event, RunReady):
         return True
@@ -90,7 +91,7 @@ def is_accepted(state: State, event: Event) -> bool:
 
 
 def ended(run: str, message: Mapping[str, Any]) -> RunEnded:
-    """The end of a run. If its program could not be executed, the event has the reason."""
+    """Build the event for an exited run, including the reason if its program could not be executed."""
     error, left = str(message.get("error") or ""), int(message.get("survivors_killed") or 0)
     limit = message.get("memory_limit")
     end = Exit(
@@ -106,17 +107,17 @@ def ended(run: str, message: Mapping[str, Any]) -> RunEnded:
 
 
 def could_not_start(run: str, error: Mapping[str, Any]) -> RunEnded:
-    """A start that boot refused, or that failed before boot was asked."""
-    told = str(error.get("message", "unknown error")).removeprefix(f"cannot start {run}: ")
+    """Build the event for a start that boot refused, or that failed before the request was sent."""
+    message = str(error.get("message", "unknown error")).removeprefix(f"cannot start {run}: ")
     hint = str(error.get("hint") or "")
     causes: dict[object, Literal["resources", "records", "spawn"]]
     causes = {"out_of_resources": "resources", "records_gone": "records"}
     cause = causes.get(error.get("code"), "spawn")
-    return RunEnded(run, Exit(cause=cause, detail=f"{told} ({hint})" if hint else told))
+    return RunEnded(run, Exit(cause=cause, detail=f"{message} ({hint})" if hint else message))
 
 
 def signal_name(number: int | str | None) -> str | None:
-    """`KILL` for 9; None for none."""
+    """Return the name of a signal, such as `KILL` for 9, or None if there is no signal."""
     if not number or isinstance(number, str):
         return number or None
     try:
