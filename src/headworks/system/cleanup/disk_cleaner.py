@@ -1,10 +1,8 @@
-"""The disk cleaner: keeps what the platform occupies below `disk_limit`.
+"""Keeps the platform's disk usage below `disk_limit`, if one is set.
 
-It measures the home once a minute, and more often while the disk fills quickly. Beyond 85 % of the limit it removes
-things until 70 % are in use: `core/cleanup.py` says in which order, `removable.py` what may go at all. If that is not
-enough, the trouble is a part of the platform's health (`system/health/platform.py`). Without a limit it does nothing.
-
-Who asks what is used: `api/disk.py`.
+It measures the home once a minute, and more often while usage grows quickly. Above 85 % of the limit it deletes data
+until usage is at 70 %: `removable.py` lists the candidates, and `core/cleanup.py` orders them. If that is not enough,
+the platform's health reports it (`system/health/platform.py`). `api/disk.py` serves the measurements.
 """
 
 from __future__ import annotations
@@ -29,12 +27,12 @@ from headworks.system.cleanup.removable import removable, remove
 from headworks.system.context import SystemContext
 from headworks.system.loop.tasks import repeat
 
-OUTPUT_BYTES_MIN = 2 << 20  # of each instance: two of its smallest segments
-UNREAD_SHARE = 0.03  # of the limit, for each flood of output that waits to be read …
-UNREAD_BYTES_MIN = 4 << 20  # … but not less than this
-HISTORY_BYTES_MIN = 32 << 20  # of each journal
+OUTPUT_BYTES_MIN = 2 << 20  # per instance: two segments of the minimum size
+UNREAD_SHARE = 0.03  # of the limit, for each backlog of unread output
+UNREAD_BYTES_MIN = 4 << 20  # lower bound for that share
+HISTORY_BYTES_MIN = 32 << 20  # per journal
 NAMED_MAX = 5
-WHAT = {  # the parts of a home, for people; the first that fits counts
+WHAT = {  # display names for the parts of a home; the first matching prefix applies
     f"{Layout.UNITS}/": "output",
     f"{Layout.TOPICS}": "topics",
     f"{Layout.APPS}/": "apps",
@@ -45,7 +43,7 @@ WHAT = {  # the parts of a home, for people; the first that fits counts
 
 
 class DiskUse(Struct, frozen=True):
-    """What was measured: bytes by part of the home, and when (monotonic clock)."""
+    """A measurement in bytes per part of the home, with its monotonic timestamp."""
 
     sizes: Mapping[str, int]
     at: float
@@ -53,18 +51,18 @@ class DiskUse(Struct, frozen=True):
 
     @property
     def used(self) -> int:
-        """All of it."""
+        """Total bytes in use."""
         return sum(self.sizes.values())
 
 
 class DiskCleaner:
-    """Measures, and removes what is too much."""
+    """Measures disk usage and deletes the excess."""
 
     def __init__(self, context: SystemContext) -> None:
         self.home = Path(context.home)
-        self.trouble = ""  # why the limit cannot be kept
+        self.trouble = ""  # why usage cannot be kept below the limit
         self.latest: DiskUse | None = None
-        self.output_bytes_max = math.inf  # what is kept of each instance
+        self.output_bytes_max = math.inf  # output retained per instance
         self._shortened = (math.inf, math.inf)
         self._controller, self._history = context.controller, context.history
         self._output, self.retention = context.log_subscriptions.output, ReleaseRetention(context)
@@ -82,11 +80,11 @@ class DiskCleaner:
             self._changed.set()
 
     async def follow(self) -> None:
-        """Look again and again. Runs until it is cancelled."""
+        """Run until cancelled."""
         await repeat(self._turn, self._changed)
 
     async def measure(self) -> DiskUse:
-        """What is used now."""
+        """Measure the current usage."""
         began = time.monotonic()
         sizes = await asyncio.to_thread(used_bytes, self.home)
         return DiskUse(sizes, began, time.monotonic() - began)
@@ -100,41 +98,43 @@ class DiskCleaner:
         self._shorten_output(self.output_bytes_max, limit)
         before, now = self.latest, await self.measure()
         excess = cleanup.excess_bytes(now.used, limit)
-        left = await self._clean(now, excess) if excess else 0
-        self.trouble = self._why_full(now, limit) if left and now.used > limit else ""
+        remaining = await self._clean(now, excess) if excess else 0
+        self.trouble = self._why_full(now, limit) if remaining and now.used > limit else ""
         if now.used < limit * cleanup.FREE_SHARE:
             self._shorten_output(math.inf, limit)
             await asyncio.to_thread(self._history.shorten, math.inf)
         self.latest = now
-        if excess and not left:
-            return cleanup.LOOK_S_MIN  # to see whether it was enough
-        was = before or now
-        return cleanup.next_look_s(now.used, was.used, now.at - was.at, limit, now.took_s)
+        if excess and not remaining:
+            return cleanup.LOOK_S_MIN  # check whether that was enough
+        previous = before or now
+        return cleanup.next_look_s(now.used, previous.used, now.at - previous.at, limit, now.took_s)
 
-    async def _clean(self, now: DiskUse, excess: int) -> int:
-        """Free so many bytes; the result is what could not be freed."""
+    async def _clean(self, usage: DiskUse, excess: int) -> int:
+        """Try to free `excess` bytes, and return the shortfall."""
         state = self._controller.state
-        found = await asyncio.to_thread(lambda: list(removable(self.home, state, now.sizes, self.retention)))
-        gone = []
-        for one in cleanup.to_remove(found, excess):
-            if await asyncio.to_thread(remove, self.home, one, self.retention, self._output):
-                gone.append(one)
-        excess -= sum(one.size_bytes for one in gone)
-        removed = {part for one in gone if (part := one.path.removeprefix(f"{self.home}/"))}
-        logs = [used for part, used in now.sizes.items() if part.startswith(f"{Layout.UNITS}/") and part not in removed]
-        told = [one.name for one in gone]
+        candidates = await asyncio.to_thread(lambda: list(removable(self.home, state, usage.sizes, self.retention)))
+        deleted = []
+        for candidate in cleanup.to_remove(candidates, excess):
+            if await asyncio.to_thread(remove, self.home, candidate, self.retention, self._output):
+                deleted.append(candidate)
+        excess -= sum(candidate.size_bytes for candidate in deleted)
+        removed = {part for candidate in deleted if (part := candidate.path.removeprefix(f"{self.home}/"))}
+        logs = [
+            used for part, used in usage.sizes.items() if part.startswith(f"{Layout.UNITS}/") and part not in removed
+        ]
+        names = [candidate.name for candidate in deleted]
         if excess > 0 and logs:
             allowed = min(cleanup.log_bytes_max(logs, excess, OUTPUT_BYTES_MIN), self.output_bytes_max)
             excess -= sum(max(0, used - int(allowed)) for used in logs)
-            told += ["old output"] if math.isinf(self.output_bytes_max) else []
+            names += ["old output"] if math.isinf(self.output_bytes_max) else []
             self._shorten_output(allowed, self.limit)
         if excess > 0:
             journals = await asyncio.to_thread(self._history.sizes)
             allowed = cleanup.log_bytes_max(journals, excess, HISTORY_BYTES_MIN)
             excess -= sum(max(0, used - allowed) for used in journals)
             await asyncio.to_thread(self._history.shorten, allowed)
-        if told:
-            self._report(told, now.used)
+        if names:
+            self._report(names, usage.used)
         return max(0, excess)
 
     def _shorten_output(self, bytes_max: float, limit: int | None) -> None:
@@ -143,23 +143,27 @@ class DiskCleaner:
             self.output_bytes_max, self._shortened = bytes_max, (bytes_max, unread_max)
             self._output.shorten(bytes_max, unread_max)
 
-    def _report(self, gone: list[str], used: int) -> None:
-        named = ", ".join(gone[:NAMED_MAX]) + (f" and {len(gone) - NAMED_MAX} more" if len(gone) > NAMED_MAX else "")
-        text = f"removed {named} because disk usage reached {size(used)} of {size(self.limit)}"
-        self._controller.report(HistoryEvent("DiskCleaned", "platform", time.time(), text, {"removed": gone[:1000]}))
+    def _report(self, names: list[str], used: int) -> None:
+        summary = ", ".join(names[:NAMED_MAX]) + (
+            f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
+        )
+        text = f"removed {summary} because disk usage reached {size(used)} of {size(self.limit)}"
+        self._controller.report(HistoryEvent("DiskCleaned", "platform", time.time(), text, {"removed": names[:1000]}))
 
-    def _why_full(self, now: DiskUse, limit: int) -> str:
-        what = by_kind(now.sizes)
-        largest = ", ".join(f"{name} {size(used)}" for name, used in sorted(what.items(), key=lambda one: -one[1])[:3])
+    def _why_full(self, usage: DiskUse, limit: int) -> str:
+        sizes = by_kind(usage.sizes)
+        largest = ", ".join(
+            f"{name} {size(used)}" for name, used in sorted(sizes.items(), key=lambda item: -item[1])[:3]
+        )
         return (
-            f"the platform uses {size(now.used)} of {size(limit)} and nothing else can be removed; largest items: "
+            f"the platform uses {size(usage.used)} of {size(limit)} and nothing else can be removed; largest items: "
             f"{largest}"
         )
 
 
 def by_kind(sizes: Mapping[str, int]) -> dict[str, int]:
-    """What is used for topics, output, apps and so on."""
-    found = dict.fromkeys([*WHAT.values(), "other"], 0)
+    """Sum the sizes by category: topics, output, apps and so on."""
+    totals = dict.fromkeys([*WHAT.values(), "other"], 0)
     for part, used in sizes.items():
-        found[next((name for top, name in WHAT.items() if part.startswith(top)), "other")] += used
-    return found
+        totals[next((name for prefix, name in WHAT.items() if part.startswith(prefix)), "other")] += used
+    return totals

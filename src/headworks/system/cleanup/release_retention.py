@@ -40,20 +40,20 @@ class ReleaseRetention:
         """Delete the directories that exceed `keep:`, and return their names. Directories that are being built are
         locked, and `remove_old` skips them.
         """
-        folder = AppFolder(self._home, app)
-        if not folder.versions.is_dir():
+        app_dir = AppFolder(self._home, app)
+        if not app_dir.versions.is_dir():
             return []
-        reconcile(folder)  # the next deployment reports failures
-        removed = list(remove_old(folder, lambda: self._retained(folder) | releases_with_data(folder)))
-        forget(folder)
-        forget_sources(folder)
+        reconcile(app_dir)  # the next deployment reports failures
+        removed = list(remove_old(app_dir, lambda: self._retained(app_dir) | releases_with_data(app_dir)))
+        forget(app_dir)
+        forget_sources(app_dir)
         return removed
 
-    def _retained(self, folder: AppFolder) -> set[str]:
-        state, app, on_disk = self._controller.state, folder.name, _modified(folder.versions)
+    def _retained(self, app_dir: AppFolder) -> set[str]:
+        state, app, on_disk = self._controller.state, app_dir.name, _modified(app_dir.versions)
         history = self._history(state, app)
         keep = release_history.keep_of(state, app, history.current) if history is not None else 0
-        if history is None or history.pending or not keep or _is_receiving_push(folder):
+        if history is None or history.pending or not keep or _is_receiving_push(app_dir):
             return set(on_disk)
         releases = releases_of(state, app)
         known, newest_at = {release.name for release in releases}, max(release.at for release in releases)
@@ -82,10 +82,10 @@ def _pinned(state: State, app: str) -> set[str]:
     return {*folders_in_use(state, app), *marked}
 
 
-def _is_receiving_push(folder: AppFolder) -> bool:
+def _is_receiving_push(app_dir: AppFolder) -> bool:
     """Between `pre-receive` and `post-receive` no process holds the lock of the new release."""
-    now = timeline_above(folder.repository).now()
-    return any(now.age_s(at) < PUSH_S_MAX for at in _modified(folder.repository / "headworks").values())
+    now = timeline_above(app_dir.repository).now()
+    return any(now.age_s(at) < PUSH_S_MAX for at in _modified(app_dir.repository / "headworks").values())
 
 
 def _modified(directory: Path) -> dict[str, float]:

@@ -1,7 +1,7 @@
-"""What may be removed to free room, and its removal.
+"""Lists and deletes the data that may be removed to free disk space.
 
-Never offered: what is marked or in use, the release to which `hw rollback` returns, topics, the store, secrets, and the
-data of apps. `core/cleanup.py` says what goes first.
+Marked or in-use data, the target of `hw rollback`, topics, the store, secrets and app data are never candidates.
+`core/cleanup.py` decides the order.
 """
 
 from __future__ import annotations
@@ -22,41 +22,43 @@ from headworks.model.state import State
 from headworks.system.cleanup.release_retention import ReleaseRetention
 from headworks.system.processes.dropped_archives import deployed_archives
 
-FORGET_S = 30.0  # the output of others comes first
-KEPT_ARCHIVE = "keep"  # a file of this name in the folder of an archive of `hw archive` marks it
+FORGET_S = 30.0  # generous, because processing other output takes priority
+KEPT_ARCHIVE = "keep"  # marker file that protects a directory written by `hw archive`
 
 
 def removable(home: Path, state: State, sizes: Mapping[str, int], retention: ReleaseRetention) -> Iterator[Removable]:
-    """All that may be removed now. `sizes`: what the parts of the home occupy."""
+    """Yield the current candidates. `sizes` holds the bytes used by each part of the home."""
     for archive in deployed_archives(home / Layout.APPS):
         at = archive.changed_ns / 1e9
         yield Removable("archive", f"the archive {archive.path.name}", str(archive.path), archive.size_bytes, at)
     for name in instances(home):
-        folder = folder_of(home, name)
-        if name not in state.instances and not kept_runs(folder):
-            part = str(folder.relative_to(home))
-            yield Removable("output", f"the output of {name}", str(folder), sizes.get(part, 0), _changed_at(folder))
+        directory = folder_of(home, name)
+        if name not in state.instances and not kept_runs(directory):
+            part = str(directory.relative_to(home))
+            yield Removable(
+                "output", f"the output of {name}", str(directory), sizes.get(part, 0), _changed_at(directory)
+            )
     for app in sorted({release.app for release in state.releases.values()} - {OF_FILES}):
         needed = retention.essential(app)
         for release in releases_of(state, app):
             part = f"{Layout.APPS}/{app}/version/{release.name}"
             if release.name not in needed and part in sizes:
                 yield Removable("release", f"{app} {release.name}", str(home / part), sizes[part], release.at)
-    for folder in (home / Layout.ARCHIVES).glob("*"):
-        if not (folder / KEPT_ARCHIVE).exists():
-            size = sizes.get(str(folder.relative_to(home)), 0)
-            yield Removable("history", f"the archive {folder.name}", str(folder), size, _changed_at(folder))
+    for directory in (home / Layout.ARCHIVES).glob("*"):
+        if not (directory / KEPT_ARCHIVE).exists():
+            size = sizes.get(str(directory.relative_to(home)), 0)
+            yield Removable("history", f"the archive {directory.name}", str(directory), size, _changed_at(directory))
 
 
-def _changed_at(folder: Path) -> float:
+def _changed_at(directory: Path) -> float:
     try:
-        return folder.stat().st_mtime
+        return directory.stat().st_mtime
     except FileNotFoundError:
         return 0.0
 
 
 def remove(home: Path, one: Removable, retention: ReleaseRetention, output: Output) -> bool:
-    """In a thread: remove one of them, and say whether it is gone."""
+    """Delete a candidate and return whether it is gone. Blocks."""
     path = Path(one.path)
     if one.kind == "archive":
         path.unlink(missing_ok=True)
