@@ -1,7 +1,7 @@
-"""The alert watch: turns lasting conditions into alerts (`core/alerts.py`), and passes them to the notifier.
+"""Turns persistent conditions into alerts (`core/alerts.py`) and passes them to the notifier.
 
-It runs after each change, and sleeps while nothing is wrong. It does not wait for its decisions to be committed, so
-alerts are raised and sent even while the store is not writable.
+It runs after each change, and sleeps while there are no problems. It does not wait for its decisions to be committed,
+so alerts are raised and sent even while the store is not writable.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class AlertWatch:
         self._uncommitted: dict[str, tuple[int, Alert | None]] = {}  # with the turn that commits each change
 
     def on_commit(self, state: State, keys: set[str]) -> None:
-        """Examine what has changed. A commit without keys has only events, which health may have reported."""
+        """Schedule a check after a relevant commit. One without keys has only events, possibly from health."""
         names = self._survey.units.on_commit(state, keys)
         instances = filter(None, map(state.instances.get, names))
         if any(is_final(instance) and instance.unit not in state.alerts for instance in instances):
@@ -50,7 +50,7 @@ class AlertWatch:
         self._changed.set()
 
     async def run(self) -> None:
-        """Runs until it is cancelled."""
+        """Run until cancelled."""
         await self._controller.first_turn_done.wait()
         while True:
             began = time.monotonic()
@@ -76,8 +76,8 @@ class AlertWatch:
         alerts = self._open_alerts()
         problems = [_problem(condition) for condition in conditions.values() if not condition.pending]
         known = dict.fromkeys(self._memory.wrong, "") | {id: alert.problem.text for id, alert in alerts.items()}
-        well = {id: reason for id, text in known.items() if (reason := resolution(id, text))}
-        if (seen := judge(alerts, Findings(problems, well), self._memory, spec.alerts, now)) is not None:
+        resolved = {id: reason for id, text in known.items() if (reason := resolution(id, text))}
+        if (seen := judge(alerts, Findings(problems, resolved), self._memory, spec.alerts, now)) is not None:
             self._report(replace(seen, at=now.wall), alerts)
             alerts = self._open_alerts()
         self._notifier.update(alerts, lambda alert: resolution(alert.problem.about, alert.problem.text))

@@ -1,7 +1,6 @@
-"""The newest reading of the machine, and the health of all parts, as metrics for Prometheus.
+"""Prometheus metrics for the latest machine reading and the health of each component, served by `api/metrics.py`.
 
-What the kernel counts is passed on as counters, so that Prometheus calculates the rates. With `health: off` there are
-none. Who calls this: `api/metrics.py`.
+Kernel counters are exported as counters, so that Prometheus calculates the rates. `health: off` disables them all.
 """
 
 from __future__ import annotations
@@ -47,11 +46,11 @@ Sample = tuple[str, Mapping[str, str], float]  # name, labels, value
 
 
 def samples(report: HealthReport, machine: Machine | None) -> Iterator[Sample]:
-    """All metrics of health."""
+    """Yield all health metrics."""
     for group in report.parts:
         yield from _states(group.name, "", group)
-        for one in group.parts if group.id != UNITS else ():  # each unit has metrics of its own
-            yield from _states(group.name, one.name, one)
+        for component in group.parts if group.id != UNITS else ():  # each unit has metrics of its own
+            yield from _states(group.name, component.name, component)
     if machine is not None:
         yield from _compute(machine)
         for file_system in machine.file_systems:
@@ -61,42 +60,42 @@ def samples(report: HealthReport, machine: Machine | None) -> Iterator[Sample]:
             yield from _link(link)
 
 
-def _states(group: str, name: str, one: HealthPart) -> Iterator[Sample]:
+def _states(group: str, name: str, component: HealthPart) -> Iterator[Sample]:
     labels = {"group": group, "part": name}
     for state in HealthState:
-        yield "headworks_health_state", {**labels, "state": state.value}, one.lasting_state is state
+        yield "headworks_health_state", {**labels, "state": state.value}, component.lasting_state is state
 
 
 def _compute(machine: Machine) -> Iterator[Sample]:
-    if (found := machine.processors) is not None:
-        yield "headworks_cpu_available", {}, found.count
-        yield "headworks_cpu_seconds_total", {}, found.busy_s
-        yield "headworks_load1", {}, found.load
+    if (cpus := machine.processors) is not None:
+        yield "headworks_cpu_available", {}, cpus.count
+        yield "headworks_cpu_seconds_total", {}, cpus.busy_s
+        yield "headworks_load1", {}, cpus.load
     if (memory := machine.memory) is not None:
         yield "headworks_memory_size_bytes", {}, memory.size_bytes
         yield "headworks_memory_available_bytes", {}, memory.available_bytes
     for resource, waited in machine.pressure.items():
-        for who, seconds in (("some", waited.some_s), ("all", waited.full_s)):
-            yield "headworks_pressure_waiting_seconds_total", {"resource": resource, "programs": who}, seconds
+        for scope, seconds in (("some", waited.some_s), ("all", waited.full_s)):
+            yield "headworks_pressure_waiting_seconds_total", {"resource": resource, "programs": scope}, seconds
     for name, stocks in (("open_files", machine.files), ("processes", machine.processes)):
-        for stock in {one.owner: one for one in stocks}.values():
+        for stock in {entry.owner: entry for entry in stocks}.values():
             yield f"headworks_{name}", {"owner": stock.owner}, stock.used
             yield f"headworks_{name}_max", {"owner": stock.owner}, stock.limit
 
 
-def _file_system(found: FileSystem) -> Iterator[Sample]:
+def _file_system(file_system: FileSystem) -> Iterator[Sample]:
     for name, value in {
-        "size_bytes": found.size_bytes,
-        "free_bytes": found.free_bytes,
-        "files": found.files,
-        "free_files": found.free_files,
-        "read_only": found.read_only,
+        "size_bytes": file_system.size_bytes,
+        "free_bytes": file_system.free_bytes,
+        "files": file_system.files,
+        "free_files": file_system.free_files,
+        "read_only": file_system.read_only,
     }.items():
-        yield f"headworks_filesystem_{name}", {"mountpoint": found.path}, value
-    if found.operations:
-        yield "headworks_filesystem_operations_total", {"mountpoint": found.path}, found.operations
-        yield "headworks_filesystem_operation_seconds_total", {"mountpoint": found.path}, found.operations_s
-        yield "headworks_filesystem_written_bytes_total", {"mountpoint": found.path}, found.written_bytes
+        yield f"headworks_filesystem_{name}", {"mountpoint": file_system.path}, value
+    if file_system.operations:
+        yield "headworks_filesystem_operations_total", {"mountpoint": file_system.path}, file_system.operations
+        yield "headworks_filesystem_operation_seconds_total", {"mountpoint": file_system.path}, file_system.operations_s
+        yield "headworks_filesystem_written_bytes_total", {"mountpoint": file_system.path}, file_system.written_bytes
 
 
 def _link(link: NetworkInterface) -> Iterator[Sample]:

@@ -1,11 +1,10 @@
-"""The health monitor: measures the machine and the platform for each survey (`survey.py`) and each request.
+"""Measures the machine and the platform for each survey (`survey.py`) and each API request.
 
-A measurement above its threshold becomes a condition, and the report also shows all other conditions. A change of the
-machine, the store or the topics becomes an event, which can start a task.
+A measurement above its threshold becomes a condition, and the report also shows all other conditions. A state change of
+the machine, the store or the topics becomes an event, which can trigger a task.
 
-    reading (`host/machine/`) ─► judgement (`core/health/`) ─► conditions ─► report ─► API, events, history
-
-Callers within a second share one report, so a hundred open pages cost no more than one.
+Readings come from `host/machine/` and are evaluated by `core/health/`. Callers within a second share one report, so a
+hundred open pages cost no more than one.
 """
 
 from __future__ import annotations
@@ -50,7 +49,7 @@ WHOLE = "platform"
 
 
 class Watched(Struct, frozen=True):
-    """What of the platform is looked at."""
+    """The platform components that the monitor inspects."""
 
     controller: Controller
     state_store: StateStore
@@ -61,10 +60,10 @@ class Watched(Struct, frozen=True):
 
 
 class HealthMonitor:
-    """Makes the reports."""
+    """Produces health reports."""
 
     def __init__(self, home: Path, watched: Watched) -> None:
-        self._thread = ThreadPoolExecutor(1, "health")  # in a shared pool, each piece of work wakes several threads
+        self._thread = ThreadPoolExecutor(1, "health")  # in a shared pool, each job wakes several threads
         self.history = HealthHistory(home / Layout.HEALTH_HISTORY)
         self.machine: Machine | None = None  # the newest reading
         self._watched = watched
@@ -87,7 +86,7 @@ class HealthMonitor:
 
     @property
     def latest(self) -> HealthReport | None:
-        """The newest report, at most a minute old; None at the start, and while health is switched off."""
+        """The latest report, at most a minute old; None at startup and while health monitoring is disabled."""
         return self._report
 
     @property
@@ -101,7 +100,7 @@ class HealthMonitor:
             self._previous = _by_id(last)
 
     def recovery_of(self, id: str) -> str | None:
-        """Why the alert about a part is over; empty while it cannot be measured, and None for other conditions."""
+        """Return why a component's alert is resolved; empty if it is not or is unknown, None for other conditions."""
         if id.partition(":")[0] not in (*MACHINE, VOLUMES, STORE, TOPICS) or "@" in id:
             return None
         if not self.settings.enabled:
@@ -113,7 +112,7 @@ class HealthMonitor:
         return f"recovered: {measured.reason}" if measured.lasting_state is HealthState.OK else ""
 
     async def measure(self) -> HealthReport:
-        """How everything is now, or was a moment ago."""
+        """Return the current report, which may be up to `FRESH_S` old."""
         async with self._one:
             if not self.settings.enabled:
                 return self._off()
@@ -148,17 +147,17 @@ class HealthMonitor:
         return HealthReport(name, at, whole.state, whole.reason, whole.since_at, counts=whole.counts, parts=whole.parts)
 
     def _read(self, snapshot: Snapshot) -> list[HealthPart]:
-        """In a thread, and only one: each change of threads wakes an idle machine once more."""
+        """Take all readings in one worker thread, since each thread switch is another wakeup on an idle machine."""
         pids = [("the system process", os.getpid())]
         if boot := self._watched.boot_connection.hello.get("pid"):
             pids.append(("boot", int(boot)))
         spec = snapshot.state.spec
         settings = spec.health if spec is not None else HealthSettings()
-        self.machine = self._reader.read(self._folders_of(spec), pids)
+        self.machine = self._reader.read(self._directories_of(spec), pids)
         self._readings = with_reading(self._readings, self.machine, settings.patience_s)
-        course = ReadingHistory(self._readings, settings, self._previous)
-        volumes = self._volumes.measure(snapshot.state, course)
-        return [units(snapshot), *machine_parts(course), *volumes]
+        history = ReadingHistory(self._readings, settings, self._previous)
+        volumes = self._volumes.measure(snapshot.state, history)
+        return [units(snapshot), *machine_parts(history), *volumes]
 
     async def snapshot(self) -> Snapshot:
         """The last committed state."""
@@ -167,23 +166,30 @@ class HealthMonitor:
         gone = await watched.boot_connection.gone(state) if trouble else frozenset()
         return Snapshot(state, watched.clock.now(), watched.boot_connection.up, trouble=trouble, gone=gone)
 
-    def _folders_of(self, spec: PlatformSpec | None) -> tuple[str, ...]:
-        """The folders that the configuration names."""
+    def _directories_of(self, spec: PlatformSpec | None) -> tuple[str, ...]:
+        """Return the directories that the configuration refers to."""
         if self._folders[0] is not spec:
-            found = dict.fromkeys(one for one in _folders(spec) if one.startswith("/")) if spec is not None else {}
-            self._folders = spec, tuple(found)[:FOLDERS_MAX]
+            unique = dict.fromkeys(path for path in _folders(spec) if path.startswith("/")) if spec is not None else {}
+            self._folders = spec, tuple(unique)[:FOLDERS_MAX]
         return self._folders[1]
 
     def _report_changes(self, report: HealthReport) -> None:
-        """Changes as events, one for each interface, file system and so on. Units and faults have their own events."""
-        for one in (one for above in report.parts if above.id not in (UNITS, FAULTS, WARNINGS) for one in above.parts):
-            was = self._previous[one.id].lasting_state if one.id in self._previous else HealthState.OK
-            if one.lasting_state is not was and one.counted:
-                self._watched.controller.report(change(structs.replace(one, state=one.lasting_state), was, report.at))
+        """Report an event for each interface, file system and so on that changed. Units and faults have their own."""
+        for component in (
+            component
+            for parent in report.parts
+            if parent.id not in (UNITS, FAULTS, WARNINGS)
+            for component in parent.parts
+        ):
+            previous = self._previous[component.id].lasting_state if component.id in self._previous else HealthState.OK
+            if component.lasting_state is not previous and component.counted:
+                self._watched.controller.report(
+                    change(structs.replace(component, state=component.lasting_state), previous, report.at)
+                )
 
     def _record(self, report: HealthReport) -> None:
-        """Keep it in the history: one each minute, and soon after a change."""
-        states = {id: one.state for id, one in _by_id(report).items()}
+        """Add the report to the history once a minute, and soon after a change."""
+        states = {id: component.state for id, component in _by_id(report).items()}
         since_s = time.monotonic() - self._recorded_at
         if since_s >= EVERY_S - FRESH_S or (states != self._recorded and since_s >= RECORD_AFTER_S):
             self._recorded_at, self._recorded = time.monotonic(), states
@@ -192,32 +198,32 @@ class HealthMonitor:
 
 def _threshold_conditions(groups: list[HealthPart]) -> Iterator[Condition]:
     """A part of the machine that cannot be measured is listed, but raises no alert."""
-    for above in groups:
-        for measured in above.parts if above.id != UNITS else ():
+    for parent in groups:
+        for measured in parent.parts if parent.id != UNITS else ():
             if measured.counted and (state := measured.lasting_state) is not HealthState.OK:
                 is_full = measured.id.startswith("storage:/") and " full" in measured.reason
                 yield Condition(
                     measured.id,
                     measured.reason,
                     command=f"du -xhd1 {shlex.quote(measured.name)} | sort -h" if is_full else "hw health",
-                    kind=Kind.MACHINE if above.id in MACHINE else Kind.HEALTH,
+                    kind=Kind.MACHINE if parent.id in MACHINE else Kind.HEALTH,
                     failed=state is HealthState.FAILED,
                     pending=state is HealthState.UNKNOWN,
                 )
 
 
 def shortened(one: HealthPart, most: int = PARTS_MAX) -> HealthPart:
-    """With so many of its parts at most."""
+    """Truncate a group to `most` parts."""
     return structs.replace(one, parts=one.parts[:most], more=sum(one.counts.values()) - len(one.parts[:most]))
 
 
 def _by_id(report: HealthReport) -> dict[str, HealthPart]:
     whole = HealthPart(WHOLE, WHOLE, report.state, report.reason, report.since_at, parts=report.parts)
-    return {one.id: one for one in all_parts([whole])}
+    return {component.id: component for component in all_parts([whole])}
 
 
 def change(one: HealthPart, was: HealthState, at: float) -> HistoryEvent:
-    """The event for a part whose state has changed."""
+    """Build the event for a component whose state changed."""
     kind = {
         HealthState.OK: "HealthRecovered",
         HealthState.UNKNOWN: "HealthUnknown",

@@ -1,4 +1,4 @@
-"""The health of what Headworks itself consists of: its store, and the broker or Kafka cluster with its topics."""
+"""The health of Headworks' own components: the store, and the broker or Kafka cluster."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ BOOT = "processes:boot"
 MEASURED = frozenset({Kind.UNIT, Kind.MACHINE, Kind.HEALTH})  # conditions that already are parts of the report
 FULL_RATIO = 0.9
 SLOW_S = 1.0  # for one commit, on average
-CRASH_S = 60.0  # so long the end of a broker that runs again is shown
+CRASH_S = 60.0  # how long a broker crash remains visible
 BROKER_STATES = {"off": "the broker is not running because there are no topics", "starting": "the broker is starting"}
 
 
@@ -50,16 +50,18 @@ def with_conditions(groups: Sequence[HealthPart], conditions: Iterable[Condition
 
 
 class StoreHealth:
-    """The group `store`."""
+    """Measures the `store` group."""
 
     def __init__(self, store: Store, state_store: StateStore, damage: DamageScan, disk: DiskCleaner) -> None:
         self._store, self._state_store, self._damage, self._disk = store, state_store, damage, disk
-        self._commits, self._commit_s = 0, 0.0  # as they were at the last look
-        self.unit_data: UnitData | None = None  # has the values
-        self.shared_trouble: Callable[[], str | None] = lambda: None  # None: no other node shares anything
+        self._commits, self._commit_s = 0, 0.0  # at the previous measurement
+        self.unit_data: UnitData | None = None  # provides the state of shared values
+        self.shared_trouble: Callable[[], str | None] = lambda: (
+            None
+        )  # returns None if no store is shared with other nodes
 
     async def measure(self) -> HealthPart:
-        """The store as it is now. `with_conditions` replaces the parts that have failed."""
+        """Measure the store. `with_conditions` replaces the parts that have failed."""
         status = await self._store.status()
         used = status.size_bytes / status.quota_bytes if status.quota_bytes else 0.0
         writes = part(STORE, "writes", HealthState.OK, "the store is writable")
@@ -70,10 +72,10 @@ class StoreHealth:
         space = part(STORE, "space", state, reason, size_bytes=status.size_bytes)
         parts = [writes, space, self._latency()]
         parts.append(part(STORE, "damage", HealthState.OK, "no corruption detected", found=len(self._damage.latest)))
-        if (limit := self._disk.limit) is not None and (found := self._disk.latest) is not None:
-            reason = self._disk.trouble or f"the platform uses {size(found.used)} of {size(limit)}"
+        if (limit := self._disk.limit) is not None and (usage := self._disk.latest) is not None:
+            reason = self._disk.trouble or f"the platform uses {size(usage.used)} of {size(limit)}"
             state = HealthState.DEGRADED if self._disk.trouble else HealthState.OK
-            parts.append(part(STORE, "disk-limit", state, reason, used_bytes=found.used, limit_bytes=limit))
+            parts.append(part(STORE, "disk-limit", state, reason, used_bytes=usage.used, limit_bytes=limit))
         if self.unit_data is not None and self.unit_data.shares_values:
             trouble = self.unit_data.values_trouble()
             state = HealthState.DEGRADED if trouble else HealthState.OK

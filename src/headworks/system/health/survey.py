@@ -36,7 +36,7 @@ from headworks.system.journals.damage_scan import DamageScan
 from headworks.timeline import timeline_of
 
 EVERY_S = 60.0
-FIRST_AFTER_S = 3.0  # leaves the first seconds to the start itself
+FIRST_AFTER_S = 3.0  # stays out of the way during startup
 REST_S = 2.0  # between surveys that a change requests
 OUTCOMES = {"retention:": "the records were read or have expired", "faults:stage:": "acknowledged"}  # not repaired
 INLINE_MAX = 500  # instances; more are examined in a thread
@@ -65,13 +65,13 @@ class ConditionSurvey:
         return (await self.inspect())[1]
 
     async def inspect(self) -> tuple[Snapshot, list[Condition]]:
-        """The same, with the state that the conditions of units describe."""
+        """Like `current`, but also return the snapshot that the unit conditions describe."""
         await self.poll()
         await self._health.measure()
         return await self.update(all_units=True), self._registry.all()
 
     async def follow(self) -> None:
-        """Survey once a minute, and soon after `request`. Runs until it is cancelled."""
+        """Survey once a minute, and soon after `request`, until cancelled."""
         await self._health.restore()
         await asyncio.sleep(FIRST_AFTER_S)
         while True:
@@ -120,7 +120,7 @@ class ConditionSurvey:
         return snapshot
 
     def next_update_s(self) -> float | None:
-        """After how long `update` will find a condition although nothing else changes."""
+        """Return the delay after which `update` will find a new condition even if nothing changes."""
         due_at = self._stages.due_at
         return None if due_at == inf else max(0.0, due_at - self._context.clock.now().steady)
 
@@ -160,7 +160,7 @@ class ConditionSurvey:
         return {name: _polled(name, source) for name, source in sources.items()}
 
     def resolution(self, state: State, id: str, text: str) -> str:
-        """Why the alert for a condition that is no longer listed is over; empty while that is uncertain."""
+        """Return why the alert for a condition that has cleared is resolved; empty while that is uncertain."""
         prefix = id.partition(":")[0]
         if self._registry.is_stale(id) or nodes.is_unknown(self._context.nodes, id):
             return ""

@@ -20,30 +20,30 @@ STATES = {
     Status.RETRYING: HealthState.FAILED,
     Status.BACKOFF: HealthState.DEGRADED,
     Status.DEGRADED: HealthState.DEGRADED,
-    Status.SKIPPED: HealthState.DEGRADED,  # what it depends on has failed
+    Status.SKIPPED: HealthState.DEGRADED,  # a dependency has failed
 }
 
 
 def units(snapshot: Snapshot, *, all_of_them: bool = False) -> HealthPart:
-    """The group `units`. `all_of_them`: also those that are fine."""
-    wrong: list[HealthPart] = []
-    fine: list[HealthPart] = []
+    """Build the `units` group. Healthy instances are listed only with `all_of_them`."""
+    unhealthy: list[HealthPart] = []
+    healthy: list[HealthPart] = []
     for name, instance in snapshot.state.instances.items():
         state, reason = health_of(snapshot, instance)
         if state is not HealthState.OK:
-            wrong.append(_part(snapshot, name, state, reason))
+            unhealthy.append(_part(snapshot, name, state, reason))
         elif all_of_them:
-            fine.append(_part(snapshot, name, state, reason or _status_text(instance, instance.status)))
-    wrong, fine = sorted(wrong, key=_name), sorted(fine, key=_name)
-    many, statuses = len(snapshot.state.instances), counts(snapshot)
-    told = ", ".join(f"{count} {status}" for status, count in statuses.items())
-    found = group("", UNITS, [*wrong, *fine], told or "no units", **statuses)
-    found.counts[HealthState.OK.value] = many - len(wrong)
-    return found
+            healthy.append(_part(snapshot, name, state, reason or _status_text(instance, instance.status)))
+    unhealthy, healthy = sorted(unhealthy, key=_name), sorted(healthy, key=_name)
+    total, statuses = len(snapshot.state.instances), counts(snapshot)
+    summary = ", ".join(f"{count} {status}" for status, count in statuses.items())
+    result = group("", UNITS, [*unhealthy, *healthy], summary or "no units", **statuses)
+    result.counts[HealthState.OK.value] = total - len(unhealthy)
+    return result
 
 
-def _name(one: HealthPart) -> str:
-    return one.name
+def _name(component: HealthPart) -> str:
+    return component.name
 
 
 def _part(snapshot: Snapshot, name: str, state: HealthState, reason: str) -> HealthPart:
@@ -60,9 +60,9 @@ def _part(snapshot: Snapshot, name: str, state: HealthState, reason: str) -> Hea
 
 
 def health_of(snapshot: Snapshot, instance: Instance) -> tuple[HealthState, str]:
-    """The state, and the end of the sentence that begins with the name."""
-    state, found = snapshot.state, found_of(snapshot, instance)
-    if found is Status.UNKNOWN:
+    """Return an instance's health, and the reason as the predicate of a sentence."""
+    state, status = snapshot.state, found_of(snapshot, instance)
+    if status is Status.UNKNOWN:
         is_gone = instance.run is not None and instance.run.id in snapshot.gone
         return (
             HealthState.UNKNOWN,
@@ -70,10 +70,10 @@ def health_of(snapshot: Snapshot, instance: Instance) -> tuple[HealthState, str]
         )
     spec = state.spec.units.get(instance.unit) if state.spec is not None else None
     if not is_met(instance, spec.kind if spec is not None else "service"):
-        fails = instance.failures > 0 and found in {Status.STARTING, Status.WAITING}
+        is_failing = instance.failures > 0 and status in {Status.STARTING, Status.WAITING}
         is_stuck = snapshot.now.steady - instance.since_at > TRANSITION_S_MAX
-        health = STATES.get(found, HealthState.DEGRADED if fails or is_stuck else HealthState.OK)
-        return health, _status_text(instance, found)
+        health = STATES.get(status, HealthState.DEGRADED if is_failing or is_stuck else HealthState.OK)
+        return health, _status_text(instance, status)
     reason = _impediment(snapshot, instance)
     return HealthState.DEGRADED if reason else HealthState.OK, reason
 
@@ -103,5 +103,5 @@ def _impediment(snapshot: Snapshot, instance: Instance) -> str:
     return ""
 
 
-def _status_text(instance: Instance, found: Status) -> str:
-    return f"{found.phrase}: {instance.reason}" if instance.reason else found.phrase
+def _status_text(instance: Instance, status: Status) -> str:
+    return f"{status.phrase}: {instance.reason}" if instance.reason else status.phrase

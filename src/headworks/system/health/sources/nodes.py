@@ -26,14 +26,14 @@ def cluster_conditions(nodes: Nodes) -> Iterator[Condition]:
         yield Condition("listener:nodes", nodes.trouble, fix, COMMAND, kind=Kind.NODE)
     identity, members = nodes.identity, nodes.members
     if identity is not None and members is not None and not members.cut_off_at:
-        for name, seen in members.seen.items():
-            if name != identity.name and seen.alive is None and not seen.member.draining:
+        for name, node in members.seen.items():
+            if name != identity.name and node.alive is None and not node.member.draining:
                 text = f"node {name} is down"
                 yield Condition(NODE + name, text, command=COMMAND, cluster_wide=True, kind=Kind.NODE, failed=True)
 
 
 def node_resolution(nodes: Nodes, id: str) -> str:
-    """Why the alert about a node is over; empty while this node is cut off."""
+    """Return why a node's alert is resolved; empty while this node is cut off."""
     name, members = id.removeprefix(NODE), nodes.members
     if members is None or name not in members.seen:
         return f"node {name} is no longer in the cluster"

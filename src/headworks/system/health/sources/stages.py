@@ -1,8 +1,8 @@
-"""Conditions of running stages: blocked targets, late backlogs, doubtful results and fallbacks from a worker.
+"""Conditions of running stages: blocked targets, late backlogs, warnings and fallbacks from a worker.
 
 A stage's `max_delay` is how long its records may wait before either of the first two counts. Record timestamps may be
 historical or wrong, so a backlog is late only if it has also been observed for that long. A blocked target counts as
-soon as either measure exceeds the limit, because the observation starts again with each system process.
+soon as either measure exceeds the limit, because the observation restarts with each system process.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class StageConditions:
         return [*conditions, *_fallback_conditions(targets)]
 
     def resolution(self, state: State, id: str) -> str:
-        """Why a stage's alert is over; empty until a restarted stage has reported."""
+        """Return why a stage's alert is resolved; empty until a restarted stage has reported."""
         prefix, _, name = id.partition(":")
         instance = state.instances.get(name)
         if instance is None:

@@ -40,7 +40,7 @@ class UnitConditions:
     def on_commit(self, state: State, keys: set[str]) -> set[str]:
         """Remember and return the instances that a commit has changed."""
         names = names_in(keys, "processes")
-        for unit in names_in(keys, "armed"):  # a task is late, or still runs when it should begin again
+        for unit in names_in(keys, "armed"):  # a task is late, or is still running when its next run is due
             if (spec := state.unit(unit)) is not None and spec.kind == "task":
                 names.update(spec.instance_names())
         self._changed |= names
@@ -55,7 +55,7 @@ class UnitConditions:
         """Return the conditions of these instances, which must include those of `take_due`. May run in a thread."""
         state, unsettled = snapshot.state, set[str]()
         unmet: dict[str, list[str]] = {}
-        wrong: dict[str, list[_Finding]] = {}
+        unhealthy: dict[str, list[_Finding]] = {}
         blocked: dict[str, list[_Finding]] = {}  # by the unit that blocks them
         for instance in filter(None, map(state.instances.get, sorted(names))):
             finding = _Finding(instance, *health_of(snapshot, instance))
@@ -68,17 +68,17 @@ class UnitConditions:
             if cause not in ("", instance.name):
                 blocked.setdefault(unit_of(cause), []).append(finding)
             elif finding.health in BAD:
-                wrong.setdefault(instance.unit, []).append(finding)
+                unhealthy.setdefault(instance.unit, []).append(finding)
         self._unsettled = unsettled
         waiting = Counter({unit: len(findings) for unit, findings in blocked.items()})
-        for cause in blocked.keys() - wrong.keys():  # stopped on purpose, for example
+        for cause in blocked.keys() - unhealthy.keys():  # stopped on purpose, for example
             for finding in blocked[cause]:
                 if finding.health in BAD and finding.instance.status is Status.WAITING:
-                    wrong.setdefault(finding.instance.unit, []).append(finding)
-        return list(_conditions(snapshot, wrong, unmet, waiting))
+                    unhealthy.setdefault(finding.instance.unit, []).append(finding)
+        return list(_conditions(snapshot, unhealthy, unmet, waiting))
 
     def resolution(self, state: State, unit: str) -> str:
-        """Why the alert about a unit is over; empty while the outcome is open, as during a task's next run."""
+        """Return why a unit's alert is resolved; empty while that is undecided, as during a task's next run."""
         spec = state.unit(unit)
         if spec is None:
             return f"{unit} is no longer in the configuration"
@@ -98,9 +98,9 @@ def is_final(instance: Instance) -> bool:
 
 
 def _conditions(
-    snapshot: Snapshot, wrong: dict[str, list[_Finding]], unmet: dict[str, list[str]], waiting: Counter[str]
+    snapshot: Snapshot, unhealthy: dict[str, list[_Finding]], unmet: dict[str, list[str]], waiting: Counter[str]
 ) -> Iterator[Condition]:
-    for unit, findings in wrong.items():
+    for unit, findings in unhealthy.items():
         first = findings[0]
         yield Condition(
             unit,
@@ -127,7 +127,7 @@ def _is_settled(state: State, instance: Instance) -> bool:
 def _sentence(spec: UnitSpec | None, instance: Instance, reason: str, count: int) -> str:
     """Describe `count` instances of a unit by the first of them."""
     if not reason.startswith(instance.status.phrase) or instance.status is Status.DEGRADED:
-        return f"{instance.unit} {reason}"  # it runs, but not as it should
+        return f"{instance.unit} {reason}"  # running, but degraded
     last = instance.last
     is_between_runs = instance.status in BETWEEN_RUNS and instance.failures > 0
     ended = str(last.exit) if is_between_runs and last is not None and last.exit else instance.reason
