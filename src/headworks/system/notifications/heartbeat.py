@@ -32,7 +32,7 @@ class Heartbeat:
             self._wake.set()
 
     async def run(self) -> None:
-        """Runs until it is cancelled."""
+        """Run until cancelled."""
         await self._controller.first_turn_done.wait()
         await repeat(self._beat, self._wake)
 

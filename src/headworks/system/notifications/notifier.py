@@ -102,7 +102,7 @@ class Notifier:
         self._report()
 
     def _is_responsible(self, destination: str, problem: Problem) -> bool:
-        """A node that notifies a destination itself is left to do so, and servers speak for the cluster."""
+        """Leave a node's alerts to it if it notifies this destination itself. Only servers send cluster alerts."""
         nodes, node = self._context.nodes, split_node(problem.about)[1]
         if problem.about == ID_PREFIX + destination:
             return False
@@ -112,7 +112,7 @@ class Notifier:
         return not nodes.identity.edge and (check_in is None or destination not in check_in.notifies)
 
     async def run(self) -> None:
-        """Save the outboxes after each change. Runs until it is cancelled."""
+        """Save the outboxes after each change, until cancelled."""
         try:
             while True:
                 await self._unsaved.wait()
