@@ -1,17 +1,15 @@
-"""App tree: entries of the store that show people and programs what a deployed app has on this node.
+"""Publishes the archives, releases and upgrade of each deployed app as store entries, for users and programs.
 
-| key | value |
-|---|---|
-| `/app/<app>/deploy/<archive>` | an archive in its folder `deploy`: JSON with `size_bytes` and `result` |
-| `/app/<app>/version/<release>` | a release that has its folder: JSON with `number`, `digest` and `source` |
-| `/app/<app>/upgrade/from`, `to` | the names of the releases of an upgrade; empty while there is none |
-| `/app/<app>/upgrade/queue` | the name of the release that waits for it to end; mostly empty |
+* `/app/<app>/deploy/<archive>`: an archive in the `deploy` directory, as JSON with `size_bytes` and `result`.
+* `/app/<app>/version/<release>`: a release on disk, as JSON with `number`, `digest` and `source`.
+* `/app/<app>/upgrade/from`, `to`: the releases of the upgrade in progress, or empty.
+* `/app/<app>/upgrade/queue`: the release that waits for that upgrade, or empty.
 
-They are derived from the state and the folders, and no decision depends on them. So they are written after the commit
-that they follow from, and compared with what is there after each start. `/app/<app>/processes` is part of the state:
-`model/codec.py`. The symlink `modules/<app>/current` is maintained in the same way.
+The entries are derived from the state and the directories, and no decision depends on them, so they are written after
+the commit and reconciled after each start. The symlink `modules/<app>/current` is maintained in the same way. In
+contrast, `/app/<app>/processes` is part of the state (`model/codec.py`).
 
-Who calls this: `system/assemble.py`; `dropped_archives.py` says when folders have changed.
+Created by `system/assemble.py`; `dropped_archives.py` signals directory changes.
 """
 
 from __future__ import annotations
@@ -42,7 +40,7 @@ AGAIN_S = 5.0  # on a full disk
 
 
 class AppTree:
-    """Keeps these entries up to date. `changed`: set when they may have to change."""
+    """Keeps the entries up to date. Set `changed` to request an update."""
 
     def __init__(self, home: str, controller: Controller, store: Store) -> None:
         self._modules, self._controller, self._store = Path(home, Layout.APPS), controller, store
@@ -50,12 +48,12 @@ class AppTree:
         self.changed = asyncio.Event()
 
     def on_commit(self, _: State, keys: set[str]) -> None:
-        """Releases or upgrades may have changed."""
+        """Request an update if the commit changed releases or upgrades."""
         if names_in(keys, "releases", "upgrade"):
             self.changed.set()
 
     async def follow(self) -> None:
-        """Runs until it is cancelled."""
+        """Run until cancelled."""
         while True:
             await self.changed.wait()
             self.changed.clear()
@@ -68,33 +66,38 @@ class AppTree:
 
     async def _update(self) -> None:
         state = self._controller.state
-        releases = sorted((one for one in state.releases.values() if one.app != OF_FILES), key=lambda one: one.number)
-        wanted = {one.app: dict(upgrade_entries(state, state.deployments.get(one.app))) for one in releases}
-        for app in wanted.keys() | self._written.keys():
+        releases = sorted(
+            (release for release in state.releases.values() if release.app != OF_FILES),
+            key=lambda release: release.number,
+        )
+        desired = {
+            release.app: dict(upgrade_entries(state, state.deployments.get(release.app))) for release in releases
+        }
+        for app in desired.keys() | self._written.keys():
             number = state.deployments[app].current if app in state.deployments else 0
             current = name_of(state, app, number) if number else ""
             await asyncio.to_thread(AppFolder(self._modules.parent, app).link_current, current)
-        for app, key, value in await asyncio.to_thread(lambda: list(_of_folders(self._modules, releases))):
-            wanted.setdefault(app, {})[key] = value
-        for app in wanted.keys() | self._written.keys():
-            entries = {f"/app/{app}/{key}": value for key, value in wanted.get(app, {}).items()}
+        for app, key, value in await asyncio.to_thread(lambda: list(_directory_entries(self._modules, releases))):
+            desired.setdefault(app, {})[key] = value
+        for app in desired.keys() | self._written.keys():
+            entries = {f"/app/{app}/{key}": value for key, value in desired.get(app, {}).items()}
             await self._write(app, {key: value for key, value in entries.items() if not key_fault(key)})
 
-    async def _write(self, app: str, wanted: Mapping[str, bytes]) -> None:
-        had = self._written[app] if app in self._written else await self._read(app)
-        ops: list[Op] = [Put(key, value) for key, value in wanted.items() if had.get(key) != value]
-        ops += [Delete(key) for key in had.keys() - wanted.keys()]
-        for at in range(0, len(ops), WRITES_MAX):
-            await self._store.txn((), ops[at : at + WRITES_MAX])
-        self._written[app] = dict(wanted)
+    async def _write(self, app: str, desired: Mapping[str, bytes]) -> None:
+        stored = self._written[app] if app in self._written else await self._read(app)
+        ops: list[Op] = [Put(key, value) for key, value in desired.items() if stored.get(key) != value]
+        ops += [Delete(key) for key in stored.keys() - desired.keys()]
+        for start in range(0, len(ops), WRITES_MAX):
+            await self._store.txn((), ops[start : start + WRITES_MAX])
+        self._written[app] = dict(desired)
 
     async def _read(self, app: str) -> dict[str, bytes]:
-        found = [one for folder in FOLDERS for one in (await self._store.list(f"/app/{app}/{folder}")).entries]
-        return {one.key: one.value for one in found if one.key != deployment_key(app)}
+        entries = [entry for prefix in FOLDERS for entry in (await self._store.list(f"/app/{app}/{prefix}")).entries]
+        return {entry.key: entry.value for entry in entries if entry.key != deployment_key(app)}
 
 
 def upgrade_entries(state: State, deployment: Deployment | None) -> Iterator[tuple[str, bytes]]:
-    """`from`, `to` and `queue`. A release that fails, or is cancelled, stays `to` until `from` is back. Pure."""
+    """Yield `from`, `to` and `queue`. A failed or cancelled release remains `to` until the rollback ends. Pure."""
     if deployment is None:
         return
     rollout, numbers = deployment.rollout, (0, 0)
@@ -105,16 +108,16 @@ def upgrade_entries(state: State, deployment: Deployment | None) -> Iterator[tup
         yield f"upgrade/{key}", name_of(state, deployment.app, number).encode() if number else b""
 
 
-def _of_folders(modules: Path, releases: list[Release]) -> Iterator[tuple[str, str, bytes]]:
-    """The app, the key below it, and the value."""
-    for one in releases:
-        if (modules / one.app / "version" / one.name).is_dir():
-            about = {"number": one.number, "digest": one.digest, "source": one.source}
-            yield one.app, f"version/{one.name}", msgspec.json.encode(about)
+def _directory_entries(modules: Path, releases: list[Release]) -> Iterator[tuple[str, str, bytes]]:
+    """Yield the app, relative key and value for each release directory and archive."""
+    for release in releases:
+        if (modules / release.app / "version" / release.name).is_dir():
+            metadata = {"number": release.number, "digest": release.digest, "source": release.source}
+            yield release.app, f"version/{release.name}", msgspec.json.encode(metadata)
     for archive, is_done in archives_in(modules):
         app, result = archive.path.parents[1].name, ""
         with suppress(OSError):
             result = Path(f"{archive.path}{RESULT}").read_text("utf-8", "replace").strip() if is_done else ""
         if NAME.fullmatch(app):
-            about = {"size_bytes": archive.size_bytes, "result": result[:RESULT_CHARS_MAX]}
-            yield app, f"deploy/{archive.path.name}", msgspec.json.encode(about)
+            metadata = {"size_bytes": archive.size_bytes, "result": result[:RESULT_CHARS_MAX]}
+            yield app, f"deploy/{archive.path.name}", msgspec.json.encode(metadata)

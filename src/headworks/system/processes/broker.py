@@ -1,10 +1,10 @@
-"""The embedded broker: when it runs, and how it is started.
+"""Decides when the embedded broker runs, and how it is started.
 
-It runs once a topic or a stage is declared, its address is configured, topics exist already, or `hw topic` needs it.
-From then on it keeps running. With `streams: kafka://…` there is no embedded broker: the external cluster is used.
-Of several nodes one runs it for all (`system/nodes/cluster_topics.py`).
+It starts once a topic or stage is declared, its address is configured, topics already exist, or `hw topic` needs it,
+and then keeps running. `streams: kafka://…` replaces it with an external cluster. In a cluster, one node runs it for
+all (`system/nodes/cluster_topics.py`).
 
-Read next: `own_process.py` (starts and watches it), `headworks/streams/__main__.py` (the broker),
+Read next: `own_process.py` (supervision), `headworks/streams/__main__.py` (the broker),
 `system/processes/declared_topics.py`.
 """
 
@@ -41,15 +41,15 @@ from headworks.system.processes.reader_registry import ReaderRegistry
 from headworks.system.runs.port_conflicts import PortGuard
 
 EMBEDDED = "embedded"
-GRACE_S = 20.0  # to answer the last requests and sync their records
+GRACE_S = 20.0  # to complete pending requests and sync their records
 WATCHDOG_S = 60.0
-SECRETS_S = 10.0  # so often passwords are read again
+SECRETS_S = 10.0  # interval for rereading passwords
 PORT_CHECK_S = 0.5  # the starts within this time share one check of the port
-RANK = -1.0  # after all units, which may have something to write until their end
+RANK = -1.0  # stops after all units, which may produce until they exit
 
 
 class OtherNodes(Protocol):
-    """What a node knows of the topics of the others."""
+    """This node's view of the topics on other nodes."""
 
     is_reached: bool
     process: OwnProcess
@@ -63,7 +63,7 @@ class OtherNodes(Protocol):
 
 
 class Broker:
-    """The broker of the platform: embedded in this node or in another one, or external."""
+    """The platform's broker: embedded in this or another node, or external."""
 
     def __init__(self, home: str, controller: Controller, boot_connection: BootConnection) -> None:
         self._home, self.controller = home, controller
@@ -78,8 +78,8 @@ class Broker:
         self.readers = ReaderRegistry(Path(home))
         self.process = OwnProcess(boot_connection, "@broker", self._wanted)
         self.topic_place = topic_location.read(home)
-        self.others: OtherNodes | None = None  # once this home is a node
-        self.on_moved: list[Callable[[], None]] = []  # the topics are elsewhere, or can be reached there now
+        self.others: OtherNodes | None = None  # set once this home joins a cluster
+        self.on_moved: list[Callable[[], None]] = []  # called when the topics move or become reachable
         controller.on_commit.append(self.process.on_commit)
 
     @property
@@ -88,7 +88,7 @@ class Broker:
 
     @property
     def engine(self) -> str:
-        """`engines: {streams: …}` as it is applied, or the address of the migrated topics."""
+        """The applied `engines: {streams: …}`, or the address of the migrated topics."""
         return self.topic_place.engine(self._platform.engines.get("streams", EMBEDDED))
 
     @property
@@ -103,28 +103,28 @@ class Broker:
 
     @property
     def is_remote(self) -> bool:
-        """Whether this home has none of their files."""
+        """Whether the topics are stored outside this home."""
         return self.external or self.is_elsewhere
 
     @property
     def away(self) -> str:
-        """Why the node with the topics cannot be used."""
+        """Why the node that stores the topics is unavailable; empty otherwise."""
         return self.others.away if self.others is not None and self.is_elsewhere else ""
 
     def move(self, place: TopicLocation) -> None:
-        """Other topics may count from now on."""
+        """Switch to a new topic location, which may hold different topics."""
         self.topic_place = place
         self.process.wake.set()
         self.reached()
 
     def reached(self) -> None:
-        """Those who wait for the topics look again."""
-        for tell in self.on_moved:
-            tell()
+        """Wake the components that are waiting for the topics."""
+        for callback in self.on_moved:
+            callback()
 
     @property
     def state(self) -> str:
-        """off, starting, up, or external, which is also another node while it answers."""
+        """`off`, `starting`, `up` or `external`. A reachable broker on another node counts as external."""
         if self.external:
             return "external"
         if self.is_elsewhere and self.others is not None:
@@ -134,11 +134,11 @@ class Broker:
         return self.process.state
 
     def bootstrap(self) -> str:
-        """Where clients connect."""
+        """Return the bootstrap address for clients."""
         return bootstrap_of(self._home, self.engine)
 
     def place(self) -> str | ClusterConnection:
-        """What clients need to connect, with passwords. Raises Refused when one cannot be read, or Conflict."""
+        """Return the connection settings, including passwords. Raises Refused if one is unreadable, or Conflict."""
         self.check_port()
         return broker_endpoint(self._home, self.engine)
 
@@ -156,7 +156,7 @@ class Broker:
             raise Conflict(f"the broker's {other}", hint=hint)
 
     async def come_up(self) -> bool:
-        """Start it if it is not running. Returns whether it is ready."""
+        """Start the broker if necessary, and return whether it is ready."""
         self._asked = True
         if self.is_paused:
             return False
@@ -190,12 +190,12 @@ class Broker:
         return "; ".join(filter(None, warnings))
 
     def _node_warning(self) -> str:
-        """What a user of several nodes may not expect."""
+        """Warn about cluster behaviour that may surprise the user."""
         if self.others is None or self.external:
             return ""
         if self.is_elsewhere and (spec := self._platform.broker) is not None and (spec.users or spec.listen):
-            what = "this node's `broker:` settings have no effect" + " except for `local_login`" * spec.local_login
-            return f"{what}: {self.topic_place.node} stores the topics, so its settings apply"
+            warning = "this node's `broker:` settings have no effect" + " except for `local_login`" * spec.local_login
+            return f"{warning}: {self.topic_place.node} stores the topics, so its settings apply"
         return self.others.warning()
 
     def is_needed(self) -> bool:
@@ -234,7 +234,7 @@ class Broker:
 
     @property
     def is_closed_to_guests(self) -> bool:
-        """Whether this node keeps other users of its machine from some topics."""
+        """Whether this node denies other local users access to some topics."""
         spec = self._platform.broker
         return "*" not in self._platform.shared_topics or (spec is not None and spec.local_login)
 
@@ -244,12 +244,10 @@ class Broker:
             self.readers.declare(spec.units.values(), has_own_topics=self.topic_place.role == "own")
 
     def _has_topics(self) -> bool:
-        return any(not folder.name.startswith("__") for folder in Path(self._home, Layout.TOPICS).glob("*-*"))
+        return any(not partition.name.startswith("__") for partition in Path(self._home, Layout.TOPICS).glob("*-*"))
 
     def _prepare(self) -> None:
-        """Write its address, its readers, who may log in, and which topics clients of other users may use. The broker
-        looks there now and then.
-        """
+        """Write the broker's address, readers, credentials and guest topics to the files that it polls."""
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.bootstrap()
         self.check_port()

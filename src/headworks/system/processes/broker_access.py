@@ -1,7 +1,7 @@
-"""Writes who may use the embedded broker with a password: the file `runtime/broker/access`, from `broker:`.
+"""Writes `runtime/broker/access`, the embedded broker's credentials and permissions, from `broker:`.
 
-Passwords stay in their files. The broker gets keys made from them (`streams/scram.py`), which are derived again only
-when a password has changed. Read next: `streams/access.py`, the content of the file.
+Passwords stay in their files. The broker receives keys derived from them (`streams/scram.py`), which are cached until a
+password changes. Read next: `streams/access.py`, the file's schema.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ SECRET_BYTES = 32
 
 
 class AccessWriter:
-    """Keeps the file as the configuration and the passwords are."""
+    """Keeps the file in sync with the configuration and the passwords."""
 
     def __init__(self, home: str) -> None:
         self._home, self._path = home, Path(home, Layout.BROKER_ACCESS)
@@ -32,7 +32,7 @@ class AccessWriter:
         self._written: bytes | None = None
 
     def write(self, spec: BrokerSpec | None) -> None:
-        """Write the file if its content changes; remove it without a `broker:`."""
+        """Write the file if its content changed, or remove it if there is no `broker:` section."""
         content = b"" if spec is None else msgspec.json.encode(self._access(spec))
         if content == self._written:
             return
@@ -43,26 +43,28 @@ class AccessWriter:
         self._written = content
 
     def _access(self, spec: BrokerSpec) -> Access:
-        self._secret = self._secret or self._kept_secret()
-        users, problems, made = dict[str, BrokerUser](), list[str](), dict[tuple[str, str], dict[str, ScramKeys]]()
+        self._secret = self._secret or self._load_secret()
+        users, problems, keys = dict[str, BrokerUser](), list[str](), dict[tuple[str, str], dict[str, ScramKeys]]()
         for name, user in spec.users.items():
             try:
-                known = name, self._password(user.password)
+                credentials = name, self._password(user.password)
             except Error as error:
                 problems.append(f"the user {name!r} cannot log in: {error.message}")
                 continue
-            made[known] = self._made.get(known) or self._keys(*known)
-            users[name] = BrokerUser(made[known], user.read, user.write, user.groups, user.write_rate, user.read_rate)
-        self._made = made
+            keys[credentials] = self._made.get(credentials) or self._keys(*credentials)
+            users[name] = BrokerUser(
+                keys[credentials], user.read, user.write, user.groups, user.write_rate, user.read_rate
+            )
+        self._made = keys
         return Access(self._secret, users, spec.local_login, _listener(spec), tuple(problems))
 
-    def _kept_secret(self) -> bytes:
-        """The one in the file, so that the keys of users stay the same."""
+    def _load_secret(self) -> bytes:
+        """Reuse the stored secret if there is one, so that the users' keys stay the same."""
         try:
-            kept = msgspec.json.decode(self._path.read_bytes(), type=Access).secret
+            stored = msgspec.json.decode(self._path.read_bytes(), type=Access).secret
         except (OSError, msgspec.DecodeError):
-            kept = b""
-        return kept or secrets.token_bytes(SECRET_BYTES)
+            stored = b""
+        return stored or secrets.token_bytes(SECRET_BYTES)
 
     def _password(self, reference: str) -> str:
         path = secret_path(self._home, reference)

@@ -1,9 +1,9 @@
-"""Candidate apps: archives that lie in the folder of the apps itself, and wait for a user to start them.
+"""Candidate apps: archives at the top of the apps directory, waiting for a user to start them.
 
-An archive in the folder `deploy` of an app is deployed by itself (`dropped_archives.py`). One level above there is no
-app that it belongs to yet. `hw app ls` shows it with the name in its `app.yaml`, and `hw app start` deploys it.
+An archive in an app's `deploy` directory is deployed automatically (`dropped_archives.py`). One at the top level
+belongs to no app yet. `hw app ls` lists it under the name in its `app.yaml`, and `hw app start` deploys it.
 
-Who calls this: `api/apps.py`.
+Used by `api/apps.py`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ ENTRIES_MAX = 20_000
 
 
 class CandidateApp(NamedTuple):
-    """An archive that waits. `app`: what its `app.yaml` says; `trouble`: why that is not known."""
+    """A waiting archive. `app` is the name in its `app.yaml`; `trouble` explains why it could not be read."""
 
     path: str
     app: str
@@ -33,16 +33,16 @@ class CandidateApp(NamedTuple):
 
 
 def candidates(home: str) -> Iterator[CandidateApp]:
-    """All of them, by name."""
+    """Yield the candidates, sorted by file name."""
     for path in sorted(Path(apps_folder(home)).glob("[!.]*")):
         if path.name.endswith(ARCHIVE_ENDINGS) and path.is_file():
-            found = path.stat()
-            yield _candidate(str(path), found.st_size, found.st_ctime_ns)
+            stat = path.stat()
+            yield _candidate(str(path), stat.st_size, stat.st_ctime_ns)
 
 
 @lru_cache(maxsize=1000)
 def _candidate(path: str, size_bytes: int, changed_ns: int) -> CandidateApp:
-    """An archive is read once, until it changes."""
+    """Read an archive's app name. `size_bytes` and `changed_ns` invalidate the cache when the file changes."""
     from headworks.config.reading.yaml_nodes import TEXT_BYTES_MAX, top_scalar  # slow to import, and rarely needed
 
     checked = CheckedEntries(Path(path).name, size_bytes)

@@ -1,10 +1,8 @@
-"""The console: when its process runs, and how it is started.
+"""Decides when the console process runs, and how it is started.
 
-It runs when `console:` is in the configuration, or once `hw console` has asked for it. It reaches the platform over the
-API only, like any other client.
+It runs if `console:` is configured, or once `hw console` has requested it. Like any other client, it uses only the API.
 
-Read next: `own_process.py` (starts and watches it), `headworks/console/` (the process), `console_access.py` (who may
-use it).
+Read next: `own_process.py` (supervision), `headworks/console/` (the process), `console_access.py` (authentication).
 """
 
 from __future__ import annotations
@@ -23,33 +21,33 @@ from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 
 GRACE_S = 3.0
 WATCHDOG_S = 60.0
-RANK = -2.0  # after all units and the broker: people watch a shutdown, too
+RANK = -2.0  # stops after all units and the broker, so that users can watch the shutdown
 
 
 class Console:
-    """The console of the platform."""
+    """Supervises the platform's web console."""
 
     def __init__(self, home: str, controller: Controller, boot_connection: BootConnection) -> None:
         self._home, self._controller = home, controller
         self._folder = Path(home) / Layout.CONSOLE_FOLDER
-        self._asked: bool | None = None  # by a person; None: not known since this process started
+        self._asked: bool | None = None  # requested by a user; None: unknown since this process started
         self.access = ConsoleAccess(Path(home))
         self.process = OwnProcess(boot_connection, "@console", self._wanted)
         controller.on_commit.append(self.process.on_commit)
 
     @property
     def configured(self) -> ConsoleSpec | None:
-        """`console:` as it is applied."""
+        """The applied `console:` section."""
         spec = self._controller.state.spec
         return spec.console if spec is not None else None
 
     @property
     def state(self) -> str:
-        """off, starting or up."""
+        """`off`, `starting` or `up`."""
         return self.process.state
 
     def url(self) -> str:
-        """Where browsers find it; empty before it has listened anywhere."""
+        """Return the console's URL; empty if none is configured and it has never listened."""
         configured = self.configured
         if configured is not None and configured.url:
             return configured.url.rstrip("/") + "/"
@@ -60,19 +58,19 @@ class Console:
         return f"http://{address}/"
 
     async def come_up(self) -> bool:
-        """Start it if it is not running. Returns whether it is ready."""
+        """Start the console if necessary, and return whether it is ready."""
         self._asked = True
         return await self.process.come_up()
 
     def stop(self) -> None:
-        """Stop it, if only a person has asked for it."""
+        """Stop the console, unless `console:` is configured."""
         self._asked = False
         self.process.wake.set()
 
     def _wanted(self) -> ProcessSpec | None:
         configured = self.configured
         if self._asked is None and (configured is not None or self.process.run):
-            self._asked = configured is None  # one that runs without `console:` was asked for: it returns when it ends
+            self._asked = configured is None  # running without `console:` implies a request, so keep it running
         if configured is None and not self._asked:
             return None
         settings = msgspec.json.encode(configured or ConsoleSpec()).decode()

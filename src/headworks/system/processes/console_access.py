@@ -1,12 +1,11 @@
-"""Who may use the console: login links, tokens and sessions.
+"""Console credentials: login links, tokens and sessions.
 
-    link     works once, for a few minutes; `hw console` prints it
-    token    works until it is removed; for people and programs
-    session  what a browser gets for one of them, as a cookie
+* A link, printed by `hw console`, is single-use and expires within minutes.
+* A token, for users and programs, is valid until it is removed.
+* A session is the cookie that a browser receives in exchange for either.
 
-Only digests are stored, so a copy of the file gives no access. A secret has 256 random bits, which no list of likely
-passwords holds: a plain digest is as good as a slow one. The console has no files of its own and asks here
-(`api/console.py`).
+Only digests are stored, so a copy of the file grants no access. Secrets have 256 random bits and cannot be guessed, so
+a slow hash is unnecessary. The console stores nothing itself and queries this module through `api/console.py`.
 """
 
 from __future__ import annotations
@@ -30,16 +29,16 @@ Kind = Literal["link", "token", "session"]
 Role = Literal["viewer", "operator"]
 LINK_S = 600.0
 TOKENS_MAX = 1000
-SESSIONS_MAX = 1000  # then the oldest ends
+SESSIONS_MAX = 1000  # beyond this, the oldest is evicted
 FOREVER = 0.0
 
 
 class Grant(msgspec.Struct, frozen=True):
-    """One way in. `token`: the name of the token that a session was opened with; it ends with it."""
+    """A credential. For a session, `token` names the token that opened it, whose removal ends the session."""
 
     digest: str
     kind: Kind
-    name: str  # of the person or program, for the record
+    name: str  # of the user or program, for auditing
     role: Role
     since_at: float = 0.0
     until_at: float = FOREVER
@@ -47,7 +46,7 @@ class Grant(msgspec.Struct, frozen=True):
 
 
 class ConsoleAccess:
-    """All grants of one platform. Each change is in the file before it counts."""
+    """The grants of one platform. Each change is persisted before it takes effect."""
 
     def __init__(self, home: Path, now: Callable[[], float] = time.time) -> None:
         self._file, self._now = home / Layout.CONSOLE_ACCESS, now
@@ -55,11 +54,11 @@ class ConsoleAccess:
 
     @property
     def grants(self) -> dict[str, Grant]:
-        """Those that are valid now, by digest."""
+        """The unexpired grants, by digest."""
         if self._grants is None:
-            self._grants = {one.digest: one for one in self._read()}
+            self._grants = {grant.digest: grant for grant in self._read()}
         now = self._now()
-        return {digest: one for digest, one in self._grants.items() if not one.until_at or one.until_at > now}
+        return {digest: grant for digest, grant in self._grants.items() if not grant.until_at or grant.until_at > now}
 
     def _read(self) -> list[Grant]:
         try:
@@ -75,25 +74,25 @@ class ConsoleAccess:
         files.replace(self._file, msgspec.json.encode(list(grants.values())), durable=True)
         self._grants = grants
 
-    def _add(self, grant: Grant, life_s: float, beside: dict[str, Grant]) -> tuple[str, Grant]:
-        """Store this grant with a new secret, and `beside` as all others."""
+    def _add(self, grant: Grant, life_s: float, others: dict[str, Grant]) -> tuple[str, Grant]:
+        """Store `grant` under a new secret, together with `others`."""
         secret, now = secrets.token_urlsafe(32), self._now()
         until_at = now + life_s if life_s else FOREVER
         grant = msgspec.structs.replace(grant, digest=digest_of(secret), since_at=now, until_at=until_at)
-        self._keep({**beside, grant.digest: grant})
+        self._keep({**others, grant.digest: grant})
         return secret, grant
 
     def link(self, name: str, role: Role) -> tuple[str, Grant]:
-        """A secret that opens one session."""
+        """Create a secret that opens one session."""
         return self._add(Grant("", "link", name, role), LINK_S, self.grants)
 
     def token(self, name: str, role: Role) -> tuple[str, Grant]:
-        """A secret that opens sessions until it is removed."""
+        """Create a secret that opens sessions until it is removed."""
         if not NAME.fullmatch(name):
             hint = "use up to 64 letters, digits, `-` and `_`, beginning and ending with a letter or digit"
             raise Refused(f"cannot use {name!r} as a token name", hint=hint, code="bad_name")
-        tokens = [one for one in self.grants.values() if one.kind == "token"]
-        if any(one.name == name for one in tokens):
+        tokens = [grant for grant in self.grants.values() if grant.kind == "token"]
+        if any(grant.name == name for grant in tokens):
             raise Conflict(
                 f"cannot add the token {name}: it already exists",
                 hint=f"remove it first with `hw console remove {name}`",
@@ -107,37 +106,39 @@ class ConsoleAccess:
     def remove(self, name: str) -> None:
         """Remove a token, and end the sessions that were opened with it."""
         kept = {
-            digest: one
-            for digest, one in self.grants.items()
-            if not ((one.kind == "token" and one.name == name) or one.token == name)
+            digest: grant
+            for digest, grant in self.grants.items()
+            if not ((grant.kind == "token" and grant.name == name) or grant.token == name)
         }
         if len(kept) == len(self.grants):
             raise NotFound(f"cannot find the token {name!r}", hint="list tokens with `hw console tokens`")
         self._keep(kept)
 
     def log_in(self, secret: str) -> tuple[str, Grant]:
-        """Open a session with a link or a token. A link is used up."""
-        known = self.grants.get(digest_of(secret))
-        if known is None or known.kind == "session":
+        """Open a session with a link or a token. A link is consumed."""
+        grant = self.grants.get(digest_of(secret))
+        if grant is None or grant.kind == "session":
             hint = "login links are single-use and expire after 10 minutes; run `hw console` for a new one"
             raise Denied("cannot log in: this link or token is not valid", hint=hint, code="bad_token")
-        token = known.name if known.kind == "token" else ""
+        token = grant.name if grant.kind == "token" else ""
         return self._add(
-            Grant("", "session", known.name, known.role, token=token), CONSOLE_SESSION_S, self._others(known)
+            Grant("", "session", grant.name, grant.role, token=token), CONSOLE_SESSION_S, self._others(grant)
         )
 
     def _others(self, used: Grant) -> dict[str, Grant]:
-        """What stays beside a new session: all but a used link, and the oldest sessions when there are too many."""
-        sessions = sorted((one for one in self.grants.values() if one.kind == "session"), key=lambda one: one.since_at)
-        over = {one.digest for one in sessions[: max(0, len(sessions) - SESSIONS_MAX + 1)]}
-        over |= {used.digest} if used.kind == "link" else set()
-        return {digest: one for digest, one in self.grants.items() if digest not in over}
+        """Return the grants to keep with a new session: all but a consumed link and any evicted sessions."""
+        sessions = sorted(
+            (grant for grant in self.grants.values() if grant.kind == "session"), key=lambda grant: grant.since_at
+        )
+        dropped = {grant.digest for grant in sessions[: max(0, len(sessions) - SESSIONS_MAX + 1)]}
+        dropped |= {used.digest} if used.kind == "link" else set()
+        return {digest: grant for digest, grant in self.grants.items() if digest not in dropped}
 
     def log_out(self, digest: str) -> None:
-        """End a session; it may have ended already."""
+        """End a session. Idempotent."""
         grants = self.grants
         if digest in grants and grants[digest].kind == "session":
-            self._keep({other: one for other, one in grants.items() if other != digest})
+            self._keep({other: grant for other, grant in grants.items() if other != digest})
 
     def find(self, digest: str) -> Grant:
         """The session or token with this digest."""

@@ -1,9 +1,9 @@
-"""Declared topics: creates the topics of the configuration, in the embedded broker or in an external cluster.
+"""Creates the declared topics, in the embedded broker or in an external cluster.
 
-Failed attempts are repeated, and `faults` has the reasons meanwhile. Clients may delete topics; declared ones are then
-created again. Each version of a schema is stored in a file, so that `hw apply` can compare the next one with it.
+Failed attempts are retried, with the reasons in `faults`. A declared topic that a client deletes is recreated. Each
+schema version is stored in a file, so that `hw apply` can compare the next one with it.
 
-Read next: `headworks/streams/client/topics.py` (how topics are declared), `processes/broker.py` (where they are).
+Read next: `headworks/streams/client/topics.py` (declaring topics), `processes/broker.py` (locating the broker).
 """
 
 from __future__ import annotations
@@ -41,10 +41,10 @@ if TYPE_CHECKING:
     from headworks.streams.client.interface import KafkaClient
 
 AGAIN_S, AGAIN_S_MAX = 0.1, 10.0
-PATIENCE_S = 1.0  # for one try to declare topics
+PATIENCE_S = 1.0  # for one attempt to declare topics
 TRIES_QUIET = 8  # about half a minute
-LOOK_S, ASK_S = 2.0, 5.0  # how often we look whether declared topics are still there: in our folder, and elsewhere
-LATE_NS = 100_000_000  # a folder that was changed so recently may change again without another time
+LOOK_S, ASK_S = 2.0, 5.0  # intervals of the check for deleted topics: local, and remote
+LATE_NS = 100_000_000  # a directory modified this recently may change again without a new mtime
 ROUNDS_MAX = 3
 CHECK_RECORDS = "run `hw doctor records` for a full check and repair advice"
 AWAY_FIX = (
@@ -60,7 +60,7 @@ REMOVED = "the topic was deleted and is being recreated"
 
 
 def keep_schemas(home: Path, topics: Mapping[str, TopicSpec]) -> None:
-    """Remember each version of a schema that was ever applied: the next one is compared with it."""
+    """Store each applied schema version, for comparison with the next one."""
     for topic in topics.values():
         if topic.schema is not None:
             file = home / Layout.TOPIC_SCHEMAS / topic.name / f"{topic.schema.version}.json"
@@ -70,7 +70,7 @@ def keep_schemas(home: Path, topics: Mapping[str, TopicSpec]) -> None:
 
 
 def _stored_schema(file: Path) -> str:
-    """The text of an applied schema; empty if the file is missing or damaged."""
+    """Return an applied schema; empty if the file is missing or corrupt."""
     try:
         text = file.read_text("utf-8")
         return text if isinstance(json.loads(text), dict) else ""
@@ -79,46 +79,50 @@ def _stored_schema(file: Path) -> str:
 
 
 def with_converted_schemas(home: Path, topic: TopicSpec) -> TopicSpec:
-    """The topic with the schemas of all versions that its readers convert, since programs may go on writing them. If
-    they are too large for a setting, the oldest are left out, and readers alone compare those records.
+    """Return the topic with the schemas of all versions that its readers convert, as producers may still write them.
+
+    If they exceed the size limit of a setting, the oldest are omitted, and only readers validate those records.
     """
     schema = topic.schema
     if schema is None or not schema.convert:
         return topic
     files = (home / Layout.TOPIC_SCHEMAS / topic.name).glob("*.json")
-    known = {file.stem: _stored_schema(file) for file in files if converters_for(file.stem, schema.convert)}
-    converted = {**dict.fromkeys(schema.convert, ""), **known}
-    for version in ("", *sorted(known, key=lambda one: ordered(one) or (0, 0))):
+    stored = {file.stem: _stored_schema(file) for file in files if converters_for(file.stem, schema.convert)}
+    converted = {**dict.fromkeys(schema.convert, ""), **stored}
+    for version in ("", *sorted(stored, key=lambda name: ordered(name) or (0, 0))):
         if version:
             converted[version] = ""
-        told = {**json.loads(schema.text), CONVERTED: converted}
-        text = json.dumps(told, separators=(",", ":"), ensure_ascii=False)
+        document = {**json.loads(schema.text), CONVERTED: converted}
+        text = json.dumps(document, separators=(",", ":"), ensure_ascii=False)
         if len(text.encode()) <= SCHEMA_BYTES_MAX:
             return replace(topic, schema=replace(schema, text=text))
     return topic
 
 
 def topics_trouble(conditions: Iterable[Condition]) -> str:
-    """The conditions of the kind `topics` as one text, with a line for each reason."""
+    """Join the conditions of kind `topics` into a string with one line per reason."""
     failures = of_kind(conditions, Kind.TOPICS)
     lines = [line for condition in failures for line in condition.details or (condition.text,)]
     return "\n".join([*lines, *{condition.fix for condition in failures} & {CHECK_RECORDS}])
 
 
 class DeclaredTopics:
-    """Keeps the topics as they are declared."""
+    """Reconciles the topics with their declarations."""
 
     def __init__(self, home: Path, controller: Controller, broker: Broker) -> None:
         self._home, self._controller, self._broker = home, controller, broker
-        self.faults: dict[str, str] = {}  # by topic: why it is not as declared
-        self.away = ""  # why an external cluster cannot be used
-        self._answered = ""  # the engine that has answered
-        self._wrong_copies: dict[str, str] = {}  # in a cluster, by topic: how many copies it has
-        self.single_copies: list[str] = []  # topics that would be gone with one node of a cluster
-        self._tries = 0  # in a row and in vain
-        self._done: tuple[ClusterAddress, Mapping[str, TopicSpec]] = ("", {})  # where, and what was declared there
-        self._made: dict[str, str] = {}  # the ids of declared topics that are, or were, there
-        self._listed_ns = 0  # when the folder of topics had changed last, as we saw it
+        self.faults: dict[str, str] = {}  # by topic: how it differs from its declaration
+        self.away = ""  # why an external cluster is unavailable
+        self._answered = ""  # the engine that last responded
+        self._wrong_copies: dict[str, str] = {}  # by topic of an external cluster: its unexpected replica count
+        self.single_copies: list[str] = []  # topics that one broker failure could destroy
+        self._tries = 0  # consecutive failures
+        self._done: tuple[ClusterAddress, Mapping[str, TopicSpec]] = (
+            "",
+            {},
+        )  # the broker, and the topics declared in it
+        self._made: dict[str, str] = {}  # IDs of the declared topics, as last seen
+        self._listed_ns = 0  # last observed mtime of the topic settings directory
         self._clients: LastingClient | None = None
         self._where = broker.topic_place.role, broker.topic_place.node
         self._wake = asyncio.Event()
@@ -128,14 +132,15 @@ class DeclaredTopics:
 
     @property
     def specs(self) -> dict[str, TopicSpec]:
-        """Those of the applied configuration."""
+        """The topics of the applied configuration."""
         spec = self._controller.state.spec
         return spec.topics if spec is not None else {}
 
     @property
     def cluster(self) -> str:
-        """Of an external cluster: `asked` until the first attempt is over, then `reached` or `away`. The same of
-        another node with the topics, once they are needed.
+        """The state of an external cluster: `asked` until the first attempt ends, then `reached` or `away`.
+
+        Also applies to another node that stores the topics, once they are needed.
         """
         if self._broker.is_elsewhere and self._broker.state != "off":
             return "away" if self._broker.away else "reached" if self._broker.state == "external" else "asked"
@@ -149,10 +154,10 @@ class DeclaredTopics:
         return bool(self.specs) and self._done[1] != self.specs
 
     def _moved(self) -> None:
-        """The same address may lead to another broker now, which has other topics."""
-        place = self._broker.topic_place
-        if (place.role, place.node) != self._where:
-            self._where, self._done, self._made, self._listed_ns = (place.role, place.node), ("", {}), {}, 0
+        """Reset the state after a move, since the same address may now lead to a broker with different topics."""
+        location = self._broker.topic_place
+        if (location.role, location.node) != self._where:
+            self._where, self._done, self._made, self._listed_ns = (location.role, location.node), ("", {}), {}, 0
         self._wake.set()
 
     def _committed(self, state: State, keys: set[str]) -> None:
@@ -160,90 +165,94 @@ class DeclaredTopics:
             self._wake.set()
 
     async def follow(self) -> None:
-        """Look after each change, and now and then; ends by being cancelled."""
+        """Reconcile after each change and periodically, until cancelled."""
         await repeat(self._turn, self._wake)
 
     async def _turn(self) -> float | None:
-        """One look; how long until the next one if nothing happens."""
+        """Reconcile once, and return the delay before the next check."""
         if not self.specs:
             self.faults, self._made, self._done = {}, {}, ("", {})
             self._wrong_copies, self.single_copies = {}, []
             if not self._broker.external:
                 self.away = ""
                 return None
-        # Not before the broker is ready: another program on its port might never answer.
+        # Wait until the broker is ready: another program on its port might never respond.
         if self._controller.state.shutting_down or self._broker.state not in ("up", "external"):
             return None
         return await self._declare()
 
     async def _declare(self) -> float:
-        """Bring topics to what is declared, once for each configuration; those that were removed once more."""
+        """Declare the topics once per configuration, and again if they were deleted."""
         specs = self.specs
         try:
-            place = await asyncio.to_thread(self._broker.place)
+            address = await asyncio.to_thread(self._broker.place)
         except Refused as error:  # a password cannot be read
             self.away = error.message
             return ASK_S
-        if not specs:  # units may use topics of others there
-            return await asyncio.to_thread(self._reach, place)
-        wanted, others = specs, dict[str, str]()
-        if (place, specs) == self._done:
-            removed = await asyncio.to_thread(self._removed, place)
+        if not specs:  # units may still use undeclared topics in that cluster
+            return await asyncio.to_thread(self._reach, address)
+        pending, others = specs, dict[str, str]()
+        if (address, specs) == self._done:
+            removed = await asyncio.to_thread(self._removed, address)
             if not removed:
                 return ASK_S if self._broker.is_remote else LOOK_S
-            wanted = {name: specs[name] for name in removed}
-            others = {name: fault for name, fault in self.faults.items() if name not in wanted}
-            self.faults = {**others, **dict.fromkeys(wanted, REMOVED)}
+            pending = {name: specs[name] for name in removed}
+            others = {name: fault for name, fault in self.faults.items() if name not in pending}
+            self.faults = {**others, **dict.fromkeys(pending, REMOVED)}
             log(f"recreating declared topics that were deleted: {', '.join(removed)}")
         try:
-            faults, made = await asyncio.to_thread(self._declare_now, place, wanted)
+            faults, ids = await asyncio.to_thread(self._declare_now, address, pending)
         except Error as error:
             self._tries, self._listed_ns = self._tries + 1, 0
             late = error.detail.get("topics")  # the others are as declared
             if late is None:
-                self._note_away(error)
+                self._note_unreachable(error)
             else:
-                self._note_answer()
+                self._note_reachable()
             if self._tries >= TRIES_QUIET and not self.away:  # a broker that is just starting is no fault
-                self.faults = {**others, **(late or dict.fromkeys(wanted, error.message))}
+                self.faults = {**others, **(late or dict.fromkeys(pending, error.message))}
             return backoff_s(self._tries, AGAIN_S, AGAIN_S_MAX)
         self._tries = 0
-        self._note_answer()
+        self._note_reachable()
         self.faults = {**others, **faults}
-        self._made = {**{name: self._made[name] for name in self._made.keys() & specs.keys() - wanted}, **made}
-        self._done = (place, specs)
+        self._made = {**{name: self._made[name] for name in self._made.keys() & specs.keys() - pending}, **ids}
+        self._done = (address, specs)
         for name, fault in faults.items():
             log(f"topic {name} does not match its declaration: {fault}")
         return LOOK_S
 
     def _declare_now(
-        self, place: ClusterAddress, topics: Mapping[str, TopicSpec]
+        self, address: ClusterAddress, topics: Mapping[str, TopicSpec]
     ) -> tuple[dict[str, str], dict[str, str]]:
-        """In a thread: what is not as declared, and the ids of what is there. Clients may make or remove topics at the
-        same time, so those that were not there from the beginning to the end are looked at once more.
+        """Declare topics, and return the mismatches and the IDs of the existing ones. Blocks.
+
+        Clients may create or delete topics concurrently, so those whose ID changed during a round are checked again.
         """
         from headworks.streams.client.topics import declare
 
         keep_schemas(self._home, topics)
-        faults, left = dict[str, str](), dict(topics)
-        declared = self._done[1] if self._done[0] == place else {}
+        faults, remaining = dict[str, str](), dict(topics)
+        declared = self._done[1] if self._done[0] == address else {}
         work = partial(declare, embedded=not self._broker.external, before=declared)
-        with self._lasting().at(place) as cluster:
-            there = self._topic_identities(cluster)
+        with self._client().at(address) as cluster:
+            existing = self._topic_identities(cluster)
             for _ in range(ROUNDS_MAX):
-                before, specs = there, [with_converted_schemas(self._home, spec) for spec in left.values()]
-                found = cluster.persist(partial(work, cluster, specs))
-                faults = {name: fault for name, fault in faults.items() if name not in left} | found
-                there = self._topic_identities(cluster)
-                left = {name: spec for name, spec in left.items() if before.get(name, "") != there.get(name)}
-                if not left:
+                before, specs = existing, [with_converted_schemas(self._home, spec) for spec in remaining.values()]
+                mismatches = cluster.persist(partial(work, cluster, specs))
+                faults = {name: fault for name, fault in faults.items() if name not in remaining} | mismatches
+                existing = self._topic_identities(cluster)
+                remaining = {
+                    name: spec for name, spec in remaining.items() if before.get(name, "") != existing.get(name)
+                }
+                if not remaining:
                     break
-        made = {name: there.get(name, "") for name in topics}
-        return faults, {name: known for name, known in made.items() if known or name not in faults}
+        ids = {name: existing.get(name, "") for name in topics}
+        return faults, {name: topic_id for name, topic_id in ids.items() if topic_id or name not in faults}
 
-    def _removed(self, place: ClusterAddress) -> list[str]:
-        """In a thread: declared topics that were there, and are gone or others now. Our own broker is asked only when
-        the folder where topics are described has changed.
+    def _removed(self, address: ClusterAddress) -> list[str]:
+        """Return the declared topics that were deleted or replaced. Blocks.
+
+        The local broker is queried only if the topic settings directory has changed.
         """
         listed_ns = 0
         if not self._broker.is_remote:
@@ -252,52 +261,52 @@ class DeclaredTopics:
             if listed_ns == self._listed_ns:
                 return []
         try:
-            with self._lasting().at(place) as cluster:
-                there = self._topic_identities(cluster)
+            with self._client().at(address) as cluster:
+                existing = self._topic_identities(cluster)
         except Error as error:
-            self._note_away(error)
+            self._note_unreachable(error)
             return []
-        self._note_answer()
+        self._note_reachable()
         self._listed_ns = listed_ns if time.time_ns() - listed_ns > LATE_NS else 0
-        return sorted(name for name, known in self._made.items() if there.get(name) != known)
+        return sorted(name for name, topic_id in self._made.items() if existing.get(name) != topic_id)
 
-    def _reach(self, place: ClusterAddress) -> float:
-        """In a thread: whether the cluster answers; how long until the next look."""
+    def _reach(self, address: ClusterAddress) -> float:
+        """Check that the cluster responds, and return the delay before the next check. Blocks."""
         try:
-            with self._lasting().at(place) as cluster:
+            with self._client().at(address) as cluster:
                 cluster.persist(lambda: cluster.topics([]))
         except Error as error:
-            self._note_away(error)
+            self._note_unreachable(error)
         else:
-            self._note_answer()
+            self._note_reachable()
         return ASK_S
 
     def _topic_identities(self, cluster: KafkaClient) -> dict[str, str]:
-        """The topics that there are, each with what tells it from another one of its name."""
+        """Return the ID of each existing topic, which distinguishes it from a recreated one."""
         from headworks.streams.client.replicas import single_copies, wrong_copies
 
-        there = cluster.persist(cluster.topics)
+        topics = cluster.persist(cluster.topics)
         if self._broker.external:
             specs = self.specs.values()
-            self._wrong_copies = wrong_copies(specs, there)
-            self.single_copies = single_copies(specs, there, cluster.node_ids)
-        return {name: str(one.id) for name, one in there.items()}
+            self._wrong_copies = wrong_copies(specs, topics)
+            self.single_copies = single_copies(specs, topics, cluster.node_ids)
+        return {name: str(topic.id) for name, topic in topics.items()}
 
-    def _lasting(self) -> LastingClient:
+    def _client(self) -> LastingClient:
         from headworks.streams.client.connect import LastingClient
 
         self._clients = self._clients or LastingClient(PATIENCE_S)
         return self._clients
 
-    def _note_answer(self) -> None:
+    def _note_reachable(self) -> None:
         self.away, self._answered = "", self._broker.engine
 
-    def _note_away(self, error: Error) -> None:
+    def _note_unreachable(self, error: Error) -> None:
         if self._broker.external:
             self.away = f"the Kafka cluster is unreachable: {error.message.removeprefix('cannot reach ')}"
 
     def trouble(self) -> str:
-        """Why topics cannot be used as declared, a line for each reason; empty when all is well. Reads files."""
+        """Return why topics cannot be used as declared, one line per reason. Reads files."""
         return topics_trouble(self._failures())
 
     def conditions(self) -> Iterator[Condition]:
@@ -330,20 +339,20 @@ class DeclaredTopics:
             yield failure("topics:listener", "; ".join(details), LISTENER_FIX, details=details)
 
     def warning(self) -> str:
-        """What may go wrong with the topics of a cluster; empty when there is nothing to tell."""
-        specs = self.specs if self._broker.external else {}  # they may have changed since the cluster last answered
+        """Return a warning about topics that are usable but at risk; empty if there is none."""
+        specs = self.specs if self._broker.external else {}  # they may have changed since the last response
         single = [name for name in self.single_copies if name in specs and specs[name].replicas is None]
         if not single:
             return self._broker.warning()
         first, *more = single
-        named = f"{first} and {len(more)} more have" if more else f"{first} has"
-        return f"{named} only one replica, so a broker failure can lose data; see `hw topic replicas {first}`"
+        subject = f"{first} and {len(more)} more have" if more else f"{first} has"
+        return f"{subject} only one replica, so a broker failure can lose data; see `hw topic replicas {first}`"
 
     def faults_now(self) -> dict[str, str]:
-        """With what was removed since we looked last."""
+        """Return `faults`, plus wrong replica counts or the topics deleted since the last check."""
         if self._broker.is_remote:
-            found = {**self._wrong_copies, **self.faults}
-            return {name: fault for name, fault in found.items() if name in self.specs}
+            faults = {**self._wrong_copies, **self.faults}
+            return {name: fault for name, fault in faults.items() if name in self.specs}
         if (self._broker.bootstrap(), self.specs) != self._done:
             return self.faults
         removed = [name for name in self._made if not (self._home / Layout.TOPIC_SETTINGS / f"{name}.json").exists()]

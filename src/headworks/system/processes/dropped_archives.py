@@ -1,8 +1,8 @@
-"""Dropped archives: an archive that is put into `modules/APP/deploy/` is deployed by a process of its own.
+"""Deploys the archives that are dropped into `modules/APP/deploy/`, each in a separate process.
 
-An archive counts once it has not changed between two looks, so copying it may take a while. Its result is written
-beside it (`shop-1.5.tar.gz.result`); a newer archive of the same name is deployed again. One process for each app at a
-time deploys the oldest archive first. It runs on while the system process is replaced, and the next one finds it.
+An archive must be unchanged between two scans, so a slow copy is safe. The result is written next to it
+(`shop-1.5.tar.gz.result`), and a newer archive of the same name is deployed again. Each app deploys one archive at a
+time, oldest first. The process survives a restart of the system process, which then adopts it.
 
 Read next: `operations/releases/deployment.py`, which that process runs.
 """
@@ -23,12 +23,12 @@ from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.tasks import repeat
 from headworks.system.processes.release_jobs import ReleaseJobs
 
-LOOK_S = 2.0  # while an archive is being copied, or waits
-QUIET_S = 60.0  # else: the kernel tells of new files, but not of those that another machine writes to a shared disk
+LOOK_S = 2.0  # while an archive is being copied or is queued
+QUIET_S = 60.0  # otherwise; inotify misses files that another machine writes to a shared disk
 
 
 class DroppedFile(NamedTuple):
-    """An archive as it was seen."""
+    """An archive as observed by one scan."""
 
     path: Path
     size_bytes: int
@@ -36,7 +36,7 @@ class DroppedFile(NamedTuple):
 
 
 class DroppedArchives:
-    """Looks for archives, and starts their deployments. The events `on_look` are set after each look at the folders."""
+    """Scans for archives and starts their deployments. Sets the `on_look` events after each scan."""
 
     def __init__(self, home: str, boot_connection: BootConnection, on_look: Sequence[asyncio.Event]) -> None:
         self._on_look = on_look
@@ -45,10 +45,10 @@ class DroppedArchives:
         self._notices = Inotify()
         self._wake = asyncio.Event()
         self._seen: set[DroppedFile] = set()
-        self._tried: set[DroppedFile] = set()  # also when no result could be written
+        self._tried: set[DroppedFile] = set()  # even if no result could be written
 
     async def follow(self) -> None:
-        """Look when there are new files, and now and then. Runs until it is cancelled."""
+        """Scan on file system events and periodically, until cancelled."""
         try:
             await repeat(self._turn, self._wake)
         finally:
@@ -56,7 +56,7 @@ class DroppedArchives:
             self._notices.close()
 
     def _noticed(self) -> None:
-        """A copy makes thousands of notices: the next ones count after the next look."""
+        """Ignore further events until the next scan, because a copy generates thousands."""
         asyncio.get_running_loop().remove_reader(self._notices.fd)
         self._wake.set()
 
@@ -66,72 +66,72 @@ class DroppedArchives:
         for event in self._on_look:
             event.set()
         if self._jobs.can_start:
-            for found in waiting:
-                await self._start(found)
+            for archive in waiting:
+                await self._start(archive)
         if self._seen - self._tried or not is_watched:
             return LOOK_S
         asyncio.get_running_loop().add_reader(self._notices.fd, self._noticed)
         return QUIET_S
 
     def _watch(self) -> bool:
-        """Have the kernel tell of new files where archives are dropped, and of new folders of apps and releases."""
-        apps = [self._modules, *(one for name in ("*", "*/deploy", "*/version") for one in self._modules.glob(name))]
+        """Watch the drop directories for new files, and their parents for new apps and releases."""
+        apps = [self._modules, *(path for name in ("*", "*/deploy", "*/version") for path in self._modules.glob(name))]
         try:
-            for folder in apps if self._modules.is_dir() else [self._modules.parent]:
-                if folder.is_dir():
-                    self._notices.watch(folder, touched=True)
+            for directory in apps if self._modules.is_dir() else [self._modules.parent]:
+                if directory.is_dir():
+                    self._notices.watch(directory, touched=True)
         except OSError:
             return False
         return True
 
     def _next(self) -> list[DroppedFile]:
-        """The oldest archive of each app that waits and has settled."""
-        found = set(_waiting(self._modules)) - self._tried
-        settled, self._seen = found & self._seen, found
-        first: dict[str, DroppedFile] = {}
-        for one in sorted(settled, key=lambda one: (one.changed_ns, one.path)):
-            first.setdefault(_app_of(one), one)
-        return [one for app, one in first.items() if app not in self._jobs.running]
+        """Return the oldest pending, settled archive of each app that has no job running."""
+        pending = set(_waiting(self._modules)) - self._tried
+        settled, self._seen = pending & self._seen, pending
+        oldest: dict[str, DroppedFile] = {}
+        for archive in sorted(settled, key=lambda archive: (archive.changed_ns, archive.path)):
+            oldest.setdefault(_app_of(archive), archive)
+        return [archive for app, archive in oldest.items() if app not in self._jobs.running]
 
-    async def _start(self, found: DroppedFile) -> None:
-        app = _app_of(found)
-        self._tried.add(found)
+    async def _start(self, archive: DroppedFile) -> None:
+        app = _app_of(archive)
+        self._tried.add(archive)
         try:
-            await self._jobs.start(app, app, str(found.path))
+            await self._jobs.start(app, app, str(archive.path))
         except BaseException:
-            self._tried.discard(found)
+            self._tried.discard(archive)
             raise
 
 
-def _app_of(found: DroppedFile) -> str:
-    return found.path.parents[1].name
+def _app_of(archive: DroppedFile) -> str:
+    return archive.path.parents[1].name
 
 
 def _waiting(modules: Path) -> Iterator[DroppedFile]:
-    """Archives without a result that is newer."""
-    return (found for found, is_done in archives_in(modules) if not is_done)
+    """Yield the archives that have no up-to-date result."""
+    return (archive for archive, is_done in archives_in(modules) if not is_done)
 
 
 def deployed_archives(modules: Path) -> Iterator[DroppedFile]:
-    """Archives that have had their turn."""
-    return (found for found, is_done in archives_in(modules) if is_done)
+    """Yield the archives that have been processed."""
+    return (archive for archive, is_done in archives_in(modules) if is_done)
 
 
 def archives_in(modules: Path) -> Iterator[tuple[DroppedFile, bool]]:
-    """All archives, each with whether it has had its turn."""
-    for folder in modules.glob("*/deploy"):
-        files = dict(_files_in(folder))
-        for name, found in files.items():
+    """Yield each archive, and whether it has been processed."""
+    for directory in modules.glob("*/deploy"):
+        files = dict(_files_in(directory))
+        for name, stat in files.items():
             if name.endswith(ARCHIVE_ENDINGS) and not name.startswith("."):
                 result = files.get(f"{name}{RESULT}")
-                is_done = result is not None and result.st_mtime_ns >= found.st_ctime_ns
-                yield DroppedFile(folder / name, found.st_size, found.st_ctime_ns), is_done
+                is_done = result is not None and result.st_mtime_ns >= stat.st_ctime_ns
+                yield DroppedFile(directory / name, stat.st_size, stat.st_ctime_ns), is_done
 
 
-def _files_in(folder: Path) -> Iterator[tuple[str, os.stat_result]]:
-    """Files, and the folder itself, may be removed meanwhile."""
-    with suppress(FileNotFoundError, NotADirectoryError), os.scandir(folder) as entries:
-        for one in entries:
+def _files_in(directory: Path) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield the files of a directory, tolerating concurrent deletion."""
+    with suppress(FileNotFoundError, NotADirectoryError), os.scandir(directory) as entries:
+        for entry in entries:
             with suppress(FileNotFoundError):
-                if one.is_file():
-                    yield one.name, one.stat()
+                if entry.is_file():
+                    yield entry.name, entry.stat()

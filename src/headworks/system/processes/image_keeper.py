@@ -41,7 +41,7 @@ class ImageKeeper:
         controller.on_commit.append(self._on_commit)
 
     async def follow(self) -> None:
-        """Runs until it is cancelled."""
+        """Run until cancelled."""
         await repeat(self._turn, self._wake)
 
     def close(self) -> None:

@@ -1,11 +1,10 @@
-"""Own process: the supervisor of the platform's own processes beside the system process, which boot supervises.
+"""Supervises the platform's own auxiliary processes. The system process itself is supervised by boot.
 
-Boot starts and stops them on request, as it does with units. So they continue while the system process is away, and the
-next one adopts them. They are not units: the loop does not know them, and they need no schedule, no dependencies and
-no history. A process that ends is restarted with back-off; one that hangs, or was started with older code or other
-settings, is replaced.
+Boot starts and stops them on request, like units, so they survive the system process, and its successor adopts them.
+They are not units: the loop ignores them, and they have no schedule, dependencies or history. A process that exits is
+restarted with backoff. One that hangs, or has outdated code or settings, is replaced.
 
-What each process is started with: `broker.py`, `sessions.py`.
+`broker.py` and `sessions.py` define such processes.
 """
 
 from __future__ import annotations
@@ -33,36 +32,36 @@ from headworks.system.boot.connection import BootConnection
 from headworks.system.boot.messages import OWN
 from headworks.system.loop.tasks import repeat
 
-STEADY_S = 60.0  # a run that lasted so long resets the back-off
+STEADY_S = 60.0  # a run that lasts this long resets the backoff
 BOOT_AWAY_S = 0.2
 UP_S_MAX = 30.0
-FAILURES_TOLD = 3  # in a row: then it is no accident
+FAILURES_TOLD = 3  # consecutive failures before they are reported
 LAST_WORDS_BYTES = 500
 
 
 @dataclass(frozen=True, slots=True)
 class ProcessSpec:
-    """How a process is started, watched and stopped. One that runs with another spec is replaced."""
+    """How a process is started, monitored and stopped. A change of the spec replaces the process."""
 
-    folder: Path  # its log and its pid are there
+    folder: Path  # holds its log and PID file
     module: str  # for `python -m`
     arguments: tuple[str, ...]
-    code: tuple[str, ...]  # the part of this package that it loads, see `installed_code`
+    code: tuple[str, ...]  # the parts of this package that it loads; see `installed_code`
     grace_s: float  # from SIGTERM to SIGKILL
-    rank: float  # at a shutdown those with the highest rank are stopped first
-    environment: Mapping[str, str] = field(default_factory=dict, repr=False)  # beside what is preserved; has tokens
-    watchdog_s: float = 0.0  # it gives signs of life (sd_notify) at least so often; 0: it does not use sd_notify
+    rank: float  # at shutdown, the highest rank stops first
+    environment: Mapping[str, str] = field(default_factory=dict, repr=False)  # added to the preserved one; has tokens
+    watchdog_s: float = 0.0  # longest interval between sd_notify heartbeats; 0: no sd_notify
     limits: Mapping[str, tuple[int, int]] = field(default_factory=dict)  # soft and hard, by name: `nofile`, `as`
-    restart_s: tuple[float, float] = (0.1, 10.0)  # the first wait and the longest; failures in a row double it
-    settings: str = ""  # what else it depends on, beside its command
-    refresh_s: float | None = field(default=None, compare=False)  # `prepare` is called at least so often
-    prepare: Callable[[], None] = lambda: None  # writes the files that it reads; called in a thread, also while it runs
+    restart_s: tuple[float, float] = (0.1, 10.0)  # initial and maximum backoff; doubles with each failure
+    settings: str = ""  # other inputs whose change requires a restart
+    refresh_s: float | None = field(default=None, compare=False)  # longest interval between calls of `prepare`
+    prepare: Callable[[], None] = lambda: None  # writes its input files; called in a thread, also while it runs
 
 
 async def start(boot_connection: BootConnection, run: str, spec: ProcessSpec) -> None:
-    """Have boot start a process as `run`, which is `@kind…#number`."""
+    """Ask boot to start a process as `run`, which has the form `@kind…#number`."""
     log = str(spec.folder / "log")
-    asked = {
+    request = {
         "run": run, "kind": _kind(run), "dir": str(spec.folder), "cwd": "/", "stdout": log, "stderr": log,
         "argv": [sys.executable, "-X", "utf8", "-m", spec.module, *spec.arguments],
         "env": {**preserved_environment(), **spec.environment}, "limits": spec.limits,
@@ -70,43 +69,43 @@ async def start(boot_connection: BootConnection, run: str, spec: ProcessSpec) ->
         "stop": {"signal": "TERM", "grace_s": spec.grace_s, "rank": spec.rank},
     }  # fmt: skip
     await asyncio.to_thread(installed_code.record, spec.folder, spec.code, _owner(run, spec))
-    boot_connection.journal.record_request("spawn", run, argv=asked["argv"], cwd=asked["cwd"])
-    boot_connection.plans.boot_asked(asked)
-    await boot_connection.boot.call("spawn", **asked)
+    boot_connection.journal.record_request("spawn", run, argv=request["argv"], cwd=request["cwd"])
+    boot_connection.plans.boot_asked(request)
+    await boot_connection.boot.call("spawn", **request)
 
 
 class OwnProcess:
-    """Keeps one process running as `wanted` says; None: it should not run."""
+    """Keeps one process running with the spec that `wanted` returns, or stopped if that is None."""
 
     def __init__(self, boot_connection: BootConnection, name: str, wanted: Callable[[], ProcessSpec | None]) -> None:
         self._boot_connection, self._name, self._wanted = boot_connection, name, wanted
-        self.run = ""  # the living one
+        self.run = ""  # ID of the live run
         self.restarts = 0
-        self.up = asyncio.Event()  # it is ready
+        self.up = asyncio.Event()  # set while it is ready
         self.on_up: list[Callable[[], None]] = []
-        self.wake = asyncio.Event()  # set it when `wanted` may say something else
-        self._spec: ProcessSpec | None = None  # of the living one; None: it has to be replaced
+        self.wake = asyncio.Event()  # set this when the result of `wanted` may have changed
+        self._spec: ProcessSpec | None = None  # of the live run; None if it must be replaced
         self._number = self._failures = 0
         self._started_at, self._ended_at = 0.0, -inf
-        self._is_stopped = False  # we asked it to end
-        self._hung = ""  # the last run that missed its signs of life
-        self._unconfirmed = ""  # a run that boot may have started without answering
-        self._start_error = ""  # why the last start made no process
-        self.crashed_at = -inf  # when it last ended by itself (monotonic)
+        self._is_stopped = False  # a stop was requested
+        self._hung = ""  # the last run that missed its heartbeats
+        self._unconfirmed = ""  # a run that boot may have started without responding
+        self._start_error = ""  # why the last spawn failed
+        self.crashed_at = -inf  # time of the last unrequested exit (monotonic)
         boot_connection.on_seen.append(self._seen)
         boot_connection.on_own.append(self._on_event)
 
     @property
     def state(self) -> str:
-        """off, starting or up."""
+        """`off`, `starting` or `up`."""
         return "up" if self.up.is_set() else "starting" if self.run else "off"
 
     def on_commit(self, state: State, keys: set[str]) -> None:
-        """Look again when the configuration of the platform has changed. See `Controller.on_commit`."""
+        """Reconcile after a change of the platform's configuration. See `Controller.on_commit`."""
         if PLATFORM_KEY in keys:
             self.wake.set()
 
-    # --- what boot says
+    # --- events from boot
 
     async def adopt(self) -> None:
         """Adopt a running process. Only needed if this object was created after the connection to boot."""
@@ -115,23 +114,23 @@ class OwnProcess:
                 await self._seen(self._boot_connection.boot, set())
 
     async def _seen(self, boot: BootClient, alive: set[str]) -> None:
-        """A new connection to boot: adopt the process if it lives."""
+        """Adopt the process, if it is alive, after connecting to boot."""
         runs = [run for run in (await boot.call("list"))["runs"] if run["run"].startswith(f"{self._name}#")]
-        living = next((run for run in runs if not run.get("ended")), None)
+        live_run = next((run for run in runs if not run.get("ended")), None)
         self._number = max([self._number, *(run_number(run["run"]) for run in runs)])
-        if living is None:
+        if live_run is None:
             self.run = ""
-        elif self.run != living["run"]:
-            self.run, self._started_at = living["run"], time.monotonic()
+        elif self.run != live_run["run"]:
+            self.run, self._started_at = live_run["run"], time.monotonic()
             self._spec = await self._adopted(self.run, self._wanted())
-        if living is not None and living["ready"] and self._spec is not None:
-            self._serves()
+        if live_run is not None and live_run["ready"] and self._spec is not None:
+            self._mark_ready()
         else:
             self.up.clear()
         self.wake.set()
 
     async def _adopted(self, run: str, spec: ProcessSpec | None) -> ProcessSpec | None:
-        """This spec, if the process was started with it."""
+        """Return `spec` if the process was started with it, and None otherwise."""
         if spec is None or await asyncio.to_thread(
             installed_code.is_current, spec.folder, spec.code, _owner(run, spec)
         ):
@@ -144,7 +143,7 @@ class OwnProcess:
         if message["run"] != self.run:
             return
         if event == "ready":
-            self._serves()
+            self._mark_ready()
         elif event == "watchdog":
             log(f"the {_kind(self.run)} is unresponsive; replacing it")
             self._spec, self._hung = None, self.run
@@ -161,19 +160,19 @@ class OwnProcess:
                 self._failures += 1
         self.wake.set()
 
-    def _serves(self) -> None:
+    def _mark_ready(self) -> None:
         self.up.set()
-        for tell in self.on_up:
-            tell()
+        for callback in self.on_up:
+            callback()
 
-    # --- what is done
+    # --- reconciliation
 
     async def follow(self) -> None:
-        """Compare what is wanted with what runs, after each change; ends by being cancelled."""
+        """Reconcile after each change, until cancelled."""
         await repeat(self._turn, self.wake)
 
     async def _turn(self) -> float | None:
-        """One look; how long until the next one if nothing happens."""
+        """Reconcile once, and return the delay before the next check."""
         if self._boot_connection.leaving:
             return None
         if not self._boot_connection.up:
@@ -195,11 +194,11 @@ class OwnProcess:
             if left_s > 0:
                 return left_s
             await self._start(spec)
-        spec = self._wanted()  # `prepare` may want to be called sooner
+        spec = self._wanted()  # `prepare` may have shortened the refresh interval
         return None if spec is None else spec.refresh_s
 
     async def stop(self) -> None:
-        """Have boot end the one that runs, also one that was adopted when none was wanted."""
+        """Ask boot to stop the current run, including one that was adopted although no longer desired."""
         if self.run:
             self.up.clear()
             self._is_stopped = True
@@ -219,16 +218,17 @@ class OwnProcess:
         self._start_error = ""
 
     async def _confirm(self) -> None:
-        """Ask boot whether it has started the run: another start would make a second process."""
+        """Check whether boot started the unconfirmed run, since another start would duplicate the process."""
         if not await self._boot_connection.has_begun(self._unconfirmed) and self.run == self._unconfirmed:
             self.run = ""
         self._unconfirmed = ""
 
-    # --- who asks
+    # --- requests
 
     async def come_up(self) -> bool:
-        """Start it at once if it is away. Waits until it is ready with the settings that are wanted now, or has failed
-        again and again: then False.
+        """Start the process without backoff, and wait until it is ready with the current spec.
+
+        Returns False after repeated failures or a timeout.
         """
         self._ended_at, before, deadline = -inf, self.restarts, time.monotonic() + UP_S_MAX
         self.wake.set()
@@ -243,17 +243,17 @@ class OwnProcess:
         return True
 
     def trouble(self) -> str:
-        """Its last words when it does not start; else empty. Reads its log."""
+        """Return why the process fails to start, usually its last log line; empty if it does not. Reads the log."""
         if self._start_error and not self.up.is_set():
             return f"the {_kind(self._name)} failed to start: {self._start_error}"
         if self._failures < FAILURES_TOLD or self.up.is_set() or self._spec is None:
             return ""
         log = self._spec.folder / "log"
         try:
-            words = log.read_bytes()[-LAST_WORDS_BYTES:].decode("utf-8", "replace").strip().rpartition("\n")[2]
+            last_line = log.read_bytes()[-LAST_WORDS_BYTES:].decode("utf-8", "replace").strip().rpartition("\n")[2]
         except OSError:
-            words = f"see {log}"
-        return f"the {_kind(self._name)} failed to start: {words}"
+            last_line = f"see {log}"
+        return f"the {_kind(self._name)} failed to start: {last_line}"
 
 
 def _kind(run: str) -> str:
@@ -262,5 +262,5 @@ def _kind(run: str) -> str:
 
 
 def _owner(run: str, spec: ProcessSpec) -> str:
-    """Whom the note about the code stands for."""
+    """Identify the run and its settings in the record of the installed code."""
     return f"{run} {spec.settings}".rstrip()

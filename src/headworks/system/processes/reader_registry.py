@@ -37,7 +37,7 @@ def declared_readers(units: Iterable[UnitSpec], before: DeclaredReaders, *, shar
             groups = known.groups if (known := before.stages.get(name)) and known.digest == digest else ()
             stages[name] = DeclaredStage(_source_topic(stage, shared, own), len(stage.targets), groups, digest)
             names[name] = unit.full_name
-        topics = {one.topic for one in unit.triggers if isinstance(one, Data) and one.absent_s is None}
+        topics = {trigger.topic for trigger in unit.triggers if isinstance(trigger, Data) and trigger.absent_s is None}
         if topics and (shared if is_triggered_by_shared(unit) else own):
             triggers[unit.full_name] = tuple(sorted(topics))
     present = set(names.values())
@@ -46,7 +46,7 @@ def declared_readers(units: Iterable[UnitSpec], before: DeclaredReaders, *, shar
 
 
 def targets_digest(stage: StageSpec) -> str:
-    """Changes whenever the groups of a stage may."""
+    """Return a digest that changes whenever a stage's groups may change."""
     return hashlib.blake2b(msgspec.json.encode(stage.targets), digest_size=8).hexdigest()
 
 
@@ -77,8 +77,9 @@ class ReaderRegistry:
     def observe(
         self, groups: Mapping[tuple[str, str], tuple[str, ...]], cluster: tuple[tuple[str, ...], frozenset[str]] | None
     ) -> None:
-        """`groups`: of running stages, by position name and `targets_digest`. `cluster`: the other nodes and the groups
-        of edge nodes, unless they are unknown now.
+        """Record the groups of running stages, keyed by position name and `targets_digest`.
+
+        `cluster` holds the other nodes and the groups of edge nodes, or None while they are unknown.
         """
         with self._lock:
             stages = {

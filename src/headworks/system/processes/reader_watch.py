@@ -1,7 +1,7 @@
-"""Reports what retention does to readers: missed records as incidents, and risks and trimming as conditions.
+"""Reports the effects of retention on readers: missed records as incidents, and risks and trimming as conditions.
 
-The embedded broker writes a report (`streams/retention_report.py`); other brokers are asked (`remote_readers.py`).
-This also tells the registry what running stages and the cluster know about readers (`reader_registry.py`).
+The embedded broker writes a report (`streams/retention_report.py`); other brokers are polled (`remote_readers.py`). The
+watch also passes the groups of running stages and of the cluster to the registry (`reader_registry.py`).
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class ReaderWatch:
         self._remote_at, self._remote_s, self._failure = 0.0, LOCAL_S, ""
 
     async def follow(self) -> None:
-        """Runs until it is cancelled."""
+        """Run until cancelled."""
         self._context.controller.on_commit.append(self._on_commit)
         self._context.broker.process.on_up.append(self._wake.set)
         self._context.broker.on_moved.append(self._check_soon)
@@ -72,7 +72,7 @@ class ReaderWatch:
         self._wake.set()
 
     async def register(self, unit: str, group: str) -> None:
-        """A unit is about to read. In an external cluster, its next commit would erase the evidence of a loss."""
+        """Register a group before it reads. In an external cluster, its next commit would erase evidence of a loss."""
         is_new = not self._registry.readers.unit_of(group)
         await asyncio.to_thread(self._registry.register, unit, group)
         for streams in self._remote_brokers():
@@ -113,24 +113,28 @@ class ReaderWatch:
                 yield key, tuple(target.group for target in targets)
 
     def _cluster(self) -> tuple[tuple[str, ...], frozenset[str]] | None:
-        place, members, apps = self._context.broker.topic_place, self._context.nodes.members, self._context.nodes.apps
-        if place.role != "stores":
+        location, members, apps = (
+            self._context.broker.topic_place,
+            self._context.nodes.members,
+            self._context.nodes.apps,
+        )
+        if location.role != "stores":
             return (), frozenset()
         if members is None or apps is None or not members.seen or not apps.edges.is_known:
             return None
         groups = frozenset(group for grant in apps.edges.all().values() for group in grant.groups)
-        return tuple(sorted(members.seen.keys() - {place.here})), groups
+        return tuple(sorted(members.seen.keys() - {location.here})), groups
 
     def _remote_brokers(self) -> Iterator[StreamsEngine]:
-        """Edge nodes ask no broker: their link may be metered, and the servers know their grants."""
+        """Yield the brokers to poll. Edge nodes poll none: their link may be metered, and servers have their grants."""
         context = self._context
-        spec, node, place = context.controller.state.spec, context.nodes.joined, context.broker.topic_place
+        spec, node, location = context.controller.state.spec, context.nodes.joined, context.broker.topic_place
         if spec is None or (node is not None and node.identity.edge):
             return
-        streams = StreamsEngine(context.home, spec.engines.get("streams", "embedded"), nodes=place)
+        streams = StreamsEngine(context.home, spec.engines.get("streams", "embedded"), nodes=location)
         if context.broker.state == "external":
             yield streams
-        if place.role == "own" and any(
+        if location.role == "own" and any(
             uses_shared(unit) or (unit.stage is not None and unit.stage.source.startswith(f"{SHARED}:"))
             for unit in spec.units.values()
         ):
@@ -138,7 +142,7 @@ class ReaderWatch:
 
     async def _check_remote(self) -> None:
         brokers = list(self._remote_brokers())
-        self._remote_risks = {one.is_shared: self._remote_risks.get(one.is_shared, []) for one in brokers}
+        self._remote_risks = {engine.is_shared: self._remote_risks.get(engine.is_shared, []) for engine in brokers}
         self._remote_at = time.monotonic() + self._remote_s if brokers else 0.0
         self._remote_s = min(2 * self._remote_s, REMOTE_S) if brokers else LOCAL_S
         for streams in brokers:

@@ -1,9 +1,9 @@
-"""Release jobs: processes that deploy, fetch or build a release of an app, and then end.
+"""Release jobs: short-lived processes that deploy, fetch or build a release of an app.
 
-Boot starts them, so they run on while the system process is replaced, and the next one finds them. Unlike those of
-`own_process.py` they are not restarted: the caller looks at what came of a job, and starts another one if needed.
+Boot starts them, so they survive the system process, and its successor adopts them. Unlike the processes of
+`own_process.py`, they are not restarted: the caller checks the outcome and starts another job if necessary.
 
-Who calls this: `dropped_archives.py`, `release_repair.py`, `system/nodes/release_fetch.py`.
+Used by `dropped_archives.py`, `release_repair.py` and `system/nodes/release_fetch.py`.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from headworks.system.processes import own_process
 from headworks.system.processes.own_process import ProcessSpec
 
 MODULE = "headworks.operations.releases"
-GRACE_S = 20.0  # a build may need some time to end
-RANK = 1e5  # at a shutdown jobs end before the units
+GRACE_S = 20.0  # a build may be slow to stop
+RANK = 1e5  # at shutdown, jobs stop before the units
 
 
 class ReleaseJobs:
@@ -34,32 +34,32 @@ class ReleaseJobs:
         self._home, self._boot_connection, self._kind, self._prefix = home, boot_connection, kind, f"@{kind}/"
         self.running: dict[str, str] = {}  # app: run
         self.ended_at: dict[str, float] = {}  # app: when its last job ended (monotonic)
-        self.changed = asyncio.Event()  # set when a job has ended, or boot has listed those that run
+        self.changed = asyncio.Event()  # set when a job exits, or boot has listed the running jobs
         self._last_ended: dict[str, str] = {}  # app: run
         self._is_listed = False
         boot_connection.on_seen.append(self._boot_seen)
         boot_connection.on_own.append(self._on_event)
 
     def close(self) -> None:
-        """Stop following the jobs. They run on."""
+        """Stop tracking the jobs. They keep running."""
         self._boot_connection.on_seen.remove(self._boot_seen)
         self._boot_connection.on_own.remove(self._on_event)
 
     @property
     def can_start(self) -> bool:
-        """Whether boot is there to start a job."""
+        """Whether boot is connected and not shutting down."""
         return self._boot_connection.up and not self._boot_connection.leaving
 
     async def start(self, app: str, *arguments: str) -> None:
-        """Start a job for an app, unless it has one. Its program gets the home, and then these arguments."""
-        if not self._is_listed:  # boot was connected before this object was made
+        """Start a job for an app, unless one is running. Its arguments are the kind, the home and `arguments`."""
+        if not self._is_listed:  # boot was connected before this object was created
             await self._boot_seen(self._boot_connection.boot)
         if app in self.running:
             return
-        run, folder = f"{self._prefix}{app}#{time.time_ns() // 1_000_000}", Path(self._home, Layout.DEPLOYMENTS, app)
-        await asyncio.to_thread(folder.mkdir, mode=0o700, parents=True, exist_ok=True)
+        run, directory = f"{self._prefix}{app}#{time.time_ns() // 1_000_000}", Path(self._home, Layout.DEPLOYMENTS, app)
+        await asyncio.to_thread(directory.mkdir, mode=0o700, parents=True, exist_ok=True)
         spec = ProcessSpec(
-            folder, MODULE, (self._kind, self._home, *arguments), installed_code.EVERYTHING, GRACE_S, RANK
+            directory, MODULE, (self._kind, self._home, *arguments), installed_code.EVERYTHING, GRACE_S, RANK
         )
         self.running[app] = run
         try:
@@ -69,10 +69,10 @@ class ReleaseJobs:
             raise
 
     async def _boot_seen(self, boot: BootClient, _: object = None) -> None:
-        """Boot is asked again: the living runs that the connection passes are those of units only."""
-        living = {run["run"] for run in (await boot.call("list"))["runs"] if not run.get("ended")}
-        living -= set(self._last_ended.values())  # an end may overtake the answer
-        self.running = {self._app_of(run): run for run in living if run.startswith(self._prefix)}
+        """List the running jobs. The live runs that the connection passes include only units."""
+        live_runs = {run["run"] for run in (await boot.call("list"))["runs"] if not run.get("ended")}
+        live_runs -= set(self._last_ended.values())  # an exit event may overtake the response
+        self.running = {self._app_of(run): run for run in live_runs if run.startswith(self._prefix)}
         self._is_listed = True
         self.changed.set()
 

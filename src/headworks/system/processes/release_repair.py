@@ -59,7 +59,7 @@ class ReleaseRepair:
             self.wake.set()
 
     async def follow(self) -> None:
-        """Runs until it is cancelled."""
+        """Run until cancelled."""
         await repeat(self._turn, self.wake)
 
     async def _turn(self) -> float | None:

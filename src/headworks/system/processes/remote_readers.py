@@ -1,7 +1,7 @@
-"""Looks after this node's declared readers in a broker that another node or an external cluster runs.
+"""Tracks this node's declared readers in the broker of another node or in an external cluster.
 
-The embedded broker of another node only needs to know them, and then treats them like its own. An external cluster
-knows nothing of readers, so their offsets are compared with its topics from outside. All calls block.
+Another node's embedded broker only needs their names, and then treats them like its own. An external cluster has no
+concept of declared readers, so their offsets are compared with its topics from outside. All calls block.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ def _positions(client: KafkaClient, readers: DeclaredReaders, only_group: str = 
     ids = {name: short_id(topic.id) for name, topic in client.topics().items()}
     offsets = {
         group: {
-            place: committed.offset
-            for place, committed in client.committed(group).items()
-            if place[0] in ids
-            and readers.reads(group, place[0])
-            and is_read_position(group, committed.metadata, ids[place[0]])
+            partition: committed.offset
+            for partition, committed in client.committed(group).items()
+            if partition[0] in ids
+            and readers.reads(group, partition[0])
+            and is_read_position(group, committed.metadata, ids[partition[0]])
         }
         for group in ([only_group] if only_group else client.list_groups())
         if readers.unit_of(group)
@@ -39,12 +39,12 @@ def _positions(client: KafkaClient, readers: DeclaredReaders, only_group: str = 
 
 
 def publish(client: KafkaClient, readers: DeclaredReaders, node: str) -> None:
-    """Tell the embedded broker of another node which groups read its topics."""
+    """Publish to the embedded broker of another node which groups read its topics."""
     offsets, ids = _positions(client, readers)
     marker = f"{NODE_GROUP}{node}"
     published = {topic: committed.metadata for (topic, _), committed in client.committed(marker).items()}
     for topic in ids:
-        groups = sorted(group for group, places in offsets.items() if any(name == topic for name, _ in places))
+        groups = sorted(group for group, partitions in offsets.items() if any(name == topic for name, _ in partitions))
         while len(text := json.dumps(groups)) > METADATA_BYTES_MAX:
             groups.pop()
         if text != published.get(topic, "[]"):
@@ -62,20 +62,22 @@ class ExternalReaders:
     ) -> RetentionReport:
         """The records that groups have missed, and the groups that have used half of a declared time limit."""
         offsets, ids = _positions(client, readers, only_group)
-        places = sorted({place for own in offsets.values() for place in own})
-        starts, ends = (client.offsets_and_damage(places, edge)[0] if places else {} for edge in (START, END))
+        partitions = sorted({partition for group_offsets in offsets.values() for partition in group_offsets})
+        starts, ends = (client.offsets_and_damage(partitions, edge)[0] if partitions else {} for edge in (START, END))
         gaps, risks, read_until = list[Gap](), set[Risk](), dict[tuple[str, TopicPartition, int], int]()
-        for group, own in offsets.items():
-            for place in own.keys() & starts.keys() & ends.keys():
-                topic, key = place[0], (group, place, own[place])
-                offset = self._read_until.get(key, own[place])
-                if offset < starts[place] and stage_of_group(group):
+        for group, group_offsets in offsets.items():
+            for partition in group_offsets.keys() & starts.keys() & ends.keys():
+                topic, key = partition[0], (group, partition, group_offsets[partition])
+                offset = self._read_until.get(key, group_offsets[partition])
+                if offset < starts[partition] and stage_of_group(group):
                     risks.add(Risk(group, topic, "passed"))
-                elif offset < starts[place]:
-                    gaps.append(Gap(f"{group} {ids[topic]} {topic}-{place[1]}", group, topic, offset, starts[place]))
-                elif offset < ends[place]:
+                elif offset < starts[partition]:
+                    gaps.append(
+                        Gap(f"{group} {ids[topic]} {topic}-{partition[1]}", group, topic, offset, starts[partition])
+                    )
+                elif offset < ends[partition]:
                     keep_s = topics[topic].retention_s if topic in topics else None
-                    offset, oldest_ms = _first_unread(client, place, offset)
+                    offset, oldest_ms = _first_unread(client, partition, offset)
                     if keep_s and oldest_ms is not None and time.time() - oldest_ms / 1000 > keep_s * RISK_SHARE:
                         risks.add(Risk(group, topic, "time"))
                 read_until[key] = offset
@@ -84,9 +86,9 @@ class ExternalReaders:
         return RetentionReport(gaps=gaps, risks=sorted(risks))
 
 
-def _first_unread(client: KafkaClient, place: TopicPartition, offset: int) -> tuple[int, int | None]:
+def _first_unread(client: KafkaClient, partition: TopicPartition, offset: int) -> tuple[int, int | None]:
     """The offset and timestamp of the next record; without one, the offset up to which there is none."""
-    for batch in client.fetch({place: offset}):
+    for batch in client.fetch({partition: offset}):
         for record in batch.records:
             if record.offset >= offset:
                 return record.offset, record.timestamp_ms

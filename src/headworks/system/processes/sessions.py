@@ -1,11 +1,10 @@
-"""Sessions: boot starts one session process for each terminal, as requested here.
+"""Asks boot to start one session process for each terminal.
 
-Boot treats a session like any other run, but it is not a unit: the loop does not know it, and it continues when the
-system process is killed. All its data is in its folder, `runtime/sessions/<id>`, so this process stores nothing. After
-a crash, the session's front end requests it again with the same id and token, and the new process finds its timers
-there.
+Boot treats a session like any other run, but it is not a unit: the loop ignores it, and it survives the system process.
+All its data is in `runtime/sessions/<id>`, so this process stores nothing. After a crash, the front end requests the
+session again with the same ID and token, and the new process restores its timers from that directory.
 
-Who calls this: `api/sessions.py`. The session itself: `headworks/session/`.
+Used by `api/sessions.py`. The session itself is in `headworks/session/`.
 """
 
 from __future__ import annotations
@@ -27,26 +26,26 @@ from headworks.system.processes import own_process
 from headworks.system.processes.own_process import ProcessSpec
 
 LIVING_MAX = 100
-ENDED_KEPT_MAX = 20  # folders of ended sessions, for later questions
+ENDED_KEPT_MAX = 20  # directories of ended sessions, kept for inspection
 GRACE_S = 2.0
-RANK = 1e6  # at a shutdown they go first
+RANK = 1e6  # stopped first at shutdown
 SESSION = "@session/"  # the run of a session is `@session/ID#NUMBER`
 _ID = re.compile(r"[a-z0-9]{4,20}", re.ASCII)
 
 
 class About(msgspec.Struct, frozen=True):
-    """What `about.json` in a session's folder holds."""
+    """The content of `about.json` in a session's directory."""
 
     id: str
     by: str
     terminal: str
     since_at: float
-    front: tuple[int, int]  # pid and start
+    front: tuple[int, int]  # PID and start time
     number: int = 1
 
 
 def folder_of(home: str, id: str) -> Path:
-    """The folder of this session, whether there is one or not."""
+    """Return a session's directory, which may not exist."""
     if not _ID.fullmatch(id):
         raise NotFound(
             f"cannot find the session {id!r}", hint="list sessions with `hw sessions`", code="no_such_session"
@@ -55,7 +54,7 @@ def folder_of(home: str, id: str) -> Path:
 
 
 def about(folder: Path) -> About | None:
-    """What is known about the session in this folder."""
+    """Read a session's metadata; None if it is missing or corrupt."""
     try:
         return msgspec.json.decode((folder / "about.json").read_bytes(), type=About)
     except (OSError, msgspec.DecodeError):
@@ -63,12 +62,12 @@ def about(folder: Path) -> About | None:
 
 
 async def start(boot_connection: BootConnection, home: str, about: About, token: str) -> None:
-    """Have boot start the process of this session."""
-    folder = folder_of(home, about.id)
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    files.replace(folder / "about.json", msgspec.json.encode(about), durable=False)
+    """Ask boot to start a session's process."""
+    directory = folder_of(home, about.id)
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    files.replace(directory / "about.json", msgspec.json.encode(about), durable=False)
     spec = ProcessSpec(
-        folder=folder,
+        folder=directory,
         module="headworks.session",
         arguments=(home, about.id, *map(str, about.front)),
         code=installed_code.EVERYTHING,
@@ -80,17 +79,19 @@ async def start(boot_connection: BootConnection, home: str, about: About, token:
 
 
 def sweep(folder: Path) -> None:
-    """Remove the oldest folders of sessions that are over; refuse when too many live."""
-    living, over = 0, []
-    for one in folder.glob("*"):
-        known = about(one)
-        if running_pid(one / "pid"):
-            living += 1
-        elif known is None or (one / "ended").exists() or not is_running(*known.front):
-            over.append((known.since_at if known is not None else inf, one))  # inf: one that is being opened just now
-    for _, one in sorted(over)[: max(0, len(over) - ENDED_KEPT_MAX)]:
-        shutil.rmtree(one, ignore_errors=True)
-    if living >= LIVING_MAX:
+    """Delete the oldest directories of ended sessions. Raises Unavailable if too many sessions are open."""
+    open_count, ended = 0, []
+    for directory in folder.glob("*"):
+        metadata = about(directory)
+        if running_pid(directory / "pid"):
+            open_count += 1
+        elif metadata is None or (directory / "ended").exists() or not is_running(*metadata.front):
+            ended.append(
+                (metadata.since_at if metadata is not None else inf, directory)
+            )  # inf: it is still being opened
+    for _, directory in sorted(ended)[: max(0, len(ended) - ENDED_KEPT_MAX)]:
+        shutil.rmtree(directory, ignore_errors=True)
+    if open_count >= LIVING_MAX:
         raise Unavailable(
-            f"cannot open another session: {living} are already open", hint="list sessions with `hw sessions`"
+            f"cannot open another session: {open_count} are already open", hint="list sessions with `hw sessions`"
         )
