@@ -1,12 +1,11 @@
-"""Causes: what a task is told of the runs that it starts after, and the last output of runs in events.
+"""Builds the records that describe a task's upstream runs, and adds the last output of runs to events.
 
-A task with `after: {load: failed}` gets one record for each run that it starts after, in the form of the records of the
-topic `events`, so that one program can answer both kinds of trigger. The run may have ended a moment ago: then its
-event is not in the history yet, and the state has all of it. A retry may come days later: then the history has it.
+A task with `after: {load: failed}` receives one record per upstream run, in the format of the `events` topic, so that
+one program can handle both kinds of trigger. A run that has just ended is read from the state, because its event is not
+in the history yet. A retry days later reads it from the history.
 
 Such tasks usually send alerts, and may run as a user who cannot read the secrets, so the records are redacted here.
-
-Who calls this: `effects.py`, in a thread, for the file that `run_input.py` writes.
+They are built in a thread, for the file that `run_input.py` writes.
 """
 
 from __future__ import annotations
@@ -35,55 +34,61 @@ from headworks.system.journals.history import newest_entries
 ENDS = frozenset({"RunEnded", "RunFailed", "RunStopped"})
 OUTPUT_LINES = 20
 LINE_CHARACTERS_MAX = 1000
-OUTPUT_BYTES_MAX = 2 * 1024 * 1024  # are searched for the lines of one run
+OUTPUT_BYTES_MAX = 2 * 1024 * 1024  # searched for the lines of one run
 OUTPUTS_MAX = 50  # runs whose output is read for one input
 OUTPUT_WAIT_S = 2.0  # for the last lines of a run that has just ended
 
 
 def cause_lines(output: Output, state: State, runs: Iterable[str], now: Now) -> Iterator[bytes]:
-    """A record for each of these runs, as a line of JSON. One that the history no longer has is left out."""
+    """Yield a JSON record for each run, skipping those that are no longer in the history."""
     redactor = load_redactor(output.home)
     for run in runs:
         event = _event_of(output.home, state, run, now)
         if event is None:
             continue
-        is_here = "@" not in run
-        if event.kind in ENDS and is_here:
+        is_local = "@" not in run
+        if event.kind in ENDS and is_local:
             with suppress(TimeoutError):
                 output.ended(run).result(OUTPUT_WAIT_S)
         value = redactor.cleaned(msgspec.json.decode(encode_json(event)))
         record = {"topic": EVENTS_TOPIC, "time": event.at, "key": None, "headers": {}, "value": value}
-        yield encode_json({**record, "output": last_output(output.home, event.about, run, redactor) if is_here else []})
+        yield encode_json(
+            {**record, "output": last_output(output.home, event.about, run, redactor) if is_local else []}
+        )
 
 
 def with_output(home: Path, lines: Iterable[bytes]) -> Iterator[bytes]:
-    """Records of the topic `events`, each with the last output of the run or unit that it is about."""
-    known: dict[tuple[str, str | None], list[str]] = {}
+    """Add to each `events` record the last output of the run or unit that it refers to."""
+    outputs: dict[tuple[str, str | None], list[str]] = {}
     redactor = load_redactor(home)
     for line in lines:
         record = msgspec.json.decode(line)
         event = record["value"] if isinstance(record["value"], dict) else {}
         key = str(event.get("about", "")), event.get("data", {}).get("run")
-        if key not in known:
-            known[key] = last_output(home, *key, redactor) if len(known) < OUTPUTS_MAX else []
-        yield encode_json({**record, "value": redactor.cleaned(record["value"]), "output": known[key]})
+        if key not in outputs:
+            outputs[key] = last_output(home, *key, redactor) if len(outputs) < OUTPUTS_MAX else []
+        yield encode_json({**record, "value": redactor.cleaned(record["value"]), "output": outputs[key]})
 
 
 def last_output(home: Path, about: str, run: str | None, redactor: Redactor) -> list[str]:
-    """The last lines of a run, or of the newest runs of an instance; none for what has no output. Only lines in the
-    journal: the system process, which calls this, puts them there.
+    """Return the last lines of a run, or of an instance's latest runs; empty if there is no output.
+
+    Only the journal is read, since the calling system process is the one that fills it.
     """
-    wanted = LogQuery(tail=OUTPUT_LINES, run=run, effort=ReadBudget(OUTPUT_BYTES_MAX))
+    query = LogQuery(tail=OUTPUT_LINES, run=run, effort=ReadBudget(OUTPUT_BYTES_MAX))
     with suppress(Error, OSError):
-        lines = read_logs(home, [instance_of(run or about)], wanted)
+        lines = read_logs(home, [instance_of(run or about)], query)
         return [redactor.excerpt(line.data, LINE_CHARACTERS_MAX) for line in lines]
     return []
 
 
 def _event_of(home: Path, state: State, run: str, now: Now) -> HistoryEvent | None:
-    if "@" in run:  # of another node
-        told = (one for one in state.elsewhere.reached.values() if one.run == run)
-        events = (HistoryEvent(one.kind, instance_of(run), one.at, one.text, {**one.data, "run": run}) for one in told)
+    if "@" in run:  # on another node
+        reports = (report for report in state.elsewhere.reached.values() if report.run == run)
+        events = (
+            HistoryEvent(report.kind, instance_of(run), report.at, report.text, {**report.data, "run": run})
+            for report in reports
+        )
         return next(events, None)
     instance = state.instances.get(instance_of(run))
     if instance is not None and instance.last is not None and instance.last.id == run:
@@ -92,17 +97,17 @@ def _event_of(home: Path, state: State, run: str, now: Now) -> HistoryEvent | No
     if instance is not None and instance.run is not None and instance.run.id == run:
         return _start_event(instance.run, now)
 
-    def is_its_end(event: HistoryEvent) -> bool:
+    def is_end_of_run(event: HistoryEvent) -> bool:
         return event.kind in ENDS and event.data.get("run") == run
 
-    with suppress(Error, OSError, ValueError):  # a history that cannot be read keeps no task from starting
-        for found in newest_entries(home / Layout.EVENTS, 1, is_its_end, [msgspec.json.encode(run)]):
-            return found.note
+    with suppress(Error, OSError, ValueError):  # an unreadable history must not prevent the start
+        for entry in newest_entries(home / Layout.EVENTS, 1, is_end_of_run, [msgspec.json.encode(run)]):
+            return entry.note
     return None
 
 
 def _start_event(run: Run, now: Now) -> HistoryEvent:
-    """For `after: {db: ready}`: the run continues."""
+    """Build the event for a run that is still alive, as with `after: {db: ready}`."""
     kind = "RunStarted" if run.ready_at is None else "RunReady"
     at, text = (
         run.ready_at or run.started_at or now.steady,

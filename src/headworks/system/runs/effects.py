@@ -1,8 +1,8 @@
-"""Carries out the effects that the loop has committed, by requests to boot.
+"""Executes the effects that the loop has committed, through requests to boot.
 
-`perform` returns at once. Each effect has an id and is begun once per connection to boot. Boot also knows the ids of
-runs, so an effect that is repeated after a crash still happens once. If an effect fails because boot is away, it counts
-as not begun: when boot is back, the loop finds it in the state again.
+`perform` returns immediately. Each effect has an ID and is started once per boot connection. Boot deduplicates by run
+ID, so repeating an effect after a crash is safe. An effect that fails because boot is unavailable counts as not
+started, and the loop derives it from the state again after reconnecting.
 
 Next: `spawn_request.py` and `hooks/` (setting up a run), `system/boot/connection.py`.
 """
@@ -40,14 +40,14 @@ from headworks.system.runs.log_subscriptions import LogSubscriptions
 from headworks.system.runs.preparation import Preparation
 from headworks.system.runs.start_permits import LeasedStarts
 
-Begun = dict[str, set[str]]  # ids of effects, by run
+Begun = dict[str, set[str]]  # effect IDs by run
 Ready = PendingRun | RunEnded  # a prepared run, or the reason why a run cannot start
 Prepared = dict[str, Future[Ready]]  # by run
-TOGETHER_MAX = 50  # starts in one message
+TOGETHER_MAX = 50  # starts per request
 
 
 class EffectRunner:
-    """Carries out the effects of the loop."""
+    """Executes the loop's effects."""
 
     def __init__(
         self,
@@ -69,7 +69,7 @@ class EffectRunner:
         self._begun: Begun = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._prepared: dict[str, asyncio.Future[Prepared]] = {}
-        self._preparation = Preparation(self._prepare, _no_answer)
+        self._preparation = Preparation(self._prepare, _timed_out)
         self._log_subscriptions = log_subscriptions
         self._listeners = Listeners(installation.home)
         self._spec: PlatformSpec | None = None  # for which unwanted sockets were closed
@@ -90,7 +90,7 @@ class EffectRunner:
         boot_connection.on_seen += [self._renew, self._listeners.boot_seen]
 
     async def _renew(self, boot: BootClient, alive: set[str]) -> None:
-        """A new connection: effects that were not finished over the old one are begun again by the next `perform`."""
+        """After reconnecting, let the next `perform` restart the effects that were left unfinished."""
         self._begun, self._prepared, self._spec = {}, {}, None
         self._log_subscriptions.output.living(alive)
 
@@ -105,22 +105,23 @@ class EffectRunner:
             await self._listeners.close_unwanted(self._boot_connection.boot, self._spec.units)
 
     def prepare(self, turn: Turn) -> None:
-        """Prepare the starts of a turn while it is being committed. This only creates a few empty files; the runs start
-        after the commit.
+        """Prepare a turn's starts while it is being committed.
+
+        This only creates a few empty files; the runs start after the commit.
         """
         spawns = (effect for effect in turn.effects if isinstance(effect, Spawn))
         fresh = [effect.run for effect in spawns if effect.id not in self._begun.get(effect.run, ())]
-        self._get_ready(turn.state, fresh)
+        self._prepare_runs(turn.state, fresh)
 
-    def _get_ready(self, state: State, runs: list[str]) -> None:
-        """In order, so that the first run can start while the others are being prepared."""
+    def _prepare_runs(self, state: State, runs: list[str]) -> None:
+        """Prepare runs in order, so that the first can start while the others are still being prepared."""
         fresh = [run for run in runs if run not in self._prepared]
-        for some in _cut(fresh):
-            made = asyncio.ensure_future(self._preparation.prepare(state, some))
-            self._prepared.update(dict.fromkeys(some, made))
+        for batch in _cut(fresh):
+            future = asyncio.ensure_future(self._preparation.prepare(state, batch))
+            self._prepared.update(dict.fromkeys(batch, future))
 
     def perform(self, state: State, effects: Iterable[Effect]) -> None:
-        """Begin each effect that was not begun yet."""
+        """Start each effect that has not been started yet."""
         fresh = [effect for effect in effects if self._is_new(effect)]
         spawns = [effect for effect in fresh if isinstance(effect, Spawn)]
         releases = [effect.run for effect in fresh if isinstance(effect, ForgetRun)]
@@ -138,7 +139,7 @@ class EffectRunner:
             self._begin(self._release(releases), [])
 
     async def finish(self, timeout_s: float) -> None:
-        """Wait until the effects that were begun are done, at most this long."""
+        """Wait up to `timeout_s` for the effects in progress."""
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=timeout_s)
 
@@ -153,27 +154,27 @@ class EffectRunner:
         start_task(self._do(work, tuple(effects), self._begun), self._tasks)
 
     async def _do(self, work: Any, effects: tuple[Effect, ...], begun: Begun) -> None:
-        """If boot is away, the effects count as not begun."""
+        """Await `work`. If boot is unavailable, mark its effects as not started."""
         try:
             await work
         except Unavailable:
             for effect in effects:
                 begun.get(effect.run, set()).discard(effect.id)
 
-    # --- each kind
+    # --- effect handlers
 
     async def _spawn(self, state: State, effects: list[Spawn]) -> None:
-        """A few messages to boot for all starts of a turn."""
+        """Send all starts of a turn to boot, in batches."""
         runs = [effect.run for effect in effects]
-        self._get_ready(state, runs)
-        for some in _cut(runs):
-            await self._spawn_some(self._boot_connection.boot, state, some)
+        self._prepare_runs(state, runs)
+        for batch in _cut(runs):
+            await self._spawn_batch(self._boot_connection.boot, state, batch)
 
     async def _may_start(self, run: str) -> StartPermit:
         return await self.permit(run)
 
     async def _spawn_leased(self, state: State, effect: Spawn) -> None:
-        """Start a run that another node could start, too."""
+        """Start a run that needs a lease because another node could start it too."""
 
         async def begin(permit: StartPermit) -> None:
             self._permits[effect.run] = permit
@@ -181,19 +182,21 @@ class EffectRunner:
 
         await self._leased.start(effect.run, begin)
 
-    async def _spawn_some(self, boot: BootClient, state: State, runs: list[str]) -> None:
-        self._get_ready(state, runs)  # a new connection has discarded the prepared starts
-        ready = {run: self._prepared.pop(run) for run in runs}  # at once: the next connection may come while we wait
-        made = {run: (await each)[run] for run, each in ready.items()}
-        finished = {run: result.result() for run, result in made.items() if result.done()}  # others may finish any time
-        for run, one in made.items():
+    async def _spawn_batch(self, boot: BootClient, state: State, runs: list[str]) -> None:
+        self._prepare_runs(state, runs)  # a new connection has discarded the prepared starts
+        batches = {run: self._prepared.pop(run) for run in runs}  # before any await: a reconnect would discard them
+        futures = {run: (await batch)[run] for run, batch in batches.items()}
+        finished = {
+            run: result.result() for run, result in futures.items() if result.done()
+        }  # others may finish any time
+        for run, future in futures.items():
             if run not in finished:
-                self._begin(self._start_late(boot, one), [Spawn(run, instance_of(run))])
+                self._begin(self._start_late(boot, future), [Spawn(run, instance_of(run))])
         await self._start(boot, list(finished.values()))
 
-    async def _start_late(self, boot: BootClient, one: Future[Ready]) -> None:
-        """Start a run whose files were slow. The other runs have started meanwhile."""
-        await self._start(boot, [await asyncio.wrap_future(one)])
+    async def _start_late(self, boot: BootClient, future: Future[Ready]) -> None:
+        """Start a run whose preparation was slow, after the others have started."""
+        await self._start(boot, [await asyncio.wrap_future(future)])
 
     async def _start(self, boot: BootClient, prepared: list[Ready]) -> None:
         self._tell(*(run for run in prepared if isinstance(run, RunEnded)))
@@ -221,7 +224,7 @@ class EffectRunner:
         return True
 
     async def _ask_boot(self, boot: BootClient, specs: list[dict[str, Any]]) -> list[dict[str, Any] | Error]:
-        """Send all starts in one message; one by one if boot refuses that message."""
+        """Send all starts in one request, or individually if boot rejects that request."""
         try:
             return await boot.spawn_many(specs)
         except Unavailable:
@@ -232,20 +235,20 @@ class EffectRunner:
             return [(await self._ask_boot(boot, [spec]))[0] for spec in specs]
 
     def _prepare(self, state: State, run: str) -> Ready:
-        """In a thread: run the hooks' `prepare` phase, or return why the run cannot start."""
+        """Run the hooks' `prepare` phase, or return why the run cannot start. Blocks."""
         name = instance_of(run)
         instance = state.instances.get(name)
-        living = instance.run if instance is not None else None
+        record = instance.run if instance is not None else None
         try:
             spec = (
                 state.spec_of(instance) if instance is not None else None
-            )  # the configuration of the decision, not one applied since
+            )  # as of the decision, ignoring configurations applied since
             platform = state.platform_of(instance) if instance is not None else None
             if spec is None or platform is None:
                 raise NotFound(f"cannot start {run}: the unit is no longer in the configuration")
-            launch = spawn_request.expand(self._installation, platform, spec, run, living)
+            launch = spawn_request.expand(self._installation, platform, spec, run, record)
             request = spawn_request.initial_request(self._installation, spec, launch, _rank(state, spec))
-            pending = PendingRun(run, self._installation, state, platform, spec, living, launch, request)
+            pending = PendingRun(run, self._installation, state, platform, spec, record, launch, request)
             for hook in self._hooks:
                 hook.prepare(pending)
         except (Error, OSError, ValueError, LookupError) as error:  # an error in one unit does not stop the others
@@ -253,16 +256,16 @@ class EffectRunner:
         return pending
 
     def _stop_command(self, state: State, run: str) -> tuple[list[str], dict[str, str]]:
-        """In a thread: the stop command that a living run has by now, and its environment."""
+        """Return the current stop command of a live run, and its environment. Blocks."""
         instance = state.instances[instance_of(run)]
-        spec, platform, living = state.spec_of(instance), state.platform_of(instance), instance.run
-        if spec is None or platform is None or living is None:
+        spec, platform, record = state.spec_of(instance), state.platform_of(instance), instance.run
+        if spec is None or platform is None or record is None:
             raise NotFound(f"cannot find the run {run}")
-        made = spawn_request.expand(self._installation, platform, spec, run, living)
-        return list(made.stop_command), made.env | request_variables(state, spec, living)
+        launch = spawn_request.expand(self._installation, platform, spec, run, record)
+        return list(launch.stop_command), launch.env | request_variables(state, spec, record)
 
     def _outcome(self, run: str, result: dict[str, Any] | Error) -> list[Event]:
-        """Events for a start that failed or had happened before. For a new start, boot sends an event itself."""
+        """Return the events for a failed or duplicate start. Boot itself sends the event for a new one."""
         if isinstance(result, Error) and result.code == "lease_is_over":
             self._leased.put_back(run)
             return [StartWithheld(run, "the lease expired before the run could start")]
@@ -276,17 +279,17 @@ class EffectRunner:
         return [*events, messages.ended(run, result["ended"])] if result.get("ended") else events
 
     async def _end(self, effect: End) -> None:
-        how = {"signal": effect.signal, "grace_s": effect.grace_s}
-        how = {name: value for name, value in how.items() if value is not None}
-        self._boot_connection.journal.record_request("stop", effect.run, **how)
+        options = {"signal": effect.signal, "grace_s": effect.grace_s}
+        options = {name: value for name, value in options.items() if value is not None}
+        self._boot_connection.journal.record_request("stop", effect.run, **options)
         try:
-            await self._boot_connection.boot.call("stop", run=effect.run, **how)
+            await self._boot_connection.boot.call("stop", run=effect.run, **options)
             self._die("after_stop")
         except NotFound:
             self._tell(RunEnded(effect.run, Exit(known=False)))
-        except Refused:  # boot does not know this signal: it uses that of the unit's settings
-            how.pop("signal", None)
-            await self._boot_connection.boot.call("stop", run=effect.run, **how)
+        except Refused:  # boot does not support this signal; fall back to the unit's stop signal
+            options.pop("signal", None)
+            await self._boot_connection.boot.call("stop", run=effect.run, **options)
 
     async def _signal(self, effect: Signal) -> None:
         self._boot_connection.journal.record_request("signal", effect.run, signal=effect.signal)
@@ -314,14 +317,14 @@ class EffectRunner:
             self._begun.pop(run, None)
 
 
-def _no_answer(run: str) -> RunEnded:
+def _timed_out(run: str) -> RunEnded:
     message = f"cannot start {run}: timed out reading its directory, its program or a `${{file:…}}` reference"
     hint = "check for an unavailable network mount or a FIFO without a writer"
     return messages.could_not_start(run, {"message": message, "hint": hint, "code": "out_of_resources"})
 
 
 def _cut(runs: list[str]) -> list[list[str]]:
-    return [runs[at : at + TOGETHER_MAX] for at in range(0, len(runs), TOGETHER_MAX)]
+    return [runs[start : start + TOGETHER_MAX] for start in range(0, len(runs), TOGETHER_MAX)]
 
 
 def _rank(state: State, unit: UnitSpec) -> int:

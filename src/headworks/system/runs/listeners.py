@@ -1,12 +1,14 @@
-"""Listeners: the sockets that units inherit. Boot holds them, so a port stays open while its service is replaced.
+"""Manages the listening sockets that units inherit. Boot holds them, so a port stays open during a restart.
 
-This process keeps a duplicate of each, and returns it to a new boot. So a listener, with its waiting connections, is
-lost only when both processes die at once.
+This process keeps a duplicate of each and hands it to a new boot process, so a listener and its pending connections are
+lost only if both die at once.
 
-A unit whose address changes has two sockets for a while: instances that are not replaced yet still answer on the old
-one. Boot holds the second socket under a separate name. So a change can be reverted, and a socket's file stays while a
-process serves it. After the end of a run, sockets that no process uses are closed (`ended`).
-So are those of a unit that was removed, has moved to another node, or does not name them any more (`close_unwanted`).
+A unit whose address changes temporarily has two sockets, because instances that have not been replaced still serve the
+old one. Boot holds the second under a separate name, so the change can be reverted, and a socket file exists as long as
+it is served.
+
+Unused sockets are closed after a run exits (`ended`), and when their unit is removed, moves to another node or no
+longer declares them (`close_unwanted`).
 """
 
 from __future__ import annotations
@@ -38,16 +40,16 @@ class Listeners:
     def __init__(self, home: str) -> None:
         self._home = home
         self._held: dict[str, socket.socket] = {}
-        self._addresses: dict[str, str] = {}  # as in the configuration, or as boot reports them
-        self._given: dict[str, tuple[str, ...]] = {}  # by run: the sockets that it has, or is about to get
+        self._addresses: dict[str, str] = {}  # as configured, or as boot reports them
+        self._given: dict[str, tuple[str, ...]] = {}  # by run: the sockets that it has or is about to inherit
         self._turn = asyncio.Lock()
 
     async def boot_seen(self, boot: BootClient, alive: set[str]) -> None:
-        """A new connection: send boot the sockets that it lacks, and learn its sockets from before this process."""
+        """After connecting, send boot the sockets that it lacks, and duplicate those that this process lacks."""
         for name in list(self._held):
-            if held := self._held.get(name):  # a start that continues over the old connection may have given it up
-                with suppress(Error, OSError), held.dup() as ours:
-                    await asyncio.to_thread(return_listener, self._home, name, ours)
+            if held := self._held.get(name):  # a start still using the old connection may have closed it
+                with suppress(Error, OSError), held.dup() as duplicate:
+                    await asyncio.to_thread(return_listener, self._home, name, duplicate)
         with suppress(Error):
             for name, address in (await boot.call("list"))["listeners"].items():
                 if name not in self._held and not name.startswith(OWN):
@@ -55,72 +57,86 @@ class Listeners:
                     self._addresses[name] = address
 
     async def listen(self, boot: BootClient, run: str, wanted: Mapping[str, str]) -> dict[str, str]:
-        """Have boot listen on the addresses that a run inherits, and return the names of the sockets in boot. Raises
-        Conflict when another process listens there.
+        """Have boot listen on the addresses that a run inherits, and return boot's names for the sockets.
+
+        Raises Conflict if another process listens on one of them.
         """
-        found: dict[str, str] = {}
+        boot_names: dict[str, str] = {}
         async with self._turn:
-            for before in [one for one in self._given if instance_of(one) == instance_of(run)]:
-                del self._given[before]
+            for earlier_run in [key for key in self._given if instance_of(key) == instance_of(run)]:
+                del self._given[earlier_run]
             for name, address in wanted.items():
-                known = (one for one in self._names(name) if _same(self._addresses[one], address))
-                found[name] = next(known, "") or await self._listen(boot, name, address)
-                self._given[run] = tuple(found.values())
-        return found
+                matches = (key for key in self._names(name) if _same(self._addresses[key], address))
+                boot_names[name] = next(matches, "") or await self._listen(boot, name, address)
+                self._given[run] = tuple(boot_names.values())
+        return boot_names
 
     def _names(self, name: str) -> list[str]:
-        """The names of boot's sockets for this socket of the configuration."""
+        """Return boot's names for a configured socket."""
         unit, _, short = name.rpartition("/")
-        return [one for one in self._held if one == name or (one.startswith(f"{unit}/") and one.endswith(f"/{short}"))]
+        return [
+            boot_name
+            for boot_name in self._held
+            if boot_name == name or (boot_name.startswith(f"{unit}/") and boot_name.endswith(f"/{short}"))
+        ]
 
     async def _listen(self, boot: BootClient, name: str, address: str) -> str:
-        for one in await self._unused(name):
-            await self._close(boot, one)
-        mark = hashlib.blake2b(address.encode(), digest_size=4).hexdigest()
+        for boot_name in await self._unused(name):
+            await self._close(boot, boot_name)
+        digest = hashlib.blake2b(address.encode(), digest_size=4).hexdigest()
         unit, _, short = name.rpartition("/")
-        one = f"{unit}/{mark}/{short}" if name in self._held else name  # programs see only the part after the last `/`
-        reply = await self._bound(boot, one, address)
-        if not _same(str(reply.get("address")), address):  # boot had it for another address, unknown to this process
-            await boot.call("unlisten", name=one)
-            await boot.call("listen", name=one, address=address)
-        self._held[one] = await asyncio.to_thread(take_listener, self._home, one)
-        self._addresses[one] = address
-        return one
+        boot_name = (
+            f"{unit}/{digest}/{short}" if name in self._held else name
+        )  # programs see only the part after the last `/`
+        reply = await self._bound(boot, boot_name, address)
+        if not _same(str(reply.get("address")), address):  # boot had bound the name to another address
+            await boot.call("unlisten", name=boot_name)
+            await boot.call("listen", name=boot_name, address=address)
+        self._held[boot_name] = await asyncio.to_thread(take_listener, self._home, boot_name)
+        self._addresses[boot_name] = address
+        return boot_name
 
     async def ended(self, boot: BootClient, runs: Iterable[str]) -> None:
         """Close old addresses that only these runs still served. A stopped unit keeps its port."""
         for run in runs:
             self._given.pop(run, None)
         units = {unit_of(run) for run in runs} if self._held else ()
-        mine = {(unit, one.rpartition("/")[2]) for unit in units for one in self._held if one.startswith(f"{unit}/")}
-        for name in map("/".join, mine):
+        sockets = {
+            (unit, boot_name.rpartition("/")[2])
+            for unit in units
+            for boot_name in self._held
+            if boot_name.startswith(f"{unit}/")
+        }
+        for name in map("/".join, sockets):
             if len(self._names(name)) > 1:
                 async with self._turn:
                     unused = await self._unused(name)
-                    for one in unused if len(unused) < len(self._names(name)) else ():
-                        await self._close(boot, one)
+                    for boot_name in unused if len(unused) < len(self._names(name)) else ():
+                        await self._close(boot, boot_name)
 
     def unwanted(self, units: Mapping[str, UnitSpec]) -> set[str]:
-        """The sockets of the configuration that are still held, though none of these units has them here."""
-        found = set()
-        for one in self._held:
-            name, short = "/".join(one.split("/")[:2]), one.rpartition("/")[2]
+        """Return the sockets that are still held although no unit on this node declares them."""
+        names = set()
+        for boot_name in self._held:
+            name, short = "/".join(boot_name.split("/")[:2]), boot_name.rpartition("/")[2]
             unit = units.get(name)
             if unit is None or short not in unit.listen or unit.here == ():
-                found.add(f"{name}/{short}")
-        return found
+                names.add(f"{name}/{short}")
+        return names
 
     async def close_unwanted(self, boot: BootClient, units: Mapping[str, UnitSpec]) -> None:
-        """Close them, unless a run still has them: else clients would wait there, and nothing could take the port."""
+        """Close the unwanted sockets that no run uses. Otherwise clients would hang, and the port would stay taken."""
         if self.unwanted(units):
             async with self._turn:
                 for name in self.unwanted(units):
-                    for one in await self._unused(name):
-                        await self._close(boot, one)
+                    for boot_name in await self._unused(name):
+                        await self._close(boot, boot_name)
 
     async def _bound(self, boot: BootClient, name: str, address: str) -> Mapping[str, Any]:
-        """Have boot listen. Our own nginx holds a port that has led to another node, until it notices that the service
-        is here (`system/nodes/published_ports.py`).
+        """Have boot bind an address, retrying while our own nginx holds the port.
+
+        nginx forwards a port to another node until it notices that the service has moved here
+        (`system/nodes/published_ports.py`).
         """
         port = address.rpartition(":")[2]
         tries = GIVEN_UP_TRIES if Path(self._home, Layout.NGINX_FOLDER, "pid").exists() else 0
@@ -128,30 +144,30 @@ class Listeners:
             try:
                 return await boot.call("listen", name=name, address=address)
             except Conflict as error:
-                other = await asyncio.to_thread(holder_of, int(port)) if port.isdecimal() else ""
-                if not tries or (other and "(nginx)" not in other):
-                    if other:
-                        text = f"{error.message} by {other}"
+                holder = await asyncio.to_thread(holder_of, int(port)) if port.isdecimal() else ""
+                if not tries or (holder and "(nginx)" not in holder):
+                    if holder:
+                        text = f"{error.message} by {holder}"
                         raise Conflict(text, hint="stop that process, or choose another address") from error
                     raise
                 tries -= 1
                 await asyncio.sleep(GIVEN_UP_S)
 
     async def _unused(self, name: str) -> list[str]:
-        """The sockets that no run has or is about to get."""
-        given = {one for names in self._given.values() for one in names}
-        left = [one for one in self._names(name) if one not in given]
+        """Return the sockets that no run has or is about to inherit."""
+        given = {boot_name for names in self._given.values() for boot_name in names}
+        candidates = [boot_name for boot_name in self._names(name) if boot_name not in given]
         boot = Path(self._home, Layout.BOOT_PID).read_text().split()[0]
         keepers = {os.getpid(), int(boot)}
-        inodes = {one: os.fstat(self._held[one].fileno()).st_ino for one in left}
+        inodes = {boot_name: os.fstat(self._held[boot_name].fileno()).st_ino for boot_name in candidates}
         used = await asyncio.to_thread(holders, set(inodes.values()), keepers)
-        return [one for one, inode in inodes.items() if inode not in used]
+        return [boot_name for boot_name, inode in inodes.items() if inode not in used]
 
-    async def _close(self, boot: BootClient, one: str) -> None:
-        self._held.pop(one).close()
-        del self._addresses[one]
-        await boot.call("unlisten", name=one)
+    async def _close(self, boot: BootClient, boot_name: str) -> None:
+        self._held.pop(boot_name).close()
+        del self._addresses[boot_name]
+        await boot.call("unlisten", name=boot_name)
 
 
-def _same(bound: str, asked: str) -> bool:
-    return bound == asked or (asked.endswith(":0") and bound.rpartition(":")[0] == asked.rpartition(":")[0])
+def _same(bound: str, requested: str) -> bool:
+    return bound == requested or (requested.endswith(":0") and bound.rpartition(":")[0] == requested.rpartition(":")[0])

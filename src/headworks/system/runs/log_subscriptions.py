@@ -1,7 +1,7 @@
-"""Log subscriptions: delivers new output lines of an instance to the modules that subscribed to them.
+"""Delivers an instance's new output lines to subscribers.
 
-Output is read only while a subscription needs it: for a unit that becomes ready by a line of its log, or for a live
-client. `host/output/output.py` reads it.
+`host/output/output.py` follows the output only while there is a subscription: for a unit with a log readiness pattern,
+or for a live client.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Listener = Callable[[str, list[Line]], None]
 
 
 class LogSubscriptions:
-    """The output of all instances, for the event loop."""
+    """The event loop's interface to the output of all instances."""
 
     def __init__(self, home: Path) -> None:
         self._loop = asyncio.get_running_loop()
@@ -29,19 +29,19 @@ class LogSubscriptions:
         self.output = Output(home, self._on_lines, self._on_problem)
 
     def start(self, state: State) -> None:
-        """Follow what there is, with the limits of its specs."""
+        """Start processing output, with each instance's configured limits."""
         self.output.start()
         self._configure(state, list(state.instances))
 
     def subscribe(self, instance: str, listener: Listener) -> None:
-        """Call `listener(instance, lines)` in the event loop for what comes from now on."""
+        """Call `listener(instance, lines)` in the event loop for all future output."""
         listeners = self._listeners.setdefault(instance, [])
         listeners.append(listener)
         if len(listeners) == 1:
             self.output.follow(instance)
 
     def unsubscribe(self, instance: str, listener: Listener) -> None:
-        """Call it no more."""
+        """Remove a listener."""
         listeners = self._listeners.get(instance, [])
         if listener in listeners:
             listeners.remove(listener)
@@ -49,13 +49,13 @@ class LogSubscriptions:
             self.output.unfollow(instance)
 
     def prepare(self, run: str, spec: UnitSpec, owner: tuple[int, int] | None) -> Stdio:
-        """The files that a run will write into."""
+        """Create the files that a run writes its output to."""
         return self.output.prepare(run, merge=spec.stderr == "merge", owner=owner)
 
     def on_commit(self, state: State, keys: set[str]) -> None:
-        """Limits may have changed."""
+        """Apply changed log limits."""
         if units := names_in(keys, "specs"):
-            self._configure(state, [each.name for each in state.instances.values() if each.unit in units])
+            self._configure(state, [instance.name for instance in state.instances.values() if instance.unit in units])
 
     def _configure(self, state: State, names: list[str]) -> None:
         for name in names:
@@ -63,7 +63,7 @@ class LogSubscriptions:
                 self.output.configure(name, spec.logs)
 
     def _on_lines(self, instance: str, lines: list[Line]) -> None:
-        """In the output's thread."""
+        """Hand lines from the output thread to the event loop."""
         self._loop.call_soon_threadsafe(self._deliver, instance, lines)
 
     def _deliver(self, instance: str, lines: list[Line]) -> None:

@@ -1,11 +1,11 @@
-"""Preparation: prepares starts in a thread, one by one; slow files delay only their own start.
+"""Prepares starts sequentially in a thread, so that slow files delay only their own start.
 
-Preparing a start reads the unit's folder, its program and its `${file:…}`. Any of them may be on an unreachable network
-drive, which blocks the thread in the kernel until the drive is back. So a start that takes longer than `SLOW_S` keeps
-its thread, and a new thread prepares the others. After `GIVE_UP_S` the start counts as failed. While its thread is
-blocked, further starts of that instance fail at once, so each instance blocks one thread at most.
+Preparing a start reads the unit's directory, its program and its `${file:…}` references. Any of them may be on an
+unreachable network mount, which blocks the thread in the kernel. A start that exceeds `SLOW_S` therefore keeps its
+thread, and a new thread prepares the rest. After `GIVE_UP_S` the start fails. While its thread is blocked, further
+starts of that instance fail immediately, so each instance blocks at most one thread.
 
-Who calls this: `effects.py`.
+Used by `effects.py`.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Preparation(Generic[T]):
 
     def __init__(self, make: Callable[[State, str], T], give_up: Callable[[str], T]) -> None:
         self._make, self._give_up = make, give_up
-        self._queue: deque[_Step[T] | Future[None]] = deque()  # a future is set after the steps before it
+        self._queue: deque[_Step[T] | Future[None]] = deque()  # a future completes after the steps before it
         self._changed = threading.Condition()
         self._step: _Step[T] | None = None  # the current step of the newest thread
         self._hanging: set[str] = set()  # instances
@@ -81,7 +81,7 @@ class Preparation(Generic[T]):
         threading.Thread(target=self._serve, name="launch", daemon=True).start()
 
     def _serve(self) -> None:
-        """In a thread: work until a step of this thread counts as slow."""
+        """Process steps until one of them is declared slow and a new thread takes over."""
         while True:
             step = self._next()
             _answer(step.result, partial(self._make, step.state, step.run))

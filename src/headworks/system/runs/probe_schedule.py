@@ -1,12 +1,11 @@
-"""Probe schedule: when running units are asked whether they are ready and healthy, as the state requires.
+"""Schedules the readiness and health checks of running units.
 
-`check_for` derives from the state which check an instance needs now. After each commit, the running checks of changed
-instances are compared with that, and started or cancelled. So nothing has to be stored, and a check never outlives its
-run.
+`check_for` derives from the state which check an instance needs. After each commit, the checks of changed instances are
+started or cancelled to match, so nothing is stored, and a check never outlives its run.
 
-While a unit starts it is probed ten times a second, so that its dependents start without delay; afterwards in the
-interval of its spec, each unit at a different moment. Each unit has one probe at a time, and the whole machine has a
-limit. The results go to the loop, which decides. How one probe works: `host/probe.py`.
+A starting unit is probed ten times a second, so that its dependents start promptly. After that it is probed at its
+configured interval, staggered against other units. Each unit has one probe in flight, and there is a global limit. The
+results go to the loop, which acts on them. `host/probe.py` executes a probe.
 """
 
 from __future__ import annotations
@@ -40,17 +39,17 @@ from headworks.system.runs.data_directories import DataDirectories
 from headworks.system.runs.log_subscriptions import Line, LogSubscriptions
 from headworks.system.runs.port_conflicts import port_conflict, service_of
 
-FAST_S = 0.1  # between questions while a unit starts
+FAST_S = 0.1  # between probes while a unit starts
 FAST_TIMES = 100
-SLOW_S = 1.0  # … when it takes longer
-TELL_AFTER = 10  # so many bad answers in a row while it starts are worth a word
+SLOW_S = 1.0  # after `FAST_TIMES` failures
+TELL_AFTER = 10  # consecutive readiness failures before they are reported
 LOG_LOOK_S = 5.0
-AT_ONCE = 64  # questions under way on the whole machine
+AT_ONCE = 64  # probes in flight on this node
 PROGRAMS_AT_ONCE = 8
 
 
 class RunCheck(NamedTuple):
-    """Something to be watched of one run."""
+    """A check that a run needs."""
 
     run: str
     why: str  # ready | health | log
@@ -59,13 +58,13 @@ class RunCheck(NamedTuple):
 
 
 def check_for(state: State, name: str) -> RunCheck | None:
-    """What is to be watched of this instance now. Pure."""
+    """Return the check that an instance currently needs, if any. Pure."""
     instance = state.instances.get(name)
     run, spec = (instance.run, state.spec_of(instance)) if instance is not None else (None, None)
     if instance is None or spec is None or run is None or run.stop_at is not None:
         return None
     if instance.status is Status.STARTING and spec.ready.kind == "log" and spec.ready.pattern:
-        return RunCheck(run.id, "log", None, spec.ready.pattern)  # before it is spawned: its first line may be the one
+        return RunCheck(run.id, "log", None, spec.ready.pattern)  # before the spawn: its first line may match
     if run.pid is None:
         return None
     if instance.status is Status.STARTING:
@@ -76,7 +75,7 @@ def check_for(state: State, name: str) -> RunCheck | None:
 
 
 class Probes:
-    """Watches what `check_for` says."""
+    """Runs the checks that `check_for` selects."""
 
     def __init__(
         self,
@@ -93,67 +92,67 @@ class Probes:
         self._programs = asyncio.Semaphore(PROGRAMS_AT_ONCE)
 
     def start(self, state: State) -> None:
-        """Watch what a state that was read wants to have watched."""
+        """Start the checks that the loaded state requires."""
         self._adjust(state, list(state.instances))
 
     def on_commit(self, state: State, keys: set[str]) -> None:
-        """Begin and end what the change asks for."""
+        """Start and cancel checks to match a commit."""
         names = names_in(keys, "processes")
         self._adjust(state, names if len(names) == len(keys) else [*names, *self._watching])
 
     def _adjust(self, state: State, names: Iterable[str]) -> None:
         self._state = state
         for name in dict.fromkeys(names):
-            watch = check_for(state, name)
+            check = check_for(state, name)
             old = self._watching.get(name)
-            if old is not None and old[0] == watch:
+            if old is not None and old[0] == check:
                 continue
             if old is not None:
                 old[1].cancel()
                 del self._watching[name]
-            if watch is not None:
-                work = self._log(name, watch) if watch.why == "log" else self._ask(name, watch)
-                self._watching[name] = (watch, start_task(work))
+            if check is not None:
+                work = self._log(name, check) if check.why == "log" else self._ask(name, check)
+                self._watching[name] = (check, start_task(work))
 
-    async def _ask(self, name: str, watch: RunCheck) -> None:
-        probe = await asyncio.to_thread(self._expand, name, watch)
+    async def _ask(self, name: str, check: RunCheck) -> None:
+        probe = await asyncio.to_thread(self._expand, name, check)
         if isinstance(probe, Error):
-            if watch.why == "ready":
-                self._tell(RunStatus(watch.run, str(probe)))
+            if check.why == "ready":
+                self._tell(RunStatus(check.run, str(probe)))
             else:
-                self._tell(ProbeCompleted(watch.run, False, str(probe)))
+                self._tell(ProbeCompleted(check.run, False, str(probe)))
             return
-        if watch.why == "ready":
-            answer = await self._until_ready(watch.run, *probe)
-            if await self._data_dirs.load(watch.run):
-                self._tell(RunReady(watch.run, f"{probe[0].kind} check passed ({answer.detail})"))
+        if check.why == "ready":
+            result = await self._until_ready(check.run, *probe)
+            if await self._data_dirs.load(check.run):
+                self._tell(RunReady(check.run, f"{probe[0].kind} check passed ({result.detail})"))
         else:
-            await self._while_it_runs(watch.run, *probe)
+            await self._monitor_health(check.run, *probe)
 
-    def _expand(self, name: str, watch: RunCheck) -> tuple[Probe, ProbeContext] | Error:
-        """In a thread: the probe with its final texts."""
+    def _expand(self, name: str, check: RunCheck) -> tuple[Probe, ProbeContext] | Error:
+        """Expand the variables in a check's probe. Blocks."""
         try:
-            made, around = self.launch_of(name, watch.run)
+            launch, context = self.launch_of(name, check.run)
         except Error as error:
             return error
-        probe = made.ready.probe if watch.why == "ready" else made.health
+        probe = launch.ready.probe if check.why == "ready" else launch.health
         assert probe is not None
-        return probe, around
+        return probe, context
 
     def launch_of(self, name: str, run: str) -> tuple[Launch, ProbeContext]:
-        """In a thread: the final texts of a run, and what its probes need. Raises Refused when a text is missing."""
+        """Return a run's expanded launch and its probe context. Blocks. Raises Refused if expansion fails."""
         instance = self._state.instances[name]
         spec, platform = self._state.spec_of(instance), self._state.platform_of(instance)
         assert spec is not None and platform is not None
-        made = spawn_request.expand(self._installation, platform, spec, run, instance.run if spec.proxy else None)
-        checked = self._checked(instance, made.listen.values())
+        launch = spawn_request.expand(self._installation, platform, spec, run, instance.run if spec.proxy else None)
+        checked = self._checked(instance, launch.listen.values())
         prefix = Podman(self._installation.home).exec_command(run, ()) if spec.container else ()
-        return made, ProbeContext(
-            made.env, made.directory, spec.user, checked, secrets=made.secrets, exec_prefix=prefix
+        return launch, ProbeContext(
+            launch.env, launch.directory, spec.user, checked, secrets=launch.secrets, exec_prefix=prefix
         )
 
     def _checked(self, instance: Instance, listens: Iterable[str]) -> CheckedRun | None:
-        """The run that has to answer, with the data that identifies its processes."""
+        """Describe the run that must respond, with the data that identifies its processes."""
         run = instance.run
         if run is None or run.pid is None:
             return None
@@ -162,16 +161,16 @@ class Probes:
         return CheckedRun(run.id, run.pid, self._installation.home, str(lock), frozenset(map(int, ports)))
 
     async def ask(self, probe: Probe, around: ProbeContext) -> ProbeResult:
-        """Run a probe once, when its turn comes. Failures are redacted, because other nodes quote them."""
+        """Run a probe once, within the concurrency limit. Failures are redacted, because other nodes quote them."""
         async with self._programs if probe.kind in ("exec", "sql", "jmx") else self._slots:
             result = await run_probe(probe, around)
         return result if result.ok else result._replace(detail=Redactor(around.secrets).known(result.detail))
 
-    async def _ask_own_server(self, run: str, probe: Probe, around: ProbeContext) -> ProbeResult:
+    async def _probe_own_server(self, run: str, probe: Probe, context: ProbeContext) -> ProbeResult:
         """Probe a run, unless a foreign server takes a port of its provisioned service before or during the probe."""
         if conflict := await self._port_conflict(run):
             return ProbeResult(False, conflict, is_costly=True)
-        result = await self.ask(probe, around)
+        result = await self.ask(probe, context)
         if result.ok and (conflict := await self._port_conflict(run)):
             return ProbeResult(False, conflict, is_costly=True)
         return result
@@ -184,55 +183,57 @@ class Probes:
             return ""
         return await asyncio.to_thread(port_conflict, self._installation.home, state, spec)
 
-    async def _until_ready(self, run: str, probe: Probe, around: ProbeContext) -> ProbeResult:
-        bad, told = 0, ""
-        while not (answer := await self._ask_own_server(run, probe, around)).ok:
-            bad += 1
-            if (bad >= TELL_AFTER or answer.is_costly) and answer.detail != told:
-                told = answer.detail
-                self._tell(RunStatus(run, f"{NOT_READY}{told}"))
-            await asyncio.sleep(FAST_S if bad < FAST_TIMES and not answer.is_costly else SLOW_S)
-        return answer
+    async def _until_ready(self, run: str, probe: Probe, context: ProbeContext) -> ProbeResult:
+        failures, reported = 0, ""
+        while not (result := await self._probe_own_server(run, probe, context)).ok:
+            failures += 1
+            if (failures >= TELL_AFTER or result.is_costly) and result.detail != reported:
+                reported = result.detail
+                self._tell(RunStatus(run, f"{NOT_READY}{reported}"))
+            await asyncio.sleep(FAST_S if failures < FAST_TIMES and not result.is_costly else SLOW_S)
+        return result
 
-    async def _while_it_runs(self, run: str, probe: Probe, around: ProbeContext) -> None:
-        """Report a good answer once, and every bad one, because the loop counts those. If only this run can answer, the
-        owner is not looked up each time; no other process can take a socket that boot holds for the run.
+    async def _monitor_health(self, run: str, probe: Probe, context: ProbeContext) -> None:
+        """Probe periodically. Report the first success, and every failure, because the loop counts those.
+
+        If only this run can respond, the port's owner is not looked up each time. No other process can take a socket
+        that boot holds for the run.
         """
-        told_ok, checked = False, around.checked
-        is_alone = number_of(run) is None
-        if is_alone and checked is not None and local_port(probe) in checked.shared:
-            around = around._replace(checked=None)
+        reported_ok, checked = False, context.checked
+        is_sole_instance = number_of(run) is None
+        if is_sole_instance and checked is not None and local_port(probe) in checked.shared:
+            context = context._replace(checked=None)
         await asyncio.sleep(probe.every_s * zlib.crc32(run.encode()) / 2**32)
-        ask: Callable[..., Awaitable[ProbeResult]] = partial(self._ask_own_server, run)  # the state may be restored
+        ask: Callable[..., Awaitable[ProbeResult]] = partial(self._probe_own_server, run)  # the state may be restored
         while True:
-            answer = await ask(probe, around._replace(checked=None) if told_ok and is_alone else around)
+            result = await ask(probe, context._replace(checked=None) if reported_ok and is_sole_instance else context)
             ask = self.ask
-            if not (answer.ok and told_ok):
-                self._tell(ProbeCompleted(run, answer.ok, answer.detail))
-            told_ok = answer.ok
+            if not (result.ok and reported_ok):
+                self._tell(ProbeCompleted(run, result.ok, result.detail))
+            reported_ok = result.ok
             await asyncio.sleep(probe.every_s)
 
-    async def _log(self, name: str, watch: RunCheck) -> None:
-        """A line tells that it is ready: one that comes, or one that came while this process was away."""
-        pattern = re.compile(watch.pattern.encode())
-        found = asyncio.Event()
+    async def _log(self, name: str, check: RunCheck) -> None:
+        """Wait for a line that matches the readiness pattern, including one written while this process was down."""
+        pattern = re.compile(check.pattern.encode())
+        matched = asyncio.Event()
 
         def on_lines(_: str, lines: list[Line]) -> None:
-            if any(line.run == watch.run and finds(pattern, line.data) for line in lines):
-                found.set()
+            if any(line.run == check.run and finds(pattern, line.data) for line in lines):
+                matched.set()
 
         self._log_subscriptions.subscribe(name, on_lines)
         try:
-            while not found.is_set() and not await asyncio.to_thread(self.has_printed, name, watch.run, pattern):
+            while not matched.is_set() and not await asyncio.to_thread(self.has_printed, name, check.run, pattern):
                 with suppress(TimeoutError):
                     async with asyncio.timeout(LOG_LOOK_S):
-                        await found.wait()
+                        await matched.wait()
         finally:
             self._log_subscriptions.unsubscribe(name, on_lines)
-        self._tell(RunReady(watch.run, f"log output matched {watch.pattern!r}"))
+        self._tell(RunReady(check.run, f"log output matched {check.pattern!r}"))
 
     def has_printed(self, name: str, run: str, pattern: re.Pattern[bytes]) -> bool:
-        """In a thread: whether a line of the run's output fits."""
+        """Whether a line of the run's output matches. Blocks."""
         try:
             lines = read_logs(Path(self._installation.home), [name], LogQuery(run=run, grep=pattern, tail=1))
             return next(iter(lines), None) is not None
@@ -240,6 +241,6 @@ class Probes:
             return False  # nothing was ever written
 
     def close(self) -> None:
-        """Ask no more."""
+        """Cancel all checks."""
         for _, task in self._watching.values():
             task.cancel()

@@ -1,13 +1,13 @@
-"""Run input: writes the records or files that a run has to process into a file, and names it in the environment.
+"""Writes the records or files that a run must process to a file, and passes its path in the environment.
 
-    HEADWORKS_RECORDS         a file with one JSON object per line, in order
-    HEADWORKS_RECORDS_COUNT   the number of lines; 0 when the run was started because no records came
-    HEADWORKS_FILE            for files: the path of the first one, byte for byte
+* `HEADWORKS_RECORDS`: a file with one JSON object per line, in order.
+* `HEADWORKS_RECORDS_COUNT`: the number of lines; 0 if the run was triggered by the absence of records.
+* `HEADWORKS_FILE`: for a file trigger, the exact path of the first file.
 
-A run that starts `after` others gets what happened to them in the same way (`causes.py`).
+A run that starts `after` others receives their outcomes in the same way (`causes.py`).
 
-Each preparation of a start writes the file from the topic again, so a repeated start gets the same input. The file is
-removed once the end of the run is committed. Who calls this: `hooks/standard.py`.
+Each preparation rewrites the file from the topic, so a repeated start gets the same input. The file is removed once the
+run's exit is committed. Used by `hooks/standard.py`.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ def write_run_input(
     owner: tuple[int, int] | None,
     causes: Iterable[bytes] = (),
 ) -> dict[str, str]:
-    """Write the file and return the variables. Refused when nothing is left of what the run is for.
+    """Write the file and return the variables. Raises Refused if all of the run's input has been deleted.
 
-    `causes`: records of the runs that it starts after, when it is for no other input.
+    `causes` holds the records of upstream runs, which are used if there is no other input.
     """
     if trigger_input is None and not causes:
         return {}
@@ -61,16 +61,16 @@ def write_run_input(
             hint="increase the topic's `retention` or the task's `concurrency`",
             code="records_gone",
         )
-    given = {"HEADWORKS_RECORDS": str(path), "HEADWORKS_RECORDS_COUNT": str(count)}
+    variables = {"HEADWORKS_RECORDS": str(path), "HEADWORKS_RECORDS_COUNT": str(count)}
     if trigger_input is not None and trigger_input.is_files and trigger_input.items:
-        given["HEADWORKS_FILE"] = watched_path(streams.home, trigger_input.source) + unescape(
+        variables["HEADWORKS_FILE"] = watched_path(streams.home, trigger_input.source) + unescape(
             trigger_input.items[0].place
         )
-    return given
+    return variables
 
 
 def remove_run_input(home: str, run: str) -> None:
-    """The run is over."""
+    """Delete the input file of a finished run."""
     files.remove(_path(home, run))
 
 
@@ -87,7 +87,7 @@ def _lines(streams: StreamsEngine, trigger_input: TriggerInput) -> Iterator[byte
     return with_output(Path(streams.home), lines) if trigger_input.source == EVENTS_TOPIC else lines
 
 
-def _files(folder: str, trigger_input: TriggerInput) -> Iterator[bytes]:
-    for one in trigger_input.items:
-        path = os.fsencode(folder + unescape(one.place))
-        yield msgspec.json.encode({"file": text_of(path), "time": one.at})
+def _files(directory: str, trigger_input: TriggerInput) -> Iterator[bytes]:
+    for item in trigger_input.items:
+        path = os.fsencode(directory + unescape(item.place))
+        yield msgspec.json.encode({"file": text_of(path), "time": item.at})

@@ -1,8 +1,8 @@
-"""Runs the smoke tests of a release, as the state requires, and tells the loop their result.
+"""Runs the smoke tests of a release and reports their results to the loop.
 
-A run is tested as soon as it is ready. `core/releases/smoke_tests.py` derives from the state which tests are due, so a
-test that the end of this process interrupted begins again. The tests of a run follow each other; each may fail a few
-times, since a program that is ready may still be warming up. Only the run itself can answer (`host/probe.py`).
+A run is tested as soon as it is ready. `core/releases/smoke_tests.py` derives the due tests from the state, so a test
+that a restart of this process interrupts starts over. A run's tests are sequential, and each is retried a few times,
+since a ready program may still be warming up. Only a response from the run itself counts (`host/probe.py`).
 
 Read next: `probe_schedule.py`.
 """
@@ -24,22 +24,22 @@ from headworks.redact import Redactor
 from headworks.system.loop.tasks import start_task
 from headworks.system.runs.probe_schedule import Probes
 
-Due = tuple[str, tuple[Probe, ...]]  # of this run
+Due = tuple[str, tuple[Probe, ...]]  # a run and its tests
 
 
 class SmokeTests:
-    """Tests what `smoke_tests.due` names."""
+    """Runs the tests that `smoke_tests.due` selects."""
 
     def __init__(self, probes: Probes, tell: Callable[..., None]) -> None:
         self._probes, self._tell = probes, tell
         self._running: dict[str, tuple[Due, asyncio.Task[None]]] = {}
 
     def start(self, state: State) -> None:
-        """Begin what is due in a state that was read."""
+        """Start the tests that are due in the loaded state."""
         self._adjust(state, list(state.instances))
 
     def on_commit(self, state: State, keys: set[str]) -> None:
-        """Begin and end what the change asks for."""
+        """Start and cancel tests to match a commit."""
         names = names_in(keys, "processes")
         if any(deployment.rollout is not None for deployment in state.deployments.values()):
             self._adjust(state, names if len(names) == len(keys) else state.instances)
@@ -59,43 +59,45 @@ class SmokeTests:
 
     async def _test(self, name: str, run: str) -> None:
         try:
-            made, around = await asyncio.to_thread(self._probes.launch_of, name, run)
+            launch, context = await asyncio.to_thread(self._probes.launch_of, name, run)
         except Error as error:
             self._tell(SmokeTested(run, False, str(error)))
             return
-        around = around._replace(reads_text=True)
-        for probe in made.smoke:
-            answer = await self._until_passed(name, run, probe, around)
-            if not answer.ok:
-                self._tell(SmokeTested(run, False, Redactor(made.secrets).known(f"{question(probe)}: {answer.detail}")))
+        context = context._replace(reads_text=True)
+        for probe in launch.smoke:
+            result = await self._until_passed(name, run, probe, context)
+            if not result.ok:
+                self._tell(
+                    SmokeTested(run, False, Redactor(launch.secrets).known(f"{question(probe)}: {result.detail}"))
+                )
                 return
-        self._tell(SmokeTested(run, True, ", ".join(map(question, made.smoke))))
+        self._tell(SmokeTested(run, True, ", ".join(map(question, launch.smoke))))
 
-    async def _until_passed(self, name: str, run: str, probe: Probe, around: ProbeContext) -> ProbeResult:
-        """The first good answer, or the last bad one."""
+    async def _until_passed(self, name: str, run: str, probe: Probe, context: ProbeContext) -> ProbeResult:
+        """Return the first successful result, or the last failure."""
         for attempt in range(max(1, probe.failures)):
             if attempt:
                 await asyncio.sleep(probe.every_s)
-            answer = await (self._line(name, run, probe) if probe.kind == "log" else self._probes.ask(probe, around))
-            if answer.ok:
+            result = await (self._line(name, run, probe) if probe.kind == "log" else self._probes.ask(probe, context))
+            if result.ok:
                 break
-        return answer
+        return result
 
     async def _line(self, name: str, run: str, probe: Probe) -> ProbeResult:
-        """Whether the run has written a line that fits."""
+        """Check whether the run has logged a matching line."""
         pattern = re.compile(str(probe.target).encode())
-        found = await asyncio.to_thread(self._probes.has_printed, name, run, pattern)
-        return ProbeResult(found, "found" if found else "no matching line")
+        matched = await asyncio.to_thread(self._probes.has_printed, name, run, pattern)
+        return ProbeResult(matched, "found" if matched else "no matching line")
 
     def close(self) -> None:
-        """Test no more."""
+        """Cancel all tests."""
         for _, task in self._running.values():
             task.cancel()
         self._running.clear()
 
 
 def question(probe: Probe) -> str:
-    """What a test asks, in short: `GET http://127.0.0.1:8080/ready`."""
+    """Describe a test briefly, such as `GET http://127.0.0.1:8080/ready`."""
     if probe.kind == "http":
         return f"GET {probe.target}"
     if probe.kind == "log":

@@ -1,10 +1,10 @@
-"""Spawn request: turns a unit's spec and the current facts into the start request for boot.
+"""Builds boot's spawn request from a unit's spec and the current facts.
 
-Errors that can be known in advance are found here: a missing program, folder, user, variable or secret. So `hw why`
-shows a sentence and a hint instead of an exit code. The same run always gives the same request, so a start can be
-repeated safely.
+Predictable errors are detected here: a missing program, directory, user, variable or secret. `hw why` can then show a
+message and a hint instead of an exit status. The same run always yields the same request, so a start can be repeated
+safely.
 
-Next: `headworks/config/run_environment.py` (the environment of a run), `effects.py` (who calls this).
+Next: `headworks/config/run_environment.py` (the environment of a run), `effects.py` (the caller).
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ from headworks.system.boot.stop_settings import stop_settings
 
 SECRET_BYTES = 32
 MACHINE_PYTHON = "/usr/bin/python3"
-ACCOUNT_S = 10.0  # for so long the account of this process is not read again
+ACCOUNT_S = 10.0  # how long this process's account is cached
 
 
 class SpawnRequest(Struct, kw_only=True):
@@ -83,21 +83,21 @@ class SpawnRequest(Struct, kw_only=True):
 
 
 class Installation(Struct, frozen=True):
-    """The facts about this platform that are the same for every start: folders, sockets, secret."""
+    """The platform facts that are the same for every start: directories, sockets and the secret."""
 
     home: str
-    secret: bytes  # the tokens of runs are derived from it
+    secret: bytes  # run tokens are derived from it
     interpreter_dir: str = os.path.dirname(sys.executable)
     path: str = SYSTEM_PATH
     modules_dir: str = ""
 
     def __repr__(self) -> str:
-        """Without the secret."""
+        """Omit the secret."""
         return f"Installation({self.home!r})"
 
     @property
     def socket(self) -> str:
-        """Where people and units reach the system process."""
+        """The API socket for users and units."""
         return f"{self.home}/{Layout.SYSTEM_SOCKET}"
 
     @property
@@ -106,11 +106,11 @@ class Installation(Struct, frozen=True):
         return f"{self.home}/{Layout.CHANNEL_SOCKET}"
 
     def folder_of(self, run: str) -> Path:
-        """The folder of a run's instance."""
+        """Return the directory of a run's instance."""
         return folder_of(_path(self.home), instance_of(run))
 
     def interpreter_dir_for(self, user: str | None) -> str:
-        """The folder whose `python` a unit of this user can start: that of Headworks if the home is closed to it."""
+        """Return a directory whose `python` this user can execute: that of Headworks if the home is inaccessible."""
         own = os.path.dirname(sys.executable)
         if not user or self.interpreter_dir == own:
             return self.interpreter_dir
@@ -121,20 +121,22 @@ class Installation(Struct, frozen=True):
         return hmac.new(self.secret, run.encode(), hashlib.sha256).hexdigest()[:40]
 
 
-_path = lru_cache(maxsize=16)(Path)  # making one takes longer than a system call
+_path = lru_cache(maxsize=16)(Path)  # constructing a Path costs more than a system call
 
 
 def installation_of(home: Path) -> Installation:
-    """The place of this system process. Its own PATH is that of the user who started the platform."""
-    folders = prepare(home)
-    own = (os.path.dirname(sys.executable), folders.first, folders.last) if folders.last else ()
+    """Describe this system process's installation. PATH comes from the user who started the platform."""
+    directories = prepare(home)
+    own = (os.path.dirname(sys.executable), directories.first, directories.last) if directories.last else ()
     path = user_path(os.environ.get("PATH", ""), *own)
     secret = _secret(home / Layout.SYSTEM_SECRET)
-    return Installation(str(home), secret, folders.first, f"{path}:{folders.last}".rstrip(":"), folders.modules)
+    return Installation(
+        str(home), secret, directories.first, f"{path}:{directories.last}".rstrip(":"), directories.modules
+    )
 
 
 def _secret(path: Path) -> bytes:
-    """The secret of this home, made when there is none yet."""
+    """Load the home's secret, creating it if necessary."""
     with suppress(FileNotFoundError):
         data = path.read_bytes()
         if len(data) == SECRET_BYTES:
@@ -147,15 +149,15 @@ def _secret(path: Path) -> bytes:
 def expand(
     installation: Installation, platform: PlatformSpec, spec: UnitSpec, run: str, living: Run | None = None
 ) -> Launch:
-    """The unit with its final texts for this run. Raises Refused, with a hint.
+    """Expand a unit's variables for one run. Raises Refused, with a hint.
 
-    The planned time and the arguments of `living` count for tasks only: a service that is restarted on the third day is
-    not one of the first.
+    The scheduled time and arguments of `living` apply only to tasks: a service that restarts days later no longer
+    belongs to its original schedule.
     """
-    place = topic_location.remembered(installation.home) if spec.streams.startswith("embedded") else TopicLocation()
-    shared, moves = place.shared_address if spec.uses_topics else "", uses_shared(spec)
-    engine = place.engine(spec.streams, shared=moves) if spec.uses_topics else spec.streams
-    shared_cluster = _cluster(installation.home, place.kafka_url, run) if shared else None
+    location = topic_location.remembered(installation.home) if spec.streams.startswith("embedded") else TopicLocation()
+    shared, moves = location.shared_address if spec.uses_topics else "", uses_shared(spec)
+    engine = location.engine(spec.streams, shared=moves) if spec.uses_topics else spec.streams
+    shared_cluster = _cluster(installation.home, location.kafka_url, run) if shared else None
     shared = shared_cluster.bootstrap if shared_cluster else shared
     facts = RunFacts(
         home=installation.home,
@@ -167,7 +169,7 @@ def expand(
         platform=platform.name,
         root_dir=platform.root,
         bootstrap=shared if shared and moves else _bootstrap(installation.home, engine) if spec.uses_topics else "",
-        shared_topics=(shared, "" if moves else place.here) if shared else None,  # one position on all nodes
+        shared_topics=(shared, "" if moves else location.here) if shared else None,  # one position on all nodes
         cluster=_cluster(installation.home, engine, run),
         shared_cluster=shared_cluster,
         socket=installation.open_socket if spec.user or spec.container else installation.socket,
@@ -186,7 +188,7 @@ def expand(
 
 @lru_cache(maxsize=16)
 def _bootstrap(home: str, engine: str) -> str:
-    """It stays the same for good, and a thousand starts at once need not read it a thousand times."""
+    """Cached, because the address never changes and a thousand runs may start at once."""
     return bootstrap_of(home, engine)
 
 
@@ -198,7 +200,7 @@ def _cluster(home: str, engine: str, run: str) -> ClusterConnection | None:
 
 
 def check(launch: Launch, run: str) -> None:
-    """Raise Refused for what would only fail in the child."""
+    """Raise Refused for errors that would otherwise surface only in the child."""
     if not os.path.isdir(launch.directory):
         raise Refused(
             f"cannot start {run}: directory {launch.directory} does not exist",
@@ -223,8 +225,8 @@ def note_private(installation: Installation, spec: UnitSpec, launch: Launch) -> 
         message = f"cannot start {run}: writing {Layout.SECRET_HISTORY} failed ({error.strerror})"
         raise Unavailable(message, hint="check for a full disk") from error
     values = (*launch.secrets, *launch.env_file_values, *private_values(spec.env))
-    given = secret_fingerprints.fingerprints(installation.secret, values)
-    secret_fingerprints.record(installation.folder_of(run), run_number(run), given)
+    fingerprints = secret_fingerprints.fingerprints(installation.secret, values)
+    secret_fingerprints.record(installation.folder_of(run), run_number(run), fingerprints)
 
 
 def initial_request(installation: Installation, spec: UnitSpec, launch: Launch, rank: int) -> SpawnRequest:
@@ -252,8 +254,9 @@ def initial_request(installation: Installation, spec: UnitSpec, launch: Launch, 
 
 
 def _on_terminal(user: str | None) -> list[str]:
-    """What stands before the command of a unit with `tty: true`. A user who may not read the installation gets the
-    machine's Python, and the relay as a text.
+    """Return the command prefix for a unit with `tty: true`.
+
+    A user who cannot read the installation gets the system's Python, with the relay's source passed inline.
     """
     from headworks.host import terminal_relay
 
@@ -266,7 +269,7 @@ def _on_terminal(user: str | None) -> list[str]:
 
 
 def listener_name(spec: UnitSpec, name: str) -> str:
-    """The name of a socket in boot, which holds those of all units. Instances of a unit share theirs."""
+    """Return a socket's name in boot, which is unique across units. Instances of a unit share their sockets."""
     return f"{spec.full_name}/{name}"
 
 
@@ -284,7 +287,7 @@ def _account(spec: UnitSpec, run: str) -> Account:
 
 @lru_cache(maxsize=1)
 def _own_account(uid: int, _period: int) -> Account:
-    """Read once for starts that come together."""
+    """Look up the account, cached per `_period` so that concurrent starts share one lookup."""
     try:
         entry = pwd.getpwuid(uid)
     except KeyError:

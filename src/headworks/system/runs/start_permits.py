@@ -1,6 +1,6 @@
-"""Start permits: whether a run may start that needs a lease, also before it is known whether this home is a node.
+"""Decides whether a run that needs a lease may start, even before it is known whether this home is a node.
 
-Who calls this: `effects.py`. Who answers: `system/nodes/unit_leases.py`.
+`effects.py` requests permits, and `system/nodes/unit_leases.py` grants them.
 """
 
 from __future__ import annotations
@@ -23,12 +23,14 @@ NO_NODE = "this node is no longer in the cluster"
 
 
 class LeasedStarts:
-    """Starts runs that need a lease, one after the other for each instance. After a new connection to boot a start is
-    asked for again, perhaps while the first one still waits for the shared store. Both must come to the same: what was
-    put back is another run by now, and must not start any more. And what boot has started must not be put back, though
-    its answer was lost and the lease is over by now: its planned time would be run again.
+    """Starts runs that need a lease, serialized per instance.
 
-    `has_begun` asks boot whether it knows a run, and raises `Unavailable` while boot is away.
+    After a reconnect to boot, a start is requested again, possibly while the first request still waits for the cluster
+    store. Both must reach the same outcome. A start that was requeued has become another run, and must not proceed. A
+    run that boot has started must not be requeued, even if the response was lost and the lease has expired, or its
+    scheduled time would run twice.
+
+    `has_begun` asks boot whether it has a run, and raises `Unavailable` while disconnected.
     """
 
     def __init__(
@@ -36,7 +38,7 @@ class LeasedStarts:
     ) -> None:
         self._permit, self._has_begun = permit, has_begun
         self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)  # by instance
-        self._put_back: dict[str, str] = {}  # by instance: its last run that was put back
+        self._put_back: dict[str, str] = {}  # by instance: its last requeued run
         self._permitted: dict[str, str] = {}  # by instance: its last run that may have reached boot
 
     async def start(self, run: str, begin: Callable[[StartPermit], Awaitable[None]]) -> None:
@@ -46,7 +48,7 @@ class LeasedStarts:
             if self._put_back.get(instance) == run:
                 return
             if self._permitted.get(instance) == run and await self._has_begun(run):
-                return  # boot's events tell the loop
+                return  # boot's events inform the loop
             try:
                 permit = await self._permit(run)
             except Unavailable:
@@ -56,12 +58,12 @@ class LeasedStarts:
             await begin(permit)
 
     def put_back(self, run: str) -> None:
-        """The loop learns that this run has not started."""
+        """Record that a run was withheld, so that a repeated request does not start it."""
         self._put_back[instance_of(run)] = run
 
 
 class StartPermits:
-    """Asks the leases of this node, if it is one."""
+    """Obtains permits from this node's leases, if the home is in a cluster."""
 
     def __init__(self, apps: Callable[[], ClusterApps | None], controller: Controller) -> None:
         self.nodes_are_known = asyncio.Event()
@@ -69,7 +71,7 @@ class StartPermits:
         controller.effects.permit = self.permit
 
     async def permit(self, run: str) -> StartPermit:
-        """Wait until a run may start. Raises Unavailable if it may not: then it is a start that waits."""
+        """Wait until a run may start. Raises Unavailable if it may not, in which case the start is requeued."""
         await self.nodes_are_known.wait()
         if (apps := self._apps()) is None:
             self._controller.report(LeaseLost(unit_of(run), NO_NODE), StartWithheld(run, NO_NODE))

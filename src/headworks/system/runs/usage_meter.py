@@ -1,7 +1,7 @@
-"""Usage meter: processor time and memory of the living runs, measured once a minute and when a client asks.
+"""Measures the CPU and memory usage of live runs, once a minute and on request.
 
-Requests within a second share one measurement, so a hundred clients cost no more than one. Processor use is
-measured between two samples; the first one of a run shows its average since it started.
+Requests within a second share one measurement, so a hundred clients cost no more than one. CPU usage is measured
+between two samples; a run's first sample shows its average since it started.
 """
 
 from __future__ import annotations
@@ -22,33 +22,37 @@ FRESH_S = 1.0
 
 
 class Meter:
-    """Samples for all views."""
+    """Caches usage samples for all views."""
 
     def __init__(self, home: str) -> None:
         self._home = home
         self.cgroups: dict[str, CgroupUsage] = {}  # by run, for runs that have a cgroup
-        self.latest: dict[str, tuple[float | None, int]] = {}  # run: CPU in percent of one processor, bytes
-        self._cpu: dict[str, tuple[float, float]] = {}  # run: instant, CPU seconds
+        self.latest: dict[str, tuple[float | None, int]] = {}  # by run: percent of one CPU, bytes
+        self._cpu: dict[str, tuple[float, float]] = {}  # by run: sample time, CPU seconds
         self._one = asyncio.Lock()
-        self._thread = ThreadPoolExecutor(1, "usage")  # in a shared pool, each piece of work wakes several threads
+        self._thread = ThreadPoolExecutor(1, "usage")  # in a shared pool, each job wakes several threads
 
     async def sample(
         self, state: State, now_steady: float, only: Iterable[str] | None = None
     ) -> dict[str, tuple[float | None, int]]:
-        """What each living run uses, by run id. With `only`, just the runs of these instances are measured."""
+        """Return the usage of each live run, by run ID. `only` restricts the measurement to these instances."""
         async with self._one:
             instances = state.instances.values() if only is None else [state.instances[name] for name in only]
-            runs = {run.pid: run for each in instances if (run := each.run) is not None and run.pid}
+            runs = {run.pid: run for instance in instances if (run := instance.run) is not None and run.pid}
             fresh_from = time.monotonic() - FRESH_S
             if runs and all(run.id in self._cpu and self._cpu[run.id][0] > fresh_from for run in runs.values()):
                 return self.latest
             loop = asyncio.get_running_loop()
-            stages = [run.pid for each in instances if (run := each.run) and run.pid and _is_stage(state, each.unit)]
-            found, cgroups = await loop.run_in_executor(self._thread, self._read, runs, stages) if runs else ({}, {})
+            stages = [
+                run.pid
+                for instance in instances
+                if (run := instance.run) and run.pid and _is_stage(state, instance.unit)
+            ]
+            usages, cgroups = await loop.run_in_executor(self._thread, self._read, runs, stages) if runs else ({}, {})
             self.cgroups = cgroups if only is None else self.cgroups | cgroups
             at = time.monotonic()
             latest, cpu = ({}, {}) if only is None else (dict(self.latest), self._cpu)
-            for pid, usage in found.items():
+            for pid, usage in usages.items():
                 run = runs[pid]
                 began_at = at - max(0.0, now_steady - (run.started_at or now_steady))
                 since, before_s = self._cpu.get(run.id, (began_at, 0.0))
