@@ -179,7 +179,7 @@ class SecretDistribution:
         return await self._pull(names)
 
     async def follow(self) -> None:
-        """Runs until it is cancelled."""
+        """Run until cancelled."""
         await repeat(self._catch_up, self.wake)
 
     async def _catch_up(self) -> float | None:
