@@ -1,11 +1,10 @@
-"""Next configuration: the file that `hw up FILE` leaves in the home while the platform is down.
+"""Applies the configuration that `hw up FILE` leaves in the home while the platform is down.
 
-A start restores the configuration that was applied last. If the new file were applied only afterwards, removed programs
-would run once more, and tasks that start with the platform would run as before the edit. So this module reads the file
-before the first turn, and the loop gets it together with `BootSeen`. The file is removed when its content is committed;
-if the process dies before that, the next one finds it again.
+Startup restores the last applied configuration. If the new file were applied only afterwards, removed programs would
+run once more, and startup tasks would run with their old settings. The file is therefore read before the first turn,
+and the loop receives it together with `BootSeen`. It is deleted once its content is committed, so it survives a crash.
 
-The platform of a new home is started while its first file is still being read; there it may come a little later.
+A new home starts while its first configuration is still being parsed, so there the file may arrive a little later.
 
 Written by `cli/platform_start.py`; called by `assemble.py`.
 """
@@ -39,7 +38,7 @@ WRITTEN_S_MAX = 5.0
 
 
 async def wait_for_next_config(context: SystemContext, until: asyncio.Future[Any]) -> None:
-    """Where nothing was ever applied: take over what comes before `until` is done, and see it written down."""
+    """In a new home, apply a configuration that arrives before `until` is done, and wait for its commit."""
     while context.controller.state.spec is None and not until.done():
         if apply_next_config(context):
             with suppress(TimeoutError):
@@ -49,7 +48,7 @@ async def wait_for_next_config(context: SystemContext, until: asyncio.Future[Any
 
 
 def apply_next_config(context: SystemContext) -> bool:
-    """Tell the loop of the configuration that was handed over; whether there was one."""
+    """Report the pending configuration to the loop, and return whether there was one to apply."""
     file, state = Path(context.home, Layout.NEXT_CONFIG), context.controller.state
     try:
         body = msgspec.json.decode(file.read_bytes(), type=NewConfig)
@@ -60,7 +59,7 @@ def apply_next_config(context: SystemContext) -> bool:
         validate.check_config(state, body.spec, context.clock.now(), context.store.limits.value_bytes_max)
     except FileNotFoundError:
         return False
-    except (OSError, msgspec.MsgspecError, Error) as error:  # `hw up` applies it again, and tells
+    except (OSError, msgspec.MsgspecError, Error) as error:  # `hw up` applies it again and reports the error
         log(f"cannot apply the pending configuration: {error}")
         files.remove(file)
         return False
@@ -72,10 +71,10 @@ def apply_next_config(context: SystemContext) -> bool:
         files.remove(file)
         return False
 
-    def written(_: State, keys: set[str]) -> None:
+    def remove_when_committed(_: State, keys: set[str]) -> None:
         if PLATFORM_KEY in keys:
             files.remove(file)
 
-    context.controller.on_commit.append(written)
+    context.controller.on_commit.append(remove_when_committed)
     context.controller.report(ConfigApplied(body.spec, by, request))
     return True

@@ -1,12 +1,12 @@
-"""Store repair: damaged entries of the store cost only their own data.
+"""Repairs the store, so that a corrupt entry loses only its own data.
 
-`open_store_of` hears from the store which entries have a wrong checksum. The store restores them if its history still
-has them. Otherwise their bytes go to a file in `runtime/data/damaged`, and the entry is removed: `host/damage_list.py`
-describes the effect. Entries that were damaged before they had a checksum fail when the state is read
-(`loop/state_store.py`); then `remove_unreadable` removes them in the same way. `complete` creates the entries that each
-unit requires.
+The store reports checksum mismatches to `open_store_of`, and restores those entries from its history if it can.
+Otherwise their bytes are saved in `runtime/data/damaged` and the entry is removed; `host/damage_list.py` describes the
+consequences. Entries that were corrupted before they had a checksum fail when the state is loaded
+(`loop/state_store.py`), and `remove_unreadable` removes them in the same way. `complete` recreates the entries that
+each unit requires.
 
-Who calls this: `assemble.py`.
+Called by `assemble.py`.
 """
 
 from __future__ import annotations
@@ -47,37 +47,37 @@ UNREADABLE = (msgspec.MsgspecError, ValueError, TypeError, LookupError, Error)  
 
 
 async def open_store_of(home: Path, *, keep_format: bool = False) -> tuple[Store, list[str]]:
-    """The store of a platform, and the keys of entries that were damaged and are lost."""
+    """Open a platform's store, and return it with the keys of the entries that were lost to corruption."""
     lost: list[str] = []
 
     def report_entry(entry: Entry, restored: bool) -> None:
         if restored:
-            what, _ = describe_entry(entry.key)
-            log(f"repaired the corrupt store entry {entry.key} ({what}); no data was lost")
+            description, _ = describe_entry(entry.key)
+            log(f"repaired the corrupt store entry {entry.key} ({description}); no data was lost")
         else:
             _keep(home, entry.key, entry.value, "checksum mismatch")
             lost.append(entry.key)
 
-    folder = home / Layout.STORE_FOLDER
-    store = await open_store(folder, on_damage=report_entry, keep_format=keep_format, headroom_bytes=HEADROOM_BYTES)
+    directory = home / Layout.STORE_FOLDER
+    store = await open_store(directory, on_damage=report_entry, keep_format=keep_format, headroom_bytes=HEADROOM_BYTES)
     return store, lost
 
 
 def _keep(home: Path, key: str, value: bytes, reason: str) -> None:
-    """Save what is left of an entry, and say what is lost."""
-    what, meaning = describe_entry(key)
+    """Save the bytes of a corrupt entry, and log what was lost."""
+    description, consequence = describe_entry(key)
     file = keep_entry(home, key, value)
-    log(f"store entry {key} ({what}) is corrupt: {reason}; {meaning}. The corrupt bytes are saved in {file}")
+    log(f"store entry {key} ({description}) is corrupt: {reason}; {consequence}. The corrupt bytes are saved in {file}")
 
 
 async def load(state_store: StateStore, store: Store, home: Path, lost: Sequence[str] = ()) -> State:
-    """The stored state, as far as it is readable. `lost`: entries that are lost already."""
+    """Load the readable part of the stored state. `lost` lists the entries that are already known to be lost."""
     try:
         state = await state_store.load()
     except UNREADABLE:
         unreadable = await remove_unreadable(store, home)
         if not unreadable:
-            raise  # no entry is the cause
+            raise  # not caused by an entry
         lost = [*lost, *unreadable]
         state = await state_store.load()
     writes = complete(state, home, forget_digest=any(key == PLATFORM_KEY or "/specs/" in key for key in lost))
@@ -115,8 +115,9 @@ def _fault(key: str, value: bytes, chunks: Mapping[str, bytes]) -> str:
 
 
 def complete(state: State, home: Path, *, forget_digest: bool = False) -> set[str]:
-    """Create the entries that units lack: their data is lost, but the unit continues. Without its digest a
-    configuration counts as different from the file, so it can be applied again. Returns the keys of these entries.
+    """Recreate missing entries, so that their units keep working, and return their keys.
+
+    With `forget_digest`, the configuration counts as different from its file, so it can be applied again.
     """
     writes = set[str]()
     if state.spec is None:
@@ -151,7 +152,7 @@ def _name(home: Path) -> str:
 
 
 def _instance(state: State, unit: UnitSpec, name: str, home: Path) -> Instance:
-    """The instance continues as after a start of the platform; its runs get unused numbers."""
+    """Recreate an instance as after a platform start, without reusing run numbers."""
     number = max((file.number for file in raw_files(folder_of(home, name))), default=0)
     began = state.trigger_states[unit.full_name].platform_start == state.platform_start > 0
     up = began and unit.kind == "service" and any(isinstance(trigger, OnStart) for trigger in unit.triggers)

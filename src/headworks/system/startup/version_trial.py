@@ -1,11 +1,10 @@
-"""Version trial: a version of Headworks that `hw upgrade` has just installed proves itself.
+"""The trial period of a Headworks version that `hw self-update` has just installed.
 
-The launcher starts it at most three times (`host/launcher.py`), and writes that down before each start. This process
-notes when it was ready for long enough. Until then it keeps the home in the format that it found, so that the version
-before it can continue at any moment (`model/home_format.py`). For the same reason the broker's redo log is suspended.
+The launcher starts such a version at most three times (`host/launcher.py`), recording each attempt in advance. This
+process records success once it has been ready for long enough. Until then it leaves the home's format unchanged
+(`model/home_format.py`) and suspends the broker's redo log, so that the previous version can take over at any time.
 
-Who calls this: `__main__.py`; `api/platform.py` for a command of another installation that has changed the settings of
-boot.
+Called by `__main__.py`, and by `api/platform.py` when a command from another installation has changed boot's settings.
 """
 
 from __future__ import annotations
@@ -34,14 +33,14 @@ from headworks.timeline import timeline_of
 
 
 class OwnVersion:
-    """The version that this process is of. `number`: 0 when the launcher has not started it."""
+    """The version of this process. `number` is 0 unless the launcher started it."""
 
     def __init__(self, home: Path) -> None:
         self._home = home
         self.number = int(os.environ.pop(launcher.VARIABLE, None) or 0)
-        found = platform_versions.versions_of(home) if self.number else None
-        self._own = found.get(self.number) if found is not None else None
-        is_current = found is not None and found.current == self.number
+        versions = platform_versions.versions_of(home) if self.number else None
+        self._own = versions.get(self.number) if versions is not None else None
+        is_current = versions is not None and versions.current == self.number
         self.on_trial = is_current and self._own is not None and self._own.state == "trial"
         self._settings_at = 0
 
@@ -53,16 +52,14 @@ class OwnVersion:
             redo_replay.resume(self._home)
 
     def hand_over(self) -> None:
-        """Suspend the redo log if another version starts next. The `hw` that has switched to it may be too old to."""
+        """Suspend the redo log if another version starts next. The `hw` that switched may be too old to do so."""
         with suppress(OSError, Error):
-            found = platform_versions.versions_of(self._home)
-            if found is not None and found.current != self.number:
+            versions = platform_versions.versions_of(self._home)
+            if versions is not None and versions.current != self.number:
                 redo_replay.suspend(self._home)
 
     def keep_launcher(self) -> None:
-        """Boot shall start the launcher, also after the command of an older installation has written its own Python
-        into the settings. Costs one look at a file.
-        """
+        """Restore the launcher in boot's settings if an older installation has replaced it. Usually costs one stat."""
         if not self.number:
             return
         with suppress(OSError, ValueError, LookupError):
@@ -77,9 +74,7 @@ class OwnVersion:
                 self._settings_at = os.stat(self._home / Layout.BOOT_SETTINGS).st_mtime_ns
 
     async def follow(self, controller: Controller, boot_connection: BootConnection, format: int) -> None:
-        """Wait until this version has proved itself, and note it. The next boot process gets its code. Then remove
-        environments that are not needed.
-        """
+        """Wait out the trial period, record the result, update boot's code copy and delete unneeded environments."""
         if self._own is None:
             return
         with suppress(OSError, ValueError):
@@ -96,21 +91,21 @@ class OwnVersion:
             redo_replay.resume(self._home)
         await asyncio.to_thread(self._report_versions, controller)
         await asyncio.to_thread(renew_code, self._home)
-        with suppress(Error):  # boot is away: the next system process does it
+        with suppress(Error):  # boot is unavailable; left to the next system process
             runs = (await boot_connection.boot.call("list"))["runs"]
-            living = [float(run["started_at"]) for run in runs if not run.get("ended") and run["kind"] != "system"]
-            await asyncio.to_thread(self._remove_old, living)
+            start_times = [float(run["started_at"]) for run in runs if not run.get("ended") and run["kind"] != "system"]
+            await asyncio.to_thread(self._remove_old, start_times)
             if self.on_trial and format < FORMAT:
                 log(f"the next system process will migrate the home directory from format {format} to {FORMAT}")
                 await boot_connection.boot.call("system", action="restart")
 
     def _has_passed(self) -> bool:
-        found = platform_versions.versions_of(self._home)
-        version = found.get(self.number) if found is not None and found.current == self.number else None
+        versions = platform_versions.versions_of(self._home)
+        version = versions.get(self.number) if versions is not None and versions.current == self.number else None
         return version is not None and version.state == "good"
 
     def _report_versions(self, controller: Controller) -> None:
-        """Report what has become of each version, unless an event has told it already."""
+        """Report an event for each version whose state has changed since it was last reported."""
         with suppress(OSError, ValueError), platform_versions.changed(self._home) as record:
             for version in record["versions"]:
                 name, state, reason = version["name"], version["state"], version["reason"]
@@ -135,18 +130,18 @@ class OwnVersion:
             return  # start times from before a clock step do not reveal the version of a run
 
         def needed() -> set[str]:
-            found = platform_versions.versions_of(self._home)
-            if found is None:  # damaged: all stay
+            versions = platform_versions.versions_of(self._home)
+            if versions is None:  # corrupt: keep everything
                 return {path.name for path in app.versions.iterdir()}
-            return platform_versions.needed(found, started_at)
+            return platform_versions.needed(versions, started_at)
 
         with suppress(OSError):
-            if gone := set(remove_old(app, needed)):
-                log(f"removed Headworks {', '.join(sorted(gone))}")
+            if removed := set(remove_old(app, needed)):
+                log(f"removed Headworks {', '.join(sorted(removed))}")
                 with platform_versions.changed(self._home) as record:
-                    for one in record["versions"]:
-                        if one["name"] in gone and one["state"] == "good":
-                            one["state"] = "removed"
+                    for version in record["versions"]:
+                        if version["name"] in removed and version["state"] == "good":
+                            version["state"] = "removed"
 
 
 def _event(kind: str, text: str, **data: str) -> HistoryEvent:
