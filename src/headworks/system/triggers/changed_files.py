@@ -1,10 +1,10 @@
-"""Changed files: looks at the files that services `watch:`, and reports them once they have settled.
+"""Polls the files that services `watch:`, and reports changes once they have settled.
 
-A tool may write many files, one after the other: they count when none has changed for the time of `settle`. Each look
-checks every file, since a file that is rewritten in place does not change its folder. So there is a pause after each
-look, which is longer for many files and for many services.
+A tool may write many files in sequence, so a change counts only after a quiet period of `settle`. Each scan checks
+every file, since rewriting one in place does not modify its directory. The pause between scans therefore grows with the
+number of files and services.
 
-Read next: `core/scheduling/changed_files.py`, which decides what follows.
+Read next: `core/scheduling/changed_files.py`, which acts on the reports.
 """
 
 from __future__ import annotations
@@ -28,73 +28,83 @@ from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import start_task
 
 LOOK_S = 0.5
-SERVICES_PER_S = 100  # looks of all services together
-PAUSE_SHARE = 20  # a look is followed by a pause of so many times its duration
+SERVICES_PER_S = 100  # scans per second, across all services
+PAUSE_SHARE = 20  # the pause after a scan, as a multiple of its duration
 
 Key = tuple[str, Watch]
 Looks = Mapping[str, FileSignature]  # by path
 
 
 class ChangedFiles:
-    """The files of one service."""
+    """The watched files of one service."""
 
     def __init__(self, unit: str, watch: Watch, home: str = "") -> None:
         self._unit, self._watch = unit, watch
-        self._files = [(watched_path(home, folder), pattern) for folder, pattern in watch.files]
+        self._files = [(watched_path(home, directory), pattern) for directory, pattern in watch.files]
         self._told: Looks | None = None
         self._found: Looks = {}
-        self._since = 0.0  # steady: since then they have looked like this
+        self._since = 0.0  # steady time of the last observed change
         self._since_wall = 0.0
 
     def poll(self, now: Now, *, is_known: bool) -> FilesChanged | None:
-        """The files, if they have settled and look different from the last report. `is_known`: there was one, perhaps
-        by an earlier process; the first one comes at once, so that what changes after it counts.
+        """Return an event if the files have settled and differ from the last report.
+
+        `is_known` means that a report exists, possibly from an earlier process. The first report is immediate, to
+        establish a baseline.
         """
-        found: dict[str, FileSignature] = {}
-        for folder, pattern in map(_with_all_below, self._files):
-            below = files_below(folder, pattern)
-            if below is None:  # the folder cannot be read now, which says nothing about its files
+        current: dict[str, FileSignature] = {}
+        for directory, pattern in map(_with_all_below, self._files):
+            below = files_below(directory, pattern)
+            if below is None:  # the directory is unreadable, so the state of its files is unknown
                 return None
-            found |= {folder + path: look for path, look in below.items()}
-        if found != self._found or not self._since:
-            self._found, self._since, self._since_wall = found, now.steady, now.wall
-        if found == self._told or (is_known and now.steady - self._since < self._watch.settle_s):
+            current |= {directory + path: signature for path, signature in below.items()}
+        if current != self._found or not self._since:
+            self._found, self._since, self._since_wall = current, now.steady, now.wall
+        if current == self._told or (is_known and now.steady - self._since < self._watch.settle_s):
             return None
-        told, self._told = self._told, found
-        changed = {path for path in {**found, **(told or {})} if told is None or found.get(path) != told.get(path)}
-        at = [found[path].changed_at for path in changed if path in found]
-        if told is None:  # a file may have been deleted while no process looked
-            at += [_changed_at(folder) for folder, _ in self._files]
-        elif len(at) < len(changed):
-            at.append(self._since_wall)
+        previous, self._told = self._told, current
+        changed = {
+            path
+            for path in {**current, **(previous or {})}
+            if previous is None or current.get(path) != previous.get(path)
+        }
+        change_times = [current[path].changed_at for path in changed if path in current]
+        if previous is None:  # a file may have been deleted while no process was watching
+            change_times += [_changed_at(directory) for directory, _ in self._files]
+        elif len(change_times) < len(changed):
+            change_times.append(self._since_wall)
         digest = hashlib.blake2b(
-            repr(sorted((path, one.mark) for path, one in found.items())).encode("utf-8", "replace")
+            repr(sorted((path, entry.mark) for path, entry in current.items())).encode("utf-8", "replace")
         )
-        names = tuple(sorted(path.encode("utf-8", "replace").decode() for path in changed)) if told is not None else ()
-        return FilesChanged(self._unit, self._watch, digest.hexdigest()[:16], max(at, default=now.wall), names[:100])
+        names = (
+            tuple(sorted(path.encode("utf-8", "replace").decode() for path in changed)) if previous is not None else ()
+        )
+        return FilesChanged(
+            self._unit, self._watch, digest.hexdigest()[:16], max(change_times, default=now.wall), names[:100]
+        )
 
 
 def _with_all_below(files: tuple[str, str]) -> tuple[str, str]:
-    """A folder stands for all files below it."""
+    """Expand a directory to a pattern that matches all files below it."""
     path = "".join(files)
     return (f"{path}/", "**/*") if os.path.isdir(path) else files
 
 
-def _changed_at(folder: str) -> float:
+def _changed_at(directory: str) -> float:
     with suppress(OSError):
-        return os.stat(folder).st_ctime
+        return os.stat(directory).st_ctime
     return 0.0
 
 
 class FileWatcher:
-    """Watches what the configuration wants to have watched."""
+    """Runs a polling task for each configured `watch:`."""
 
     def __init__(self, home: str, controller: Controller) -> None:
         self._home, self._controller = home, controller
         self._tasks: dict[Key, asyncio.Task[None]] = {}
 
     def start(self, state: State) -> None:
-        """Watch what a state that was read wants to have watched."""
+        """Start and cancel tasks to match the configuration."""
         units = state.spec.units.items() if state.spec is not None else ()
         wanted = {(name, unit.watch) for name, unit in units if unit.watch is not None}
         for key in self._tasks.keys() - wanted:
@@ -103,12 +113,12 @@ class FileWatcher:
             self._tasks[key] = start_task(self._follow(*key))
 
     def on_commit(self, state: State, keys: set[str]) -> None:
-        """Another configuration may watch other files."""
+        """Pick up a changed configuration."""
         if PLATFORM_KEY in keys:
             self.start(state)
 
     def close(self) -> None:
-        """Watch no more."""
+        """Cancel all tasks."""
         for task in self._tasks.values():
             task.cancel()
 
@@ -120,7 +130,7 @@ class FileWatcher:
                 known = is_known(self._controller.state, unit, watch)
                 event = await loop.run_in_executor(None, partial(files.poll, self._controller.now(), is_known=known))
                 trouble = ""
-            except Exception as error:  # no file may end this process
+            except Exception as error:  # no file may crash this process
                 event = None
                 if str(error) != trouble:
                     trouble = str(error)

@@ -1,11 +1,10 @@
-"""Cluster topic: the records of a topic in an external Kafka cluster or on another node, as `topic_source.py`
-describes it.
+"""`TopicSource` implementations for a topic in an external Kafka cluster or on another node.
 
-A trigger looks four times a second, for years. So `FollowedTopic` lets the cluster send new records by itself, and asks
-about the topic only now and then, or when records have come: these may be those of a new topic of the same name.
+A trigger polls four times a second, indefinitely. `FollowedTopic` therefore keeps a fetch pending, and refreshes the
+metadata only periodically or when records arrive, since those may belong to a recreated topic.
 
-Only a node that refuses an offset shows that records are gone. The end of a partition, as nodes tell it, may go back
-for a moment while another one becomes its leader.
+Only an out-of-range error proves that records are gone. The reported end of a partition may briefly move backwards
+during a leader change.
 
 Read next: `streams/kafka/fetcher.py`.
 """
@@ -26,9 +25,9 @@ if TYPE_CHECKING:
     from headworks.streams.client.interface import KafkaClient
 
 OUT_OF_RANGE = "kafka_1"
-TOPIC_S = 10.0  # how often we look whether it is still the same topic, with as many partitions
-MISSING_S, MISSING_S_MAX = 0.25, 5.0  # the same while there is no such topic
-AHEAD_MS = 60_000  # a record whose time lies further in the future tells nothing about when it was written
+TOPIC_S = 10.0  # interval for checking the topic's ID and partition count
+MISSING_S, MISSING_S_MAX = 0.25, 5.0  # backoff of that check while the topic does not exist
+AHEAD_MS = 60_000  # a timestamp further in the future is not trusted as the write time
 
 
 class ClusterTopic:
@@ -40,37 +39,41 @@ class ClusterTopic:
         self._partitions = 0
 
     def id(self) -> str:
-        """From the cluster's metadata."""
+        """Look up the topic's ID in the cluster's metadata."""
         try:
-            found = self._connected().topics([self._topic])[self._topic]
+            metadata = self._connected().topics([self._topic])[self._topic]
         except NotFound:
             return ""
-        except (Denied, Unavailable):  # the next connection reads the password again
+        except (Denied, Unavailable):  # the next connection rereads the password
             self.close()
             raise
-        self._partitions = len(found.partitions)
-        return f"{self._kind}:{found.id}"
+        self._partitions = len(metadata.partitions)
+        return f"{self._kind}:{metadata.id}"
 
     def partitions(self) -> list[str]:
-        """As `id` has heard."""
+        """Return the partitions as of the last call of `id`."""
         return [str(number) for number in range(self._partitions)]
 
     def ends(self, partitions: Sequence[str], since_ms: int) -> dict[str, int]:
-        """Behind the last record from before `since_ms` that is in no open transaction. Where clocks are not to be
-        trusted: behind the last one.
+        """Return the offsets after the last committed records that precede `since_ms`.
+
+        For a partition with unreliable timestamps, return its end.
         """
         from headworks.streams.client.interface import END
 
         ends = self._offsets(partitions, END)
         firsts = self._offsets(partitions, since_ms)
         ahead = self._offsets(partitions, int(time.time() * 1000) + AHEAD_MS)
-        return {place: ends[place] if firsts[place] == ahead[place] else firsts[place] for place in partitions}
+        return {
+            partition: ends[partition] if firsts[partition] == ahead[partition] else firsts[partition]
+            for partition in partitions
+        }
 
     def expect(self, places: Mapping[str, int]) -> None:
-        """Nothing: `read` asks for each partition."""
+        """Do nothing: `read` fetches each partition on demand."""
 
     def read(self, partition: str, offset: int) -> tuple[list[Record], int]:
-        """Some records; waits for them when others are not complete yet."""
+        """Fetch records from `offset`. May wait while other records are incomplete."""
         records: list[Record] = []
         following = offset
         try:
@@ -83,42 +86,46 @@ class ClusterTopic:
         except Refused as error:
             if error.code != OUT_OF_RANGE or (first := self._lost({partition: offset}).get(partition)) is None:
                 raise
-            raise self._not_there(offset, first) from error
+            raise self._no_such_offset(offset, first) from error
         return records, following
 
     def point(self, partition: str) -> bytes:
-        """Not known without asking, which is as much work as reading."""
+        """Return nothing: finding out would cost as much as reading."""
         return b""
 
     def folders(self) -> list[Path]:
-        """None on this machine."""
+        """Return nothing: the topic has no local files."""
         return []
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
         if self._client is not None:
             self._client.close()
         self._client = None
 
-    def _lost(self, places: Mapping[str, int]) -> dict[str, int]:
-        """Those of these places that do not exist, with where to go on: at the first record when older ones were
-        removed, and at the end when the newest are gone, because a node that lacked them has become the leader.
+    def _lost(self, offsets: Mapping[str, int]) -> dict[str, int]:
+        """Return where to resume for each of these offsets that is out of range.
+
+        That is the first record if older ones were deleted, or the end if a broker without the newest ones became
+        leader.
         """
         from headworks.streams.client.interface import END, START
 
-        firsts, ends = self._offsets(list(places), START), self._offsets(list(places), END)
+        firsts, ends = self._offsets(list(offsets), START), self._offsets(list(offsets), END)
         return {
-            place: min(max(offset, firsts[place]), ends[place])
-            for place, offset in places.items()
-            if not firsts[place] <= offset <= ends[place]
+            partition: min(max(offset, firsts[partition]), ends[partition])
+            for partition, offset in offsets.items()
+            if not firsts[partition] <= offset <= ends[partition]
         }
 
-    def _not_there(self, offset: int, first: int) -> NotFound:
+    def _no_such_offset(self, offset: int, first: int) -> NotFound:
         return NotFound(f"cannot read offset {offset} of {self._topic}: no such record", first=first)
 
     def _offsets(self, partitions: Sequence[str], time_ms: int) -> dict[str, int]:
-        places = [(self._topic, int(number)) for number in partitions]
-        return {str(number): offset for (_, number), offset in self._connected().offsets(places, time_ms).items()}
+        topic_partitions = [(self._topic, int(number)) for number in partitions]
+        return {
+            str(number): offset for (_, number), offset in self._connected().offsets(topic_partitions, time_ms).items()
+        }
 
     def _connected(self) -> KafkaClient:
         from headworks.streams.client.connect import connect
@@ -129,7 +136,7 @@ class ClusterTopic:
 
 
 class _Arrived(NamedTuple):
-    """Records that have come, and the offsets between which they are all."""
+    """Fetched records, and the offset range that they cover."""
 
     start: int
     records: list[Record]
@@ -137,46 +144,46 @@ class _Arrived(NamedTuple):
 
 
 class FollowedTopic(ClusterTopic):
-    """A topic of which the next records are wanted, whenever they come. `read` waits for nothing."""
+    """A topic that is followed continuously. `read` never waits for records."""
 
     def __init__(self, place: Callable[[], ClusterAddress], topic: str, kind: str = "kafka") -> None:
         super().__init__(place, topic, kind)
         self._id = ""
-        self._ask_at, self._missing = 0.0, 0  # when we look at the topic again; how often in a row it was not there
-        self._next: dict[str, int] = {}  # where the cluster goes on, by partition
-        self._arrived: dict[str, _Arrived] = {}  # the newest of each partition
-        self._gone: dict[str, int] = {}  # places that do not exist any more: where to go on
-        self._is_drained = False  # nothing more has come since the last look
+        self._ask_at, self._missing = 0.0, 0  # time of the next metadata check; consecutive misses
+        self._next: dict[str, int] = {}  # next fetch offset by partition
+        self._arrived: dict[str, _Arrived] = {}  # latest fetch result by partition
+        self._gone: dict[str, int] = {}  # resume offsets of partitions that were out of range
+        self._is_drained = False  # nothing has arrived since the last poll
 
     def id(self) -> str:
-        """As known, until records come or some time has passed."""
+        """Return the cached ID, refreshing it periodically and when records arrive."""
         self._is_drained = False
         if time.monotonic() < self._ask_at and not self._poll():
             return self._id
-        found = super().id()
-        if found != self._id:
+        topic_id = super().id()
+        if topic_id != self._id:
             self._forget()
-        self._id, self._missing = found, 0 if found else self._missing + 1
-        self._ask_at = time.monotonic() + (TOPIC_S if found else backoff_s(self._missing, MISSING_S, MISSING_S_MAX))
-        return found
+        self._id, self._missing = topic_id, 0 if topic_id else self._missing + 1
+        self._ask_at = time.monotonic() + (TOPIC_S if topic_id else backoff_s(self._missing, MISSING_S, MISSING_S_MAX))
+        return topic_id
 
     def expect(self, places: Mapping[str, int]) -> None:
-        """Go on there; nothing changes where that is within or behind what has come."""
-        for place, offset in places.items():
-            arrived = self._arrived.get(place)
+        """Seek to these offsets, unless they lie within or at the end of the fetched records."""
+        for partition, offset in places.items():
+            arrived = self._arrived.get(partition)
             if arrived is not None and not arrived.start <= offset <= arrived.following:
-                del self._arrived[place]
+                del self._arrived[partition]
                 arrived = None
-            if arrived is None and self._next.get(place) != offset:
-                self._next[place] = offset
-                self._gone.pop(place, None)
+            if arrived is None and self._next.get(partition) != offset:
+                self._next[partition] = offset
+                self._gone.pop(partition, None)
                 self._is_drained = False
 
     def read(self, partition: str, offset: int) -> tuple[list[Record], int]:
-        """What has come behind `offset`."""
+        """Return the records that have arrived from `offset` on."""
         for _ in range(2):
             if partition in self._gone:
-                raise self._not_there(offset, self._gone.pop(partition))
+                raise self._no_such_offset(offset, self._gone.pop(partition))
             arrived = self._arrived.get(partition)
             if arrived is not None and arrived.start <= offset < arrived.following:
                 self._is_drained = False
@@ -186,7 +193,7 @@ class FollowedTopic(ClusterTopic):
         return [], offset
 
     def close(self) -> None:
-        """Hang up, and begin again with the next look."""
+        """Close the connection and reset the state, so that the next poll starts over."""
         super().close()
         self._forget()
         self._ask_at = 0.0
@@ -195,17 +202,19 @@ class FollowedTopic(ClusterTopic):
         self._next, self._arrived, self._gone = {}, {}, {}
 
     def _poll(self) -> bool:
-        """Take what has come; whether there was anything."""
+        """Collect the records that have arrived, and return whether there was anything new."""
         if not self._next:
             return False
         self._is_drained, new = True, dict[str, _Arrived]()
         try:
-            for batch in self._connected().arrived({(self._topic, int(place)): at for place, at in self._next.items()}):
-                place = str(batch.partition)
-                start, records, _ = new.get(place) or (self._next[place], [], 0)
+            for batch in self._connected().arrived(
+                {(self._topic, int(partition)): offset for partition, offset in self._next.items()}
+            ):
+                partition = str(batch.partition)
+                start, records, _ = new.get(partition) or (self._next[partition], [], 0)
                 records += batch.records  # an embedded broker sends several batches of a partition
-                self._arrived[place] = new[place] = _Arrived(start, records, batch.following)
-                self._next[place] = batch.following
+                self._arrived[partition] = new[partition] = _Arrived(start, records, batch.following)
+                self._next[partition] = batch.following
                 self._is_drained = False
         except (Denied, Unavailable):
             self.close()

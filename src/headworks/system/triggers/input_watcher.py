@@ -1,11 +1,11 @@
-"""Input watcher: watches the topics and folders of `data` and `file` triggers, and reports matching input to the loop.
+"""Watches the topics and directories of `data` and `file` triggers, and reports matching input to the loop.
 
-Each trigger has its own task. It looks when something was written, and at regular intervals, in a thread: so a slow
-disk delays no other trigger. Each look continues from the committed state, so nothing has to be stored here, and input
-that is reported twice counts once (core/scheduling/data_triggers.py).
+Each trigger has its own task, which polls after writes and periodically. Polls run in threads, so a slow disk delays no
+other trigger. Each poll resumes from the committed state, so nothing is stored here, and duplicate reports are harmless
+(`core/scheduling/data_triggers.py`).
 
-Read next: `topic_records.py` for topics, `new_files.py` for folders, `system/runs/run_input.py` for how a run gets its
-input.
+Read next: `topic_records.py` for topics, `new_files.py` for directories, `system/runs/run_input.py` for how a run
+receives its input.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ if TYPE_CHECKING:
     from headworks.streams.client.connect import LastingClient
     from headworks.system.triggers.topic_records import TopicWatch
 
-LOOK_S = 1.0  # at least so often
-REST_S = 0.01  # between two looks, however much is written
-ASK_S = 0.25  # where no notice of writes comes
+LOOK_S = 1.0  # longest interval between polls
+REST_S = 0.01  # shortest interval, regardless of the write rate
+ASK_S = 0.25  # for remote topics, which have no inotify events
 TROUBLE_S = 5.0  # after an error
 OFFSETS_EVERY_S = 2.0
 
@@ -47,30 +47,30 @@ Partition = tuple[str, int]  # topic and number
 
 
 class InputWatch(Protocol):
-    """Looks for the input of one trigger."""
+    """Polls for the input of one trigger."""
 
     busy: bool
-    news: tuple[HistoryEvent, ...]  # of the last look
+    news: tuple[HistoryEvent, ...]  # from the last poll
 
     def poll(self, watched: WatchedInput | None, now: Now) -> DataArrived | None:
-        """What is new since `watched`."""
+        """Return the input that is new since `watched`."""
 
     def folders(self) -> list[Path]:
-        """Where writing is worth a look."""
+        """Return the directories in which a write should prompt a poll."""
 
     def close(self) -> None:
-        """No more looks."""
+        """Release resources."""
 
 
 class InputWatcher:
-    """Watches what the configuration wants to have watched."""
+    """Runs a polling task for each configured `data` and `file` trigger."""
 
     def __init__(self, home: str, controller: Controller) -> None:
         self._home, self._controller = home, controller
         self._streams = StreamsEngine(home, declared=self._declared)
         self._tasks: dict[Key, asyncio.Task[None]] = {}
         self._wakes: dict[Key, asyncio.Event] = {}
-        self._folders: dict[int, set[Key]] = {}  # by the number of a folder's notices: whom they wake
+        self._folders: dict[int, set[Key]] = {}  # triggers to wake, by inotify watch descriptor
         self._notices: Inotify | None = None
         self._topics: dict[Key, TopicWatch] = {}
         self._read_at: dict[Key, StreamsEngine] = {}
@@ -79,7 +79,7 @@ class InputWatcher:
         self._event_tasks: frozenset[str] = frozenset()
 
     def start(self, state: State) -> None:
-        """Watch what a state that was read wants to have watched."""
+        """Start and cancel tasks to match the configuration."""
         if not self._is_clear:
             self._is_clear = True
             clear(Path(self._home), state)
@@ -87,10 +87,12 @@ class InputWatcher:
         engine = state.spec.engines.get("streams", "embedded") if state.spec is not None else "embedded"
         self._streams = StreamsEngine(self._home, engine, self._declared, topic_location.read(self._home))
         for key, streams in list(self._read_at.items()):
-            if streams != self._streams.for_unit(state.unit(key[0])):  # records are read elsewhere now
+            if streams != self._streams.for_unit(state.unit(key[0])):  # its topic location has changed
                 self._drop(key)
         self._event_tasks = event_tasks(state.spec.units) if state.spec is not None else frozenset()
-        wanted = {(unit.full_name, one) for unit in units for one in unit.triggers if isinstance(one, Data | File)}
+        wanted = {
+            (unit.full_name, trigger) for unit in units for trigger in unit.triggers if isinstance(trigger, Data | File)
+        }
         if wanted and self._notices is None:
             self._notices = Inotify()
             asyncio.get_running_loop().add_reader(self._notices.fd, self._noticed)
@@ -104,13 +106,13 @@ class InputWatcher:
             self._tasks[key] = start_task(self._watch(key, self._wakes[key]))
 
     def topics_moved(self, state: State) -> None:
-        """Another node has the topics, or answers again."""
+        """Poll again after the topics have moved or become reachable."""
         self.start(state)
         for key in self._read_at:
             self._wakes[key].set()
 
     def _declared(self, topic: str) -> TopicSpec | None:
-        """How a topic is declared now."""
+        """Return a topic's current declaration."""
         spec = self._controller.state.spec
         return spec.topics.get(topic) if spec is not None else None
 
@@ -126,7 +128,7 @@ class InputWatcher:
                 del self._folders[number]
 
     def on_commit(self, state: State, keys: set[str]) -> None:
-        """Another configuration may watch other things; and watchers that wait for a commit look again."""
+        """Pick up a changed configuration, and wake the watchers whose trigger state was committed."""
         if PLATFORM_KEY in keys:
             self.start(state)
         for key, wake in self._wakes.items():
@@ -134,7 +136,7 @@ class InputWatcher:
                 wake.set()
 
     def close(self) -> None:
-        """Watch no more."""
+        """Cancel all tasks and close the inotify descriptor."""
         for task in self._tasks.values():
             task.cancel()
         if self._writing_offsets is not None:
@@ -159,10 +161,10 @@ class InputWatcher:
         if isinstance(trigger, Data) and self._read_at[key].is_remote and not is_events:
             pause_s = ASK_S
         trouble = ""
-        noticed: set[Path] = set()
+        watched_dirs: set[Path] = set()
         loop = asyncio.get_running_loop()
-        looking: asyncio.Future[DataArrived | None] = loop.create_future()
-        looking.set_result(None)
+        polling: asyncio.Future[DataArrived | None] = loop.create_future()
+        polling.set_result(None)
         try:
             while True:
                 wake.clear()
@@ -170,10 +172,10 @@ class InputWatcher:
                 if is_events and isinstance(watch, TopicWatch):
                     watch.ignored = self._event_tasks
                 try:
-                    looking = loop.run_in_executor(None, watch.poll, self._watched(key), self._controller.now())
-                    event = await asyncio.shield(looking)
+                    polling = loop.run_in_executor(None, watch.poll, self._watched(key), self._controller.now())
+                    event = await asyncio.shield(polling)
                     trouble = ""
-                except Exception as error:  # no content of a record may end this process
+                except Exception as error:  # no record content may crash this process
                     if str(error) != trouble:
                         trouble = str(error)
                         log(f"{unit} cannot check {trigger.source} for new input: {trouble}")
@@ -183,33 +185,33 @@ class InputWatcher:
                 if isinstance(watch, FolderWatch) and watch.useless:
                     clear(Path(self._home), self._controller.state, watch.useless)
                     watch.useless = []
-                for folder in set(watch.folders()) - noticed:
-                    self._notice(folder, key, noticed)
-                await asyncio.sleep(max(REST_S, loop.time() - began_at))  # a flood gets half of this process at most
+                for directory in set(watch.folders()) - watched_dirs:
+                    self._add_watch(directory, key, watched_dirs)
+                await asyncio.sleep(max(REST_S, loop.time() - began_at))  # poll at most half of the time
                 if event is not None or not watch.busy:
                     with suppress(TimeoutError):
-                        async with asyncio.timeout(wait_s):  # `wait_for` of Python 3.11 can miss that it is cancelled
+                        async with asyncio.timeout(wait_s):  # `wait_for` in Python 3.11 can swallow a cancellation
                             await wake.wait()
         finally:
-            looking.add_done_callback(lambda _: watch.close())  # a thread cannot be stopped in the middle
+            polling.add_done_callback(lambda _: watch.close())  # a running thread cannot be interrupted
 
     async def _write_offsets(self) -> None:
-        """Show other programs how far the triggers have read."""
-        offsets = {False: GroupOffsets(), True: GroupOffsets()}  # tasks that move may read other topics than the rest
+        """Periodically publish the triggers' positions as consumer group offsets."""
+        offsets = {False: GroupOffsets(), True: GroupOffsets()}  # movable tasks may read from a different broker
         while True:
             await asyncio.sleep(OFFSETS_EVERY_S)
             reached: dict[StreamsEngine, dict[str, dict[Partition, int]]] = {}
             for key, watch in self._topics.items():
                 groups = reached.setdefault(self._read_at[key], {})
                 group = groups.setdefault(f"{TRIGGER_GROUP}{key[0]}", {})
-                for place, offset in [*watch.reached.items(), *self._records_in_use(key)]:
-                    if place in watch.reached:
-                        group[place] = min(offset, group.get(place, offset))
+                for partition, offset in [*watch.reached.items(), *self._records_in_use(key)]:
+                    if partition in watch.reached:
+                        group[partition] = min(offset, group.get(partition, offset))
             for streams, groups in reached.items():
                 await asyncio.to_thread(offsets[streams.is_shared].write, streams, groups)
 
     def _records_in_use(self, key: Key) -> Iterator[tuple[Partition, int]]:
-        """The records of runs that wait, are active or may be retried. Each start reads them from the topic again."""
+        """Yield the records of queued, active and retryable runs. Each start rereads them from the topic."""
         state, source = self._controller.state, key[1].source
         for name in spec.instance_names() if (spec := state.unit(key[0])) is not None else ():
             if (instance := state.instances.get(name)) is not None:
@@ -218,18 +220,18 @@ class InputWatcher:
                         yield from (((source, int(item.place)), item.number) for item in run.trigger_input.items)
 
     def _watched(self, key: Key) -> WatchedInput | None:
-        """What is written down about a trigger."""
+        """Return a trigger's committed state."""
         unit, trigger = key
         spec, trigger_state = self._controller.state.unit(unit), self._controller.state.trigger_states.get(unit)
         if spec is None or trigger_state is None or trigger not in spec.triggers:
             return None
         return trigger_state.watched.get(str(spec.triggers.index(trigger)))
 
-    def _notice(self, folder: Path, key: Key, noticed: set[Path]) -> None:
+    def _add_watch(self, directory: Path, key: Key, watched_dirs: set[Path]) -> None:
         assert self._notices is not None
-        with suppress(OSError):  # none left, or the folder is not there yet: it is looked at now and then
-            self._folders.setdefault(self._notices.watch(folder), set()).add(key)
-            noticed.add(folder)
+        with suppress(OSError):  # out of watches, or no directory yet; periodic polls cover it
+            self._folders.setdefault(self._notices.watch(directory), set()).add(key)
+            watched_dirs.add(directory)
 
     def _noticed(self) -> None:
         assert self._notices is not None
@@ -239,10 +241,10 @@ class InputWatcher:
 
 
 class GroupOffsets:
-    """Writes how far `data` triggers have read, as offsets of consumer groups: `trigger.main/alarm`.
+    """Commits the positions of `data` triggers as offsets of consumer groups, such as `trigger.main/alarm`.
 
-    So `hw topic lag` and every other Kafka tool shows how many records wait for a task. The broker keeps records by
-    these offsets, but triggers continue at those in the store. While the broker is away, none are written.
+    `hw topic lag` and other Kafka tools can then show a task's lag. The broker retains records by these offsets, but
+    triggers resume from the positions in the store. Nothing is committed while the broker is unavailable.
     """
 
     def __init__(self) -> None:
@@ -250,8 +252,10 @@ class GroupOffsets:
         self._client: LastingClient | None = None
 
     def write(self, streams: StreamsEngine, reached: dict[str, dict[Partition, int]]) -> None:
-        """In a thread: write the offsets that have changed."""
-        changed = {group: places for group, places in reached.items() if places and self._written.get(group) != places}
+        """Commit the offsets that have changed. Blocks."""
+        changed = {
+            group: offsets for group, offsets in reached.items() if offsets and self._written.get(group) != offsets
+        }
         if not changed:
             return
         from headworks.streams.client.connect import LastingClient
@@ -259,8 +263,8 @@ class GroupOffsets:
         self._client = self._client or LastingClient(patience_s=0)
         try:
             with self._client.at(streams.place()) as cluster:
-                for group, places in changed.items():
-                    cluster.commit_offsets(group, places)
-                    self._written[group] = places
+                for group, offsets in changed.items():
+                    cluster.commit_offsets(group, offsets)
+                    self._written[group] = offsets
         except (Error, OSError):  # the next call tries again
             return

@@ -1,14 +1,14 @@
-"""Files: the new files in the folder of one `file` trigger.
+"""Detects the new files in the directory of one `file` trigger.
 
-A trigger must recognize every file that it has ever taken, and users leave files where they are. The store has the
-marks of the newest thousand, with the other state of the trigger (`Watched.places`). Above that they are moved: a new
-file below `runtime/files` gets their marks and all older ones, and the event that removes them from the store also
-records the name of the file. The previous file is then unused. So after a crash at any moment, the name in the store
-always has its matching file.
+Users leave processed files in place, so a trigger must recognize every file that it has consumed. The store holds the
+marks of the newest thousand, in the trigger's state (`WatchedInput.places`). Beyond that, they are merged with all
+older marks into a new file under `runtime/files`. The event that removes them from the store also records that file's
+name, which makes the previous file obsolete. After a crash at any point, the stored name therefore refers to a matching
+file.
 
-Marks of deleted files are removed once they are the majority.
+Marks of deleted files are dropped once they are the majority.
 
-Who calls this: `input_watcher.py`, in a thread. Read next: `host/folder_scanner.py`.
+Called by `input_watcher.py`, in a thread. Read next: `host/folder_scanner.py`.
 """
 
 from __future__ import annotations
@@ -44,18 +44,18 @@ class FolderWatch:
     def __init__(self, home: Path, unit: str, trigger: File) -> None:
         self.busy = False
         self.news: tuple[HistoryEvent, ...] = ()
-        self.useless: list[str] = []  # files of marks that newer ones have replaced
+        self.useless: list[str] = []  # superseded mark files
         self._home, self._unit, self._trigger = home, unit, trigger
-        folder = watched_path(home, trigger.folder)
+        directory = watched_path(home, trigger.folder)
         self._folder = FolderScanner(
-            folder, trigger.pattern, trigger.stable_s, trigger.size_min, may_move=folder != trigger.folder
+            directory, trigger.pattern, trigger.stable_s, trigger.size_min, may_move=directory != trigger.folder
         )
         self._older, self._marks = "", NumberSet()
         self._next: tuple[MovedMarks, NumberSet] | None = None  # written, but not yet confirmed by the loop
         self._trouble = ""
 
     def poll(self, watched: WatchedInput | None, now: Now) -> DataArrived | None:
-        """New complete files, and files that were deleted before a run got them."""
+        """Report new complete files, and files that were deleted before a run received them."""
         known = watched or WatchedInput()
         self._follow(known)
 
@@ -69,36 +69,38 @@ class FolderWatch:
         if complete is None:
             return DataArrived(self._unit, self._trigger) if watched is None else None
         gone = tuple(
-            mark(one.number) for one in known.pending if not self._folder.is_unchanged(unescape(one.place), one.number)
+            mark(item.number)
+            for item in known.pending
+            if not self._folder.is_unchanged(unescape(item.place), item.number)
         )
-        found = [InputItem(escape(one.path), one.mark, min(one.at, now.wall)) for one in complete]
+        new_items = [InputItem(escape(item.path), item.mark, min(item.at, now.wall)) for item in complete]
         put_away = self._put_away(known)
-        if not found and not gone and put_away is None and known.last_at:
+        if not new_items and not gone and put_away is None and known.last_at:
             return None
-        return DataArrived(self._unit, self._trigger, self._fitting(known, found), gone=gone, put_away=put_away)
+        return DataArrived(self._unit, self._trigger, self._fitting(known, new_items), gone=gone, put_away=put_away)
 
     def _free_slots(self, known: WatchedInput) -> int:
-        """The number of further files that may wait. They come in large groups: each one writes the whole list."""
-        many = len(known.pending)
-        return 0 if many >= max(self._trigger.count, INPUT_ITEMS_MAX // 2) else INPUT_ITEMS_MAX - many
+        """Return how many more files may be queued. Refills are large, because each rewrites the whole list."""
+        queued = len(known.pending)
+        return 0 if queued >= max(self._trigger.count, INPUT_ITEMS_MAX // 2) else INPUT_ITEMS_MAX - queued
 
-    def _fitting(self, known: WatchedInput, found: list[InputItem]) -> tuple[InputItem, ...]:
-        """As many as the limit for names allows, but always enough for a run."""
-        size, many = sum(len(one.place) for one in known.pending), len(known.pending)
-        for place, one in enumerate(found):
-            size += len(one.place)
-            if size > INPUT_NAMES_BYTES_MAX and many + place >= self._trigger.count:
-                return tuple(found[:place])
-        return tuple(found)
+    def _fitting(self, known: WatchedInput, items: list[InputItem]) -> tuple[InputItem, ...]:
+        """Return as many items as fit the size limit for names, but always enough for a run."""
+        size, queued = sum(len(item.place) for item in known.pending), len(known.pending)
+        for index, item in enumerate(items):
+            size += len(item.place)
+            if size > INPUT_NAMES_BYTES_MAX and queued + index >= self._trigger.count:
+                return tuple(items[:index])
+        return tuple(items)
 
     def folders(self) -> list[Path]:
-        """No folders to watch: a file has to be unchanged for a while, so polling is quick enough."""
+        """Return nothing: a file must be stable for a while anyway, so polling is fast enough."""
         return []
 
     def close(self) -> None:
         """Nothing to close."""
 
-    # --- marks that the store does not hold
+    # --- marks outside the store
 
     def _follow(self, known: WatchedInput) -> None:
         """Load the marks that belong to the stored state."""
@@ -121,11 +123,11 @@ class FolderWatch:
     def _put_away(self, known: WatchedInput) -> MovedMarks | None:
         """Move marks from the store to a file."""
         if self._next is None and len(known.places) > PLACES_MAX:
-            waiting = {mark(one.number) for one in known.pending}
-            moved = tuple(place for place in known.places if place not in waiting)
-            marks = NumberSet([*self._marks, *(int(place, 16) for place in moved)])
-            if len(marks) > 2 * self._folder.count + GONE_MAX and (there := self._folder.marks()):
-                marks = NumberSet(number for number in marks if number in there)
+            waiting = {mark(item.number) for item in known.pending}
+            moved = tuple(file_mark for file_mark in known.places if file_mark not in waiting)
+            marks = NumberSet([*self._marks, *(int(file_mark, 16) for file_mark in moved)])
+            if len(marks) > 2 * self._folder.count + GONE_MAX and (present := self._folder.marks()):
+                marks = NumberSet(number for number in marks if number in present)
             name = f"{self._unit.replace('/', '.')}-{secrets.token_hex(6)}"
             try:
                 marks.write(folder_of(self._home) / name)
@@ -142,15 +144,15 @@ class FolderWatch:
 
 
 def folder_of(home: Path) -> Path:
-    """The folder with the files of marks."""
+    """Return the directory of the mark files."""
     return home / Layout.SEEN_FILES
 
 
 def clear(home: Path, state: State, names: list[str] | None = None) -> None:
-    """Remove the files of marks (None: all) that no trigger needs any more. Two triggers may share one."""
+    """Delete the mark files among `names` (default: all) that no trigger uses. Two triggers may share one."""
     names = [path.name for path in folder_of(home).glob("*")] if names is None else names
     needed = (
-        {one.older for trigger_state in state.trigger_states.values() for one in trigger_state.watched.values()}
+        {watched.older for trigger_state in state.trigger_states.values() for watched in trigger_state.watched.values()}
         if names
         else set()
     )

@@ -1,4 +1,4 @@
-"""StreamsEngine: where the records of a platform are. Every start has one; the readers are loaded when one is needed.
+"""Locates a platform's topics. Every start imports this module, so the readers are imported lazily.
 
 Read next: `topic_source.py`.
 """
@@ -25,8 +25,10 @@ def undeclared(_: str) -> TopicSpec | None:
 
 
 class StreamsEngine(NamedTuple):
-    """Where the platform's records are. `declared`: how a topic is declared now. `nodes`: which of several nodes
-    stores them. `is_shared`: for a unit that may move. `moves`: for a task that takes its position along then.
+    """The location of the platform's topics.
+
+    `declared` returns a topic's current declaration, and `nodes` identifies the node that stores the topics.
+    `is_shared` is set for a unit that may move between nodes, and `moves` for a task whose position moves with it.
     """
 
     home: str
@@ -38,27 +40,27 @@ class StreamsEngine(NamedTuple):
 
     @classmethod
     def of(cls, home: str, spec: PlatformSpec | None) -> StreamsEngine:
-        """As a configuration says."""
+        """Create the engine that a configuration specifies."""
         if spec is None:
             return cls(home)
         return cls(home, spec.engines.get("streams", "embedded"), spec.topics.get, topic_location.remembered(str(home)))
 
     def for_unit(self, unit: UnitSpec | None) -> StreamsEngine:
-        """Where the triggers of this unit read."""
+        """Return the engine that a unit's triggers read from."""
         if unit is None or not is_triggered_by_shared(unit):
             return self._replace(is_shared=False, moves=False)
         return self._replace(is_shared=True, moves=unit.kind == "task")
 
     @property
     def kind(self) -> str:
-        """What positions of triggers are marked with. That of a task that moves is the same on all nodes."""
+        """The tag of trigger positions. For a movable task it is the same on all nodes."""
         if self.engine.startswith("kafka:"):  # but migrated topics keep their marks
             return "kafka"
         return "node" if self._is_on_other_node and not self.moves else "own"
 
     @property
     def is_remote(self) -> bool:
-        """Whether their files are not in this home."""
+        """Whether the topics are stored outside this home."""
         return self.is_cluster or self._is_on_other_node
 
     @property
@@ -66,13 +68,13 @@ class StreamsEngine(NamedTuple):
         return self.nodes.role == "uses" or (self.nodes.role == "own" and self.is_shared)
 
     def place(self) -> ClusterAddress:
-        """What a client connects to."""
+        """Return the address that a client connects to."""
         is_shared = self.is_shared and not self.is_cluster
         return (is_shared and self.nodes.shared_address) or broker_endpoint(self.home, self._effective)
 
     @property
     def is_cluster(self) -> bool:
-        """Whether others look after them."""
+        """Whether the topics are in an external Kafka cluster."""
         return self._effective.startswith("kafka:")
 
     @property
@@ -80,8 +82,9 @@ class StreamsEngine(NamedTuple):
         return self.nodes.engine(self.engine, shared=self.is_shared)
 
     def open(self, topic: str, *, follow: bool = False) -> TopicSource:
-        """One topic, which need not be there yet. `follow`: for looking again and again what is new. The platform's own
-        events are always in its home.
+        """Open a topic, which need not exist yet. `follow` optimizes for continuous polling.
+
+        The platform's own events are always read from its home.
         """
         from headworks.system.triggers.cluster_topic import ClusterTopic, FollowedTopic
         from headworks.system.triggers.topic_source import EventsTopic, FileTopic

@@ -1,9 +1,8 @@
-"""Time zone updates: detects that the machine has new rules for a time zone that schedules use.
+"""Detects new rules for a time zone that schedules use, as after an update of `tzdata`.
 
-Governments change their clocks, and an update of `tzdata` brings the new rules to the machine. The loop caches much
-that follows from the old rules. So this process ends and boot starts the next one, which interrupts no unit.
+The loop caches many results of the old rules, so this process exits and boot starts a new one. No unit is interrupted.
 
-Who calls this: `__main__.py`. Read next: `schedules/zones.py`, which reads the rules.
+Called by `__main__.py`. Read next: `schedules/zones.py`, which reads the rules.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ LOOK_EVERY_S = 600.0
 
 
 async def watch_rules(state: Callable[[], State], leave: Callable[[], None], every_s: float = LOOK_EVERY_S) -> None:
-    """Call `leave` once when the rules of a zone in use are not what they were when it was first seen."""
+    """Call `leave` once, when the rules of a zone in use differ from those first seen."""
     known: dict[str, bytes] = {}
     while True:
         for zone in set(_zones(state())):
@@ -44,8 +43,8 @@ def _zones(state: State) -> Iterator[str]:
 
 
 def _rules(zone: str) -> bytes:
-    """The machine's file for a zone, where Python finds it; empty when the rules come with Python itself."""
-    for folder in zoneinfo.TZPATH:
+    """Read the system's file for a zone from Python's search path; empty if Python uses bundled rules."""
+    for directory in zoneinfo.TZPATH:
         with suppress(OSError):
-            return Path(folder, zone).read_bytes()
+            return Path(directory, zone).read_bytes()
     return b""

@@ -1,9 +1,9 @@
-"""Topic records: finds the records that match a `data` trigger, and reads them again for a run.
+"""Finds the records that match a `data` trigger, and rereads them for a run.
 
-The state in memory only saves work: the committed state tells from which offset on to read, and a record that is
-reported twice counts once.
+The in-memory state is only an optimization: the committed state determines the offset to read from, and duplicate
+reports are harmless.
 
-Who calls this: `input_watcher.py`, in a thread; `system/runs/run_input.py`. Read next: `topic_source.py`, which reads
+Called by `input_watcher.py`, in a thread, and by `system/runs/run_input.py`. Read next: `topic_source.py`, which reads
 the records.
 """
 
@@ -32,13 +32,13 @@ from headworks.streams.record_fields import RecordFields
 from headworks.system.triggers.streams_engine import StreamsEngine
 from headworks.system.triggers.topic_source import TopicSource
 
-ROUND_RECORDS_MAX = 10_000  # looked at in one go, so that no topic keeps the others waiting
-PASSED_RECORDS_MAX = 100_000  # records that do not match are read again after a restart, but not more than these
-SINCE = "@since:"  # and a time in ms: the trigger was applied then, and the cluster could not be reached
+ROUND_RECORDS_MAX = 10_000  # per poll, so that no topic starves the others
+PASSED_RECORDS_MAX = 100_000  # most non-matching records that are reread after a restart
+SINCE = "@since:"  # followed by the time in ms at which the trigger was applied while the cluster was unreachable
 
 
 def matches(trigger: Data, facts: RecordFields, ignored: Container[str] = ()) -> bool:
-    """Whether the trigger means this record. `ignored`: units whose events do not count."""
+    """Whether a record matches the trigger. Events about the units in `ignored` never do."""
     if ignored and isinstance(event := facts.get("value"), dict) and event.get("about") in ignored:
         return False
     if trigger.key and not fnmatchcase(str(facts.get("key") or ""), trigger.key):
@@ -47,15 +47,13 @@ def matches(trigger: Data, facts: RecordFields, ignored: Container[str] = ()) ->
 
 
 class AsRead:
-    """Gives records the version that the topic's schema has now, as other readers get them. One that cannot be
-    converted stays as it was written.
-    """
+    """Converts records to the topic's current schema version, as other readers do."""
 
     def __init__(self, streams: StreamsEngine, topic: str) -> None:
         self._streams, self._topic, self._records = streams, topic, ReadRecords()
 
     def of(self, record: Record) -> Record:
-        """This record."""
+        """Return the converted record, or the original if it cannot be converted."""
         try:
             return self._records.converted(record, self._streams.declared(self._topic))
         except Refused:
@@ -63,7 +61,7 @@ class AsRead:
 
 
 class LogIsShorter(Exception):
-    """A partition ends before the place up to which it was read; from `first` on it can be read now."""
+    """A partition ends before the last read position. Reading can resume at `first`."""
 
     def __init__(self, place: str, first: int) -> None:
         super().__init__(place, first)
@@ -71,35 +69,36 @@ class LogIsShorter(Exception):
 
 
 class TopicWatch:
-    """Looks through a topic for one trigger. `busy`: there is more to look at right now. `news`: what people should
-    know of the last look.
+    """Scans a topic for one trigger.
+
+    `busy` means that more records are ready to be scanned. `news` holds the history events of the last poll.
     """
 
     def __init__(self, streams: StreamsEngine, unit: str, trigger: Data) -> None:
         self.busy = False
-        self.ignored: Container[str] = ()  # as `matches` uses it
+        self.ignored: Container[str] = ()  # see `matches`
         self._unit, self._trigger, self._kind = unit, trigger, streams.kind
         self._source = streams.open(trigger.topic, follow=True)
         self._as_read = AsRead(streams, trigger.topic)
-        self._since_ms = 0  # the first look
-        self._points: dict[str, bytes] = {}  # the partition's point when all of it had been read
-        self._passed: dict[str, int] = {}  # up to here nothing matched but what is written down
-        self._heard: InputItem | None = None  # for absence: the last match, as long as it is not told
+        self._since_ms = 0  # time of the first poll
+        self._points: dict[str, bytes] = {}  # each partition's point when it was last read to the end
+        self._passed: dict[str, int] = {}  # offsets before which all matches are committed
+        self._heard: InputItem | None = None  # for absence triggers: the last match not yet reported
         self._told_at = float("-inf")
-        self.reached: dict[tuple[str, int], int] = {}  # by topic and partition: the first record that no run has
+        self.reached: dict[tuple[str, int], int] = {}  # by topic and partition: the first record not passed to a run
         self._begun: tuple[WatchedInput | None, DataArrived] | None = None
         self.news: tuple[HistoryEvent, ...] = ()
 
     def close(self) -> None:
-        """Let go of the topic."""
+        """Close the topic source."""
         self._source.close()
 
     def folders(self) -> list[Path]:
-        """Where something happens when records come."""
+        """Return the directories that change when records arrive."""
         return self._source.folders()
 
     def poll(self, watched: WatchedInput | None, now: Now) -> DataArrived | None:
-        """What is new since `watched`, the last that was written down; None when there is nothing to tell."""
+        """Return what is new since `watched`, the last committed state, or None if there is nothing to report."""
         self.busy, self.news = False, ()
         self._since_ms = self._since_ms or int(now.wall * 1000)
         known = watched.places if watched is not None else {}
@@ -113,153 +112,163 @@ class TopicWatch:
         if not name:
             has_begun = watched is not None and not since
             return None if has_begun else DataArrived(self._unit, self._trigger, gone=(since,))
-        there = self._source.partitions()
-        if f"@{name}" in known and all(place in known for place in there):
+        partitions = self._source.partitions()
+        if f"@{name}" in known and all(partition in known for partition in partitions):
             assert watched is not None
-            lost = [place for place, reached in known.items() if reached and place not in there]
+            lost = [partition for partition, reached in known.items() if reached and partition not in partitions]
             try:
-                if lost and self._source.id() == name:  # else the topic is just being removed
+                if lost and self._source.id() == name:  # otherwise the topic is being deleted
                     raise LogIsShorter(lost[0], 0)
                 return self._read(watched, now)
-            except LogIsShorter as short:
-                return self._once(watched, partial(self._again, short, known[short.place], now))
+            except LogIsShorter as error:
+                return self._once(watched, partial(self._again, error, known[error.place], now))
         return self._once(watched, partial(self._begin, f"@{name}", watched, now))
 
     def _once(self, watched: WatchedInput | None, make: Callable[[], DataArrived]) -> DataArrived:
-        """What follows from `watched`: told until it is written down, but made, with its news, only once."""
+        """Return the event for `watched` until it is committed, but build it and its news only once."""
         if self._begun is None or self._begun[0] != watched:
             self._begun = watched, make()
         return self._begun[1]
 
-    def _again(self, short: LogIsShorter, reached: int, now: Now) -> DataArrived:
-        """The records of a partition were moved away, or older ones brought back."""
-        place, first = short.place, short.first
-        name = f"{self._trigger.topic}-{place}"
+    def _again(self, error: LogIsShorter, reached: int, now: Now) -> DataArrived:
+        """Rewind after a partition's records were moved away or replaced with an older copy."""
+        partition, first = error.place, error.first
+        name = f"{self._trigger.topic}-{partition}"
         self._log(f"{name} ends before the last read position {reached}; resuming from offset {first}", now)
-        self._points.pop(place, None)
-        self._passed.pop(place, None)
-        return DataArrived(self._unit, self._trigger, cut={place: first})
+        self._points.pop(partition, None)
+        self._passed.pop(partition, None)
+        return DataArrived(self._unit, self._trigger, cut={partition: first})
 
     def _log(self, text: str, now: Now) -> None:
         log(f"{self._unit}: {text}")
         self.news = (HistoryEvent("TopicReplaced", self._unit, now.wall, text),)
 
     def _begin(self, name: str, watched: WatchedInput | None, now: Now) -> DataArrived:
-        """Where the trigger begins: at the end of a topic that was there before it, at 0 of what came later."""
+        """Choose the start offsets: the end of a topic that predates the trigger, and 0 for a later one."""
         known = watched.places if watched is not None else {}
         before, since = marks(known)
         kinds = before.partition(":")[0], name.partition(":")[0]
-        moved = kinds[0] not in ("", kinds[1]) and kinds != ("@node", "@own")  # to or from a broker with a past
+        moved = kinds[0] not in ("", kinds[1]) and kinds != (
+            "@node",
+            "@own",
+        )  # to or from a broker with existing records
         gone = tuple(known) if before and before != name else ()
         if gone:
             where = "the end" if moved else "the beginning"
             self._log(f"topic {self._trigger.topic} was replaced; reading from {where}", now)
             self._source.close()
             self._points, self._passed = {}, {}
-        fresh = [place for place in self._source.partitions() if gone or place not in known]
+        fresh = [partition for partition in self._source.partitions() if gone or partition not in known]
         since_ms = int(since.removeprefix(SINCE) or self._since_ms)
         is_older = watched is None or moved or since
         ends = self._source.ends(fresh, since_ms) if is_older and fresh else dict.fromkeys(fresh, 0)
-        places = {name: (0, 0), **{place: (end, end) for place, end in ends.items()}}
+        places = {name: (0, 0), **{partition: (end, end) for partition, end in ends.items()}}
         return DataArrived(self._unit, self._trigger, places=places, gone=gone or (since,))
 
     def _read(self, watched: WatchedInput, now: Now) -> DataArrived | None:
-        found: list[InputItem] = []
+        matched: list[InputItem] = []
         places: dict[str, tuple[int, int]] = {}
-        starts = {place: max(watched.places[place], self._passed.get(place, 0)) for place in self._source.partitions()}
+        starts = {
+            partition: max(watched.places[partition], self._passed.get(partition, 0))
+            for partition in self._source.partitions()
+        }
         self._source.expect(starts)
-        for place, start in starts.items():
-            first = watched.places[place]
-            room = INPUT_ITEMS_MAX - len(watched.pending) - len(found)
-            some, end = self._matching(place, start, room) if room > 0 else ([], start)
-            if some and self._trigger.absent_s is not None:
-                self._heard, some = some[-1], []
-            if not some:
-                self._passed[place] = end
-            found += some
-            places[place] = (first, end)
-        waiting = [*reversed(watched.pending), *reversed(found)]
-        firsts = {place: end for place, (_, end) in places.items()} | {one.place: one.number for one in waiting}
-        self.reached = {(self._trigger.topic, int(place)): offset for place, offset in firsts.items()}
-        many = sum(end - first for first, end in places.values()) >= PASSED_RECORDS_MAX
-        is_time = watched.silent or now.steady - self._told_at >= quiet_s(self._trigger)
-        if self._heard is not None and (many or is_time):
-            found, self._heard, self._told_at = [self._heard], None, now.steady
-        return DataArrived(self._unit, self._trigger, tuple(found), places) if found or many else None
+        for partition, start in starts.items():
+            first = watched.places[partition]
+            room = INPUT_ITEMS_MAX - len(watched.pending) - len(matched)
+            items, end = self._matching(partition, start, room) if room > 0 else ([], start)
+            if items and self._trigger.absent_s is not None:
+                self._heard, items = items[-1], []
+            if not items:
+                self._passed[partition] = end
+            matched += items
+            places[partition] = (first, end)
+        waiting = [*reversed(watched.pending), *reversed(matched)]
+        firsts = {partition: end for partition, (_, end) in places.items()} | {
+            item.place: item.number for item in waiting
+        }
+        self.reached = {(self._trigger.topic, int(partition)): offset for partition, offset in firsts.items()}
+        must_commit = sum(end - first for first, end in places.values()) >= PASSED_RECORDS_MAX
+        is_due = watched.silent or now.steady - self._told_at >= quiet_s(self._trigger)
+        if self._heard is not None and (must_commit or is_due):
+            matched, self._heard, self._told_at = [self._heard], None, now.steady
+        return DataArrived(self._unit, self._trigger, tuple(matched), places) if matched or must_commit else None
 
-    def _matching(self, place: str, start: int, room: int) -> tuple[list[InputItem], int]:
-        """At most `room` arrivals from `start` on, and up to where that was looked at."""
-        point = self._source.point(place)
-        if point and self._points.get(place) == point:
+    def _matching(self, partition: str, start: int, room: int) -> tuple[list[InputItem], int]:
+        """Return at most `room` matches from `start` on, and the offset up to which the partition was scanned."""
+        point = self._source.point(partition)
+        if point and self._points.get(partition) == point:
             return [], start
-        found: list[InputItem] = []
+        matched: list[InputItem] = []
         offset, latest = start, time.time()
         while offset - start < ROUND_RECORDS_MAX:
             try:
-                records, following = self._source.read(place, offset)
+                records, following = self._source.read(partition, offset)
             except NotFound as error:
                 first = int(error.detail.get("first", offset))
                 if first < offset:
-                    raise LogIsShorter(place, first) from error
+                    raise LogIsShorter(partition, first) from error
                 offset = first
                 log(
-                    f"{self._unit} missed records of {self._trigger.topic}-{place}: records before offset "
+                    f"{self._unit} missed records of {self._trigger.topic}-{partition}: records before offset "
                     f"{offset} were deleted"
                 )
                 continue
             if following == offset:
-                self._points[place] = point
-                return found, offset
+                self._points[partition] = point
+                return matched, offset
             for record in records:
                 if (group := recipient(record, self._trigger.topic)) and self._unit not in units_of_group(group):
                     continue  # a dead letter of another reader
-                if matches(self._trigger, RecordFields(int(place), self._as_read.of(record)), self.ignored):
-                    found.append(InputItem(place, record.offset, min(record.timestamp_ms / 1000, latest)))
-                    if len(found) == room and self._trigger.absent_s is None:
+                if matches(self._trigger, RecordFields(int(partition), self._as_read.of(record)), self.ignored):
+                    matched.append(InputItem(partition, record.offset, min(record.timestamp_ms / 1000, latest)))
+                    if len(matched) == room and self._trigger.absent_s is None:
                         self.busy = True
-                        return found, record.offset + 1
+                        return matched, record.offset + 1
             offset = following
         self.busy = True
-        return found, offset
+        return matched, offset
 
 
 def marks(places: Iterable[str]) -> tuple[str, str]:
-    """What else the places of a trigger hold: which topic they are of, and since when it waits for its first look."""
-    found = sorted(place for place in places if place.startswith("@"))
-    since = next((place for place in found if place.startswith(SINCE)), "")
-    return next((place for place in found if place != since), ""), since
+    """Return the two markers among a trigger's places: the topic's ID, and the `SINCE` time of its first poll."""
+    markers = sorted(key for key in places if key.startswith("@"))
+    since = next((key for key in markers if key.startswith(SINCE)), "")
+    return next((key for key in markers if key != since), ""), since
 
 
 def quiet_s(trigger: Data) -> float:
-    """A trigger for absence is told of arrivals no more often than this: each time costs a commit."""
+    """Return the minimum interval between reports to an absence trigger, since each costs a commit."""
     return (trigger.absent_s or 0.0) / 10
 
 
 def read_again(streams: StreamsEngine, trigger_input: TriggerInput) -> Iterator[bytes]:
-    """The records of a trigger_input, each as a line of JSON. Those that were removed meanwhile are left out."""
+    """Yield the records of a trigger input as JSON lines, skipping those that have been deleted."""
     source, as_read = streams.open(trigger_input.source), AsRead(streams, trigger_input.source)
-    ordered = sorted(trigger_input.items, key=lambda one: (int(one.place), one.number))
+    ordered = sorted(trigger_input.items, key=lambda item: (int(item.place), item.number))
     try:
-        there = source.partitions() if source.id() else []
-        for place, group in groupby(ordered, lambda one: one.place):
-            if place in there:
-                found = _records(place, source, [one.number for one in group])
-                yield from (RecordFields(int(place), as_read.of(one)).line(trigger_input.source) for one in found)
+        partitions = source.partitions() if source.id() else []
+        for partition, group in groupby(ordered, lambda item: item.place):
+            if partition in partitions:
+                records = _records(partition, source, [item.number for item in group])
+                yield from (
+                    RecordFields(int(partition), as_read.of(item)).line(trigger_input.source) for item in records
+                )
     finally:
         source.close()
 
 
 def _records(partition: str, source: TopicSource, wanted: list[int]) -> Iterator[Record]:
-    """`wanted` are offsets in their order; what lies between them is jumped over."""
-    at = 0
-    while at < len(wanted):
+    """Yield the records at the sorted offsets in `wanted`, skipping the ranges between them."""
+    index = 0
+    while index < len(wanted):
         try:
-            records, following = source.read(partition, wanted[at])
+            records, following = source.read(partition, wanted[index])
         except NotFound as error:
             records, following = [], int(error.detail.get("first", wanted[-1] + 1))
-        if following <= wanted[at]:  # before it: an older log was brought back
+        if following <= wanted[index]:  # an older log was restored
             return
         end = bisect_left(wanted, following)
-        chosen = set(wanted[at:end])
+        chosen = set(wanted[index:end])
         yield from (record for record in records if record.offset in chosen)
-        at = end
+        index = end

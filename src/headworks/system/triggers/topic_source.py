@@ -1,10 +1,10 @@
-"""Topic source: one interface to the records of a topic, in the embedded broker or in an external Kafka cluster.
+"""A common interface to the records of a topic, in the embedded broker or in an external Kafka cluster.
 
-The files of the embedded broker are read directly (`streams/log/committed_reader.py`), so triggers need not wait for
-the broker. An external cluster is read over its protocol. Both return a record only when it can no longer be revoked,
-and both have an id that distinguishes a topic from an earlier one with the same name.
+The embedded broker's files are read directly (`streams/log/committed_reader.py`), so triggers need not wait for the
+broker. An external cluster is read over the Kafka protocol. Both return only committed records, and both provide an ID
+that distinguishes a topic from an earlier one of the same name.
 
-Who calls this: `topic_records.py`, always in a thread. Read next: `cluster_topic.py`.
+Called by `topic_records.py`, always in a thread. Read next: `cluster_topic.py`.
 """
 
 from __future__ import annotations
@@ -29,42 +29,44 @@ from headworks.streams.log.segment import base_offsets, path_of
 
 
 class TopicSource(Protocol):
-    """One topic. Partitions are named by their numbers, as text."""
+    """One topic. Partitions are identified by their numbers, as strings."""
 
     def id(self) -> str:
-        """The topic's own number, with the kind of its place before it; empty when there is no such topic."""
+        """Return the topic's ID, prefixed with the kind of its location; empty if the topic does not exist."""
 
     def partitions(self) -> list[str]:
-        """Those that there are now. Ask for the id first."""
+        """Return the current partitions. Call `id` first."""
 
     def ends(self, partitions: Sequence[str], since_ms: int) -> dict[str, int]:
-        """By partition the offset of the next record. A cluster that could not be reached at `since_ms` names the next
-        record after that.
+        """Return the next offset of each partition.
+
+        For a cluster that was unreachable at `since_ms`, return the offset of the first record after that time.
         """
 
     def expect(self, places: Mapping[str, int]) -> None:
-        """From where on the partitions are read next."""
+        """Announce the offsets at which the partitions will be read next."""
 
     def read(self, partition: str, offset: int) -> tuple[list[Record], int]:
-        """Some records from `offset` on, and where to continue; the same offset at the end. `NotFound` with `first`,
-        where there is something to read: behind `offset` when records were removed, before it when the log ends
-        earlier. Then it is not the log that was read up to there.
+        """Return records from `offset` on, and the offset to continue at, which is `offset` itself at the end.
+
+        Raises `NotFound` with the offset to resume at in `first`. That is greater than `offset` if records were
+        deleted, and smaller if the log ends earlier, which means that it has been replaced.
         """
 
     def point(self, partition: str) -> bytes:
-        """Something that changes with every new record; empty when that is not known."""
+        """Return a token that changes with every new record; empty if there is none."""
 
     def folders(self) -> list[Path]:
-        """Where something is written when records come."""
+        """Return the directories that change when records arrive."""
 
     def close(self) -> None:
-        """Let go; it may be used again."""
+        """Release resources. The source remains usable."""
 
 
 class UnsyncedFollower(CommittedReader):
-    """Reads a topic whose writers do not wait for the disk (`durability: none`), so that a recovery point comes every
-    few seconds only. Whole batches count at once; they are brought to the disk here, lest a power cut takes back what a
-    run was given.
+    """Reads a topic with `durability: none`, whose recovery point advances only every few seconds.
+
+    Complete batches count immediately. They are synced here, so that a power failure cannot revoke a run's input.
     """
 
     def end(self) -> int:
@@ -72,25 +74,25 @@ class UnsyncedFollower(CommittedReader):
         return next_offset(self.folder)
 
     def _synced(self, offset: int, bytes_max: int) -> list[ScannedBatch]:
-        if found := super()._synced(offset, bytes_max):
-            return found
-        if not (found := self._reader.batches(offset, bytes_max)):
+        if batches := super()._synced(offset, bytes_max):
+            return batches
+        if not (batches := self._reader.batches(offset, bytes_max)):
             return []
         fd = os.open(path_of(self.folder, self._reader.segment), os.O_RDONLY | os.O_CLOEXEC)
         try:
             os.fdatasync(fd)
-            size = os.fstat(fd).st_size  # a write that fails in its middle is cut off again
+            size = os.fstat(fd).st_size  # a partial write is truncated again
         finally:
             os.close(fd)
-        return [batch for batch in found if batch.position + batch.header.size <= size]
+        return [batch for batch in batches if batch.position + batch.header.size <= size]
 
 
 def next_offset(folder: Path) -> int:
-    """What the next record of a partition will get, by its files. It never goes back while it is the same log."""
+    """Return a partition's next offset, from its files. It never decreases within one log."""
     with Reader(folder) as reader:
         return max(
             reader.next_offset(), *base_offsets(folder), 0
-        )  # compaction may take the last records, not their numbers
+        )  # compaction may remove the last records, but not their offsets
 
 
 class FileTopic:
@@ -100,81 +102,84 @@ class FileTopic:
         self._home, self._topic = Path(home), topic
         self._kind: type[CommittedReader] = CommittedReader
         self._followers: dict[str, CommittedReader] = {}
-        self._logs: dict[str, tuple[int, int]] = {}  # by partition: which folder and file were found long enough
+        self._logs: dict[str, tuple[int, int]] = {}  # by partition: the inodes of the log that passed `_check`
 
     def id(self) -> str:
-        """From the topic's description."""
+        """Read the ID from the topic's settings file."""
         try:
-            about = json.loads((self._home / Layout.TOPIC_SETTINGS / f"{self._topic}.json").read_bytes())
-            kind = UnsyncedFollower if about["configs"].get("durability") == "none" else CommittedReader
+            settings = json.loads((self._home / Layout.TOPIC_SETTINGS / f"{self._topic}.json").read_bytes())
+            kind = UnsyncedFollower if settings["configs"].get("durability") == "none" else CommittedReader
             if kind is not self._kind:
                 self.close()
                 self._kind = kind
-            return f"own:{about['id']}"
+            return f"own:{settings['id']}"
         except (OSError, ValueError, KeyError, TypeError, AttributeError):
             return ""
 
     def partitions(self) -> list[str]:
-        """Those that were ever written to."""
+        """Return the partitions that have ever been written to."""
         start = len(self._topic) + 1
-        found = [folder.name[start:] for folder in (self._home / Layout.TOPICS).glob(f"{self._topic}-*")]
-        return sorted((number for number in found if number.isdigit()), key=int)
+        suffixes = [directory.name[start:] for directory in (self._home / Layout.TOPICS).glob(f"{self._topic}-*")]
+        return sorted((number for number in suffixes if number.isdigit()), key=int)
 
     def ends(self, partitions: Sequence[str], since_ms: int) -> dict[str, int]:
-        """As `CommittedReader.end`: files can always be reached."""
+        """Return `CommittedReader.end` for each partition. Files are always reachable, so `since_ms` is ignored."""
         return {partition: self._follower(partition).end() for partition in partitions}
 
     def expect(self, places: Mapping[str, int]) -> None:
-        """Files need no notice."""
+        """Do nothing: files need no prefetching."""
 
     def read(self, partition: str, offset: int) -> tuple[list[Record], int]:
-        """As `Follower.read`."""
+        """Read committed records, after checking that the log has not been replaced."""
         self._check(partition, offset)
         return self._follower(partition).read(offset)
 
     def _check(self, partition: str, offset: int) -> None:
-        """Whether this is a log that can have been read up to `offset`: it may have been moved away, or brought
-        back an older one. Looked at once for each folder; before the broker has opened it there is nothing to say.
+        """Raise NotFound if the log ends before `offset`, because it was moved away or replaced with an older one.
+
+        Checked once per directory, and only after the broker has opened it.
         """
-        folder = self._follower(partition).folder
+        directory = self._follower(partition).folder
         try:
-            log = folder.stat().st_ino, (folder / POINT_NAME).stat().st_ino
+            log = directory.stat().st_ino, (directory / POINT_NAME).stat().st_ino
         except OSError:
             return
         if self._logs.get(partition) == log or needs_replay(self._home):  # the broker is about to restore the end
             return
         self.close()
         try:
-            end = next_offset(folder)
-        except Corrupt:  # the reader of that place says so
+            end = next_offset(directory)
+        except Corrupt:  # the reader reports it
             return
         if end < offset:
-            first = min(base_offsets(folder), default=0)
+            first = min(base_offsets(directory), default=0)
             raise NotFound(
-                f"cannot read offset {offset} of {folder.name}: the offset is beyond the end of the log", first=first
+                f"cannot read offset {offset} of {directory.name}: the offset is beyond the end of the log", first=first
             )
         self._logs[partition] = log
 
     def point(self, partition: str) -> bytes:
-        """The recovery point is written with every sync, and tells of every record where writers wait for one. A
-        transaction marker only changes the size of the segment.
+        """Return the recovery point and the segment size.
+
+        The point is written with every sync, so it reflects every durable record. A transaction marker changes only the
+        size.
         """
         if self._kind is UnsyncedFollower:
             return b""
-        folder = self._follower(partition).folder
+        directory = self._follower(partition).folder
         try:
-            data = (folder / POINT_NAME).read_bytes()
+            data = (directory / POINT_NAME).read_bytes()
             point = decode_point(data)
-            return data + b"%d" % path_of(folder, point.base_offset).stat().st_size if point else data
+            return data + b"%d" % path_of(directory, point.base_offset).stat().st_size if point else data
         except OSError:
             return b""
 
     def folders(self) -> list[Path]:
-        """The partitions'."""
+        """Return the directories of the open partitions."""
         return [follower.folder for follower in self._followers.values()]
 
     def close(self) -> None:
-        """Give open files back."""
+        """Close the open files."""
         for follower in self._followers.values():
             follower.close()
         self._followers = {}
@@ -189,7 +194,7 @@ class FileTopic:
 
 
 class JournalFollower(CommittedReader):
-    """Reads a journal of the platform, and passes over damaged records."""
+    """Reads a platform journal, skipping corrupt records."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
@@ -207,11 +212,11 @@ class EventsTopic(FileTopic):
         self._kind = JournalFollower
 
     def id(self) -> str:
-        """There is only one such journal in a home."""
+        """Return a constant: a home has only one such journal."""
         return "own:events"
 
     def partitions(self) -> list[str]:
-        """One."""
+        """Return the only partition."""
         return ["0"]
 
     def _folder(self, partition: str) -> Path:
