@@ -1,7 +1,6 @@
-"""The console process: `python -m headworks.console HOME [SETTINGS]`. Boot starts it, see
-`system/processes/console.py`.
+"""The console process: `python -m headworks.console HOME [SETTINGS]`, supervised by `system/processes/console.py`.
 
-It can be killed at any moment: open pages connect again, and nothing else is affected.
+It is safe to kill at any time: open pages reconnect, and nothing else is affected.
 """
 
 from __future__ import annotations
@@ -24,8 +23,8 @@ from headworks.console.settings import Settings
 from headworks.errors import Error
 from headworks.sd_notify import Notify
 
-AWAY_S = 10.0  # a system process that is being replaced is waited for so long
-THREADS = 64  # calls of the platform at the same time: some wait until a request is over
+AWAY_S = 10.0  # how long to wait for a system process that is being replaced
+THREADS = 64  # concurrent API calls; some block until a request completes
 
 
 async def main(home: Path, settings: Settings) -> None:
@@ -53,7 +52,7 @@ if __name__ == "__main__":
     try:
         given = msgspec.json.decode(sys.argv[2] if len(sys.argv) == 3 else "{}", type=Settings)
         asyncio.run(main(Path(sys.argv[1]).absolute(), given))
-    except Error as error:  # an expected error needs no traceback; boot tries again
+    except Error as error:  # an expected error needs no traceback; the process is restarted
         print(error, file=sys.stderr, flush=True)
         sys.exit(1)
     os._exit(0)

@@ -1,17 +1,17 @@
-"""The console as one ASGI application: its files, the login, calls of the platform's API, and live changes.
+"""The console as one ASGI application: static files, login, the API proxy and live updates.
 
-| address | method | |
+| path | method | |
 |---|---|---|
-| `./`, `NAME.js` … | GET | the page; it says who is logged in, and holds no other data, so it needs no login |
-| `session` | GET, POST, DELETE | who is logged in; log in with a link or token; log out |
-| `api/v1/…` | GET, POST | calls of the platform's API (`platform_calls.py`) |
-| `names` | GET | the names of all units that fit `filter`, `show` and `node`, as the list of units has them |
-| `download/NAME` | GET | all output of a unit; `times=1`: each line with its time |
-| `zones` | GET | the time zones that a user can choose; the page keeps the choice in the cookie `zone` |
-| `status` | GET | the status page, which other pages may show in a frame (`status_page.py`) |
-| `live` | WebSocket | changes (`tab.py`) |
+| `./`, `NAME.js` … | GET | the page; it contains only the current user, so it needs no login |
+| `session` | GET, POST, DELETE | the current user; log in with a link or token; log out |
+| `api/v1/…` | GET, POST | proxied to the platform API (`platform_calls.py`) |
+| `names` | GET | the names of all units that match `filter`, `show` and `node`, as in the unit list |
+| `download/NAME` | GET | all output of a unit; `times=1` adds timestamps |
+| `zones` | GET | the selectable time zones; the page stores the choice in the `zone` cookie |
+| `status` | GET | the status page, which other pages may embed in a frame (`status_page.py`) |
+| `live` | WebSocket | live updates (`tab.py`) |
 
-All addresses are relative, so a reverse proxy may publish the console anywhere.
+All URLs are relative, so a reverse proxy can publish the console under any path.
 """
 
 from __future__ import annotations
@@ -51,12 +51,12 @@ from headworks.names import EVERY
 from headworks.redact import digest_of
 
 TABS_MAX = 200
-KNOWN_S = 0.5  # a page that waits longer comes without the name of its user, and asks for it
+KNOWN_S = 0.5  # after this, the page is served without its user, and requests `session` itself
 Handler = Callable[[Request], Awaitable[Response]]
 
 
 class Application:
-    """The handlers of all addresses."""
+    """The console's request handlers."""
 
     def __init__(self, client: Client, settings: Settings) -> None:
         self._client = client
@@ -72,7 +72,7 @@ class Application:
         self._tabs = 0
 
     def asgi(self) -> Starlette:
-        """The application without its guard."""
+        """Build the application, without the guard."""
         routes: list[Any] = [
             Route("/session", _answering(self.session), methods=["GET"]),
             Route("/session", _answering(self.log_in), methods=["POST"]),
@@ -89,7 +89,7 @@ class Application:
         return Starlette(routes=routes, exception_handlers={404: _no_such_page, 405: _no_such_method})
 
     async def page(self, http: Request) -> Response:
-        """A file of the page. The page itself does not wait for a platform that is away."""
+        """Serve a static file. The index page does not wait for an unavailable platform."""
         if http.path_params["path"] not in ("", INDEX):
             return self._pages.answer(http)
         try:
@@ -97,25 +97,25 @@ class Application:
                 visitor = await self._visitors.who(http)
         except (Error, TimeoutError):
             return self._pages.index(http, b"")
-        self._changes.start()  # the page connects to `live` in a moment
+        self._changes.start()  # the page is about to connect to `live`
         return self._pages.index(http, msgspec.json.encode(self._hello(visitor, http)))
 
     async def session(self, http: Request) -> Response:
-        """Who is logged in."""
+        """Return the current user."""
         visitor = await self._visitors.who(http)
-        self._changes.start()  # the page connects to `live` in a moment
+        self._changes.start()  # the page is about to connect to `live`
         return json_response(self._hello(visitor, http))
 
     async def log_in(self, http: Request) -> Response:
-        """Open a session; its secret is only in the cookie, which scripts cannot read."""
+        """Open a session. Its secret is only in the cookie, which scripts cannot read."""
         body = await platform_calls.body_of(http)
         secret = {"secret": str(body.get("secret", ""))}
-        answer = await asyncio.to_thread(self._client.call, "POST", "/v1/console/sessions", secret)
-        access = answer["access"]
+        session = await asyncio.to_thread(self._client.call, "POST", "/v1/console/sessions", secret)
+        access = session["access"]
         response = json_response(self._hello(Visitor(access["name"], access["role"]), http))
         is_https = http.headers.get("origin", "").startswith("https:")
-        response.set_cookie(  # for the path of this address, as the browser sees it
-            self._visitors.cookie(http), answer["secret"], max_age=CONSOLE_SESSION_S, path=None, secure=is_https,
+        response.set_cookie(  # no path: it defaults to that of the URL as the browser sees it
+            self._visitors.cookie(http), session["secret"], max_age=CONSOLE_SESSION_S, path=None, secure=is_https,
             httponly=True, samesite="strict",
         )  # fmt: skip
         return response
@@ -131,45 +131,45 @@ class Application:
         return response
 
     async def read(self, http: Request) -> Response:
-        """A question to the platform."""
+        """Proxy a read request to the platform."""
         return await platform_calls.read(self._answers, self._secrets, http, await self._visitors.who(http))
 
     async def names(self, http: Request) -> Response:
-        """The names of units, also of those whose node does not answer."""
+        """Return the names of the matching units, including those on unreachable nodes."""
         await self._visitors.who(http)
-        given = http.query_params
-        query, node = UnitQuery(given.get("filter", ""), given.get("show", "all")), given.get("node", "")
+        params = http.query_params
+        query, node = UnitQuery(params.get("filter", ""), params.get("show", "all")), params.get("node", "")
         query.check()
         if self._changes.is_known:
-            return json_response({"names": [one.name for one in select(self._changes.units_on(node), query)[0]]})
-        asked = {"names": 1, "redacted": 1, "filter": query.filter, "show": query.show, "node": node or EVERY}
-        answer = await asyncio.to_thread(lambda: self._client.call("GET", with_query("/v1/units", asked)))
-        return json_response({"names": answer["names"]})
+            return json_response({"names": [unit.name for unit in select(self._changes.units_on(node), query)[0]]})
+        api_query = {"names": 1, "redacted": 1, "filter": query.filter, "show": query.show, "node": node or EVERY}
+        listing = await asyncio.to_thread(lambda: self._client.call("GET", with_query("/v1/units", api_query)))
+        return json_response({"names": listing["names"]})
 
     async def download(self, http: Request) -> Response:
-        """The output of a unit as a file."""
+        """Serve a unit's output as a file."""
         await self._visitors.who(http)
         return await output.download(self._client, self._secrets, http, self._zone_of(http))
 
     async def zones(self, http: Request) -> Response:
-        """The time zones that a user can choose, and the one without a choice."""
+        """Return the selectable time zones and the default."""
         await self._visitors.who(http)
         return json_response({"default": self._zone, "zones": () if self._is_zone_fixed else zones_to_choose()})
 
     async def status(self, http: Request) -> Response:
-        """The status page. Frames in foreign pages have no cookies: once they are allowed, it needs no login."""
+        """Serve the status page. It needs no login if framing is allowed, since cross-site frames get no cookies."""
         if not self._is_public:
             await self._visitors.who(http)
         return await self._status.answer()
 
     async def change(self, http: Request) -> Response:
-        """A change of the platform. A browser says from which page it comes; a program has a token."""
+        """Proxy a change to the platform. Browsers must send `Origin`, and programs a token."""
         if "origin" not in http.headers and "authorization" not in http.headers:
             raise Denied("cannot verify the origin of this request", code="bad_origin")
         return await platform_calls.change(self._client, self._secrets, http, await self._visitors.who(http))
 
     async def live(self, line: WebSocket) -> None:
-        """Changes, until the tab is closed."""
+        """Push updates until the tab is closed."""
         try:
             if "origin" not in line.headers and "authorization" not in line.headers:
                 raise Denied("cannot verify the origin of this request", code="bad_origin")
@@ -188,14 +188,14 @@ class Application:
             ending.cancel()
             self._tabs -= 1
 
-    async def _close_with_session(self, line: WebSocket) -> None:
-        """A user who has logged out, or whose token was removed, is told nothing more."""
-        await self._visitors.until_ended(line)
+    async def _close_with_session(self, websocket: WebSocket) -> None:
+        """Close the WebSocket once its user has logged out or the token has been removed."""
+        await self._visitors.until_ended(websocket)
         with suppress(WebSocketDisconnect, RuntimeError, OSError):
-            await line.close(1008)
+            await websocket.close(1008)
 
     def _zone_of(self, http: HTTPConnection) -> str:
-        """In which this browser shows times."""
+        """Return the time zone in which this browser shows times."""
         chosen = http.cookies.get("zone", "")
         return chosen if chosen and not self._is_zone_fixed and chosen in zones_to_choose() else self._zone
 
@@ -215,15 +215,15 @@ class Application:
 
 
 def _answering(handler: Handler) -> Handler:
-    """The handler, whose errors become answers."""
+    """Wrap a handler so that its errors become error responses."""
 
-    async def answer(http: Request) -> Response:
+    async def wrapper(http: Request) -> Response:
         try:
             return await handler(http)
         except Error as error:
             return fault(error)
 
-    return answer
+    return wrapper
 
 
 async def _no_such_page(http: Request, _: Exception) -> Response:

@@ -1,8 +1,8 @@
-"""Authentication: who sends a request, and what they may do.
+"""Authenticates requests and determines the user's role.
 
-A browser has the cookie of a session, a program a token (`Authorization: Bearer …`). A configured reverse proxy names
-its users in a header; from any other address that header counts for nothing. The system process knows all sessions and
-tokens (`system/processes/console_access.py`); here they are remembered for a moment, and as long as it is away.
+Browsers send a session cookie, and programs a token (`Authorization: Bearer …`). A configured reverse proxy passes its
+user in a header, which is ignored from any other address. The system process stores all sessions and tokens
+(`system/processes/console_access.py`). They are cached here briefly, and for as long as it is unavailable.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from headworks.console.settings import Proxy, Settings
 from headworks.errors import Denied, NotFound, Unavailable
 from headworks.redact import digest_of
 
-FRESH_S = 5.0  # a session that was ended, or a token that was removed, counts no longer than this
+FRESH_S = 5.0  # longest time for which a revoked session or token is still accepted
 KNOWN_MAX = 2000
 
 
 class Visitor(NamedTuple):
-    """Whom a request is from."""
+    """An authenticated user."""
 
     name: str
     role: str  # viewer or operator
@@ -39,27 +39,27 @@ class Visitor(NamedTuple):
 
 
 class Visitors:
-    """Recognises the senders of requests."""
+    """Authenticates requests."""
 
     def __init__(self, client: Client, settings: Settings) -> None:
         self._client, self._proxy = client, settings.proxy
         self._place = crc32(bytes(client.home) + settings.public_host.encode())
-        self._known: dict[str, tuple[float, Visitor]] = {}  # by digest: when it was asked for
+        self._known: dict[str, tuple[float, Visitor]] = {}  # by digest, with the time of the lookup
 
     async def who(self, http: HTTPConnection) -> Visitor:
-        """The visitor; raises Denied for an unknown one, Unavailable when the platform cannot tell."""
-        if (named := _named_by(self._proxy, http)) is not None:
-            return named
+        """Return the visitor. Raises Denied for an unknown one, or Unavailable if the platform cannot be queried."""
+        if (proxy_user := _proxy_user(self._proxy, http)) is not None:
+            return proxy_user
         scheme, _, token = http.headers.get("authorization", "").partition(" ")
         if scheme.lower() == "bearer" and token.strip():
-            with suppress(Denied):  # a proxy that logs in users may add a token of its own
+            with suppress(Denied):  # an authenticating proxy may add its own token
                 return await self._find(digest_of(token.strip()))
         if not (secret := self.secret_in(http)):
-            raise _stranger()
+            raise _not_logged_in()
         return await self._find(digest_of(secret))
 
     async def until_ended(self, http: HTTPConnection) -> None:
-        """Wait until the session or token of an open connection counts no more."""
+        """Wait until the session or token of an open connection is no longer valid."""
         with suppress(Denied):
             while True:
                 await asyncio.sleep(FRESH_S)
@@ -69,47 +69,48 @@ class Visitors:
                     continue
 
     def cookie(self, http: HTTPConnection) -> str:
-        """The name of the session's cookie. Browsers share cookies between the ports of a host, and behind forwarded
-        ports may be machines whose platforms have the same home.
+        """Return the name of the session cookie, which depends on the home and the `Host` header.
+
+        Browsers share cookies between the ports of a host, and forwarded ports may lead to machines with the same home.
         """
         return f"headworks-{crc32(http.headers.get('host', '').lower().encode(), self._place):08x}"
 
     def secret_in(self, http: HTTPConnection) -> str:
-        """The session that the browser's cookie names; empty without one."""
-        return http.cookies.get(self.cookie(http), "")  # `SimpleCookie` gives up at odd cookies of other programs
+        """Return the session secret from the browser's cookie; empty if there is none."""
+        return http.cookies.get(self.cookie(http), "")  # `SimpleCookie` fails on malformed cookies of other programs
 
     def forget(self, secret: str) -> None:
-        """Ask for this session again."""
+        """Evict a session from the cache."""
         self._known.pop(digest_of(secret), None)
 
     async def _find(self, digest: str) -> Visitor:
-        asked_at, visitor = self._known.get(digest, (0.0, None))
-        if visitor is not None and time.monotonic() - asked_at < FRESH_S:
+        checked_at, visitor = self._known.get(digest, (0.0, None))
+        if visitor is not None and time.monotonic() - checked_at < FRESH_S:
             return visitor
         try:
-            found = await asyncio.to_thread(self._client.call, "GET", f"/v1/console/sessions/{digest}")
+            grant = await asyncio.to_thread(self._client.call, "GET", f"/v1/console/sessions/{digest}")
         except NotFound:
             self._known.pop(digest, None)
-            raise _stranger() from None
+            raise _not_logged_in() from None
         except Unavailable:
             if visitor is not None:
                 return visitor
             raise
         if len(self._known) >= KNOWN_MAX:
             self._known.pop(next(iter(self._known)))
-        visitor = Visitor(found["name"], found["role"])
+        visitor = Visitor(grant["name"], grant["role"])
         self._known[digest] = time.monotonic(), visitor
         return visitor
 
 
-def _stranger() -> Denied:
+def _not_logged_in() -> Denied:
     return Denied(
         "cannot access the console: you are not logged in", hint="run `hw console` to get a login link", code=LOG_IN
     )
 
 
-def _named_by(proxy: Proxy | None, http: HTTPConnection) -> Visitor | None:
-    """The user that the reverse proxy has logged in."""
+def _proxy_user(proxy: Proxy | None, http: HTTPConnection) -> Visitor | None:
+    """Return the user that the reverse proxy has authenticated, if any."""
     if proxy is None or http.client is None or _address(http.client.host) not in map(_address, proxy.addresses):
         return None
     name = _header(http, proxy.user_header).strip()
@@ -121,13 +122,13 @@ def _named_by(proxy: Proxy | None, http: HTTPConnection) -> Visitor | None:
 
 
 def _address(text: str) -> str:
-    """An IP address in one spelling. A socket on `[::]` shows clients of IPv4 as `::ffff:127.0.0.1`."""
+    """Normalize an IP address. A socket on `[::]` reports IPv4 clients as `::ffff:127.0.0.1`."""
     address = ip_address(text)
     return str(getattr(address, "ipv4_mapped", None) or address)
 
 
 def _header(http: HTTPConnection, name: str) -> str:
-    """Proxies send names in UTF-8; older ones in Latin-1, as which every header is read."""
+    """Decode a header, which arrives as Latin-1. Proxies send names in UTF-8, but older ones use Latin-1."""
     text = http.headers.get(name, "")
     try:
         return text.encode("latin-1").decode()

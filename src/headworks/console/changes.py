@@ -1,11 +1,11 @@
-"""Changes: what happens on the platform, for all open tabs at once.
+"""Follows the platform's changes on behalf of all open tabs.
 
-One connection to the system process serves every tab, and only as long as there is one. All units are kept here as
-they are now, so that each tab gets the part of their list that it shows (`shown_rows.py`) without a question to the
-platform. Processor time and memory of units change all the time; they are asked for while a tab shows them.
+All tabs share one connection to the system process, which is open only while there are tabs. The current state of all
+units is cached here, so each tab gets its visible rows (`shown_rows.py`) without an API request. CPU and memory usage
+change constantly, so they are polled while a tab shows them.
 
-Each tab takes what it has not seen yet when it is ready to send (`tab.py`). Which units have printed something:
-`output_changes.py`. What happens on other nodes: `node_changes.py`.
+Each tab collects its pending updates when it is ready to send (`tab.py`). See `output_changes.py` for new output, and
+`node_changes.py` for other nodes.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ from headworks.model.unit_list import ListedUnit, UnitShape, count, full_name, w
 from headworks.names import EVERY, on_node
 
 AGAIN_S = 0.5
-LINGER_S = 10.0  # the platform is followed so long after the last tab: a page that is loaded again has one soon
-USAGE_FIRST_S = 1.0  # not while the first page is opened
+LINGER_S = 10.0  # keep following after the last tab closes, in case the page is reloading
+USAGE_FIRST_S = 1.0  # let the first page load first
 USAGE_S = 5.0
-USAGE_SHARE = 0.05  # of the time at most is spent on asking for it
-TOGETHER_S = 0.1  # changes of so long go into one message …
-TABS_SHARE = 0.25  # … or of longer, so that all tabs together take no more of a processor
-NAMES_MAX = 20  # of changed units in one message
+USAGE_SHARE = 0.05  # largest fraction of time spent polling usage
+TOGETHER_S = 0.1  # shortest window for batching changes into one message
+TABS_SHARE = 0.25  # the window grows so that all tabs together use at most this fraction of a CPU
+NAMES_MAX = 20  # changed units named in one message
 LEFT_OUT = frozenset({"version", "exit", "run", "ready", "node", "here"})  # no list shows them
 NOTHING = (None, "", False, 0, msgspec.UNSET)
 
@@ -45,7 +45,7 @@ _units = msgspec.json.Decoder(list[UnitShape])
 
 
 class _Usage(msgspec.Struct):
-    """What is read of a unit to learn what it uses."""
+    """The fields of a unit that usage polling decodes."""
 
     app: str
     name: str
@@ -62,18 +62,18 @@ class _UsageAnswer(msgspec.Struct):
 
 
 class KnownUnit(ListedUnit):
-    """A unit as it is now."""
+    """The current state of a unit."""
 
     @cached_property
     def row(self) -> msgspec.Raw:
-        """As tabs get it, encoded once for all of them: fields that say nothing are left out."""
+        """The JSON row for tabs, encoded once for all of them. Empty fields are omitted."""
         fields = asdict(self.unit).items()
         row = {name: value for name, value in fields if name not in LEFT_OUT and value not in NOTHING}
         return msgspec.Raw(msgspec.json.encode({**row, "id": self.name}))
 
 
 class Follower(OutputFollower, Protocol):
-    """A tab (`tab.py`), which collects the changes until it can send them."""
+    """A tab (`tab.py`), which buffers changes until it can send them."""
 
     wake: asyncio.Event
 
@@ -85,43 +85,43 @@ class Follower(OutputFollower, Protocol):
 
 
 class Changes:
-    """What all tabs are told."""
+    """The state and updates that all tabs share."""
 
     def __init__(self, client: Client, secrets: SecretFilter) -> None:
         self._client, self._secrets = client, secrets
         self.units: dict[str, KnownUnit] = {}
-        self.is_known = False  # whether the platform has said which units there are
-        self.roster = 0  # another number when units have come or gone
-        self.away = ""  # why the platform does not answer
+        self.is_known = False  # whether the platform has sent the unit list
+        self.roster = 0  # incremented when units are added or removed
+        self.away = ""  # why the platform is unavailable
         self.output = OutputChanges(client, self.units)
         self._counts: dict[str, int] | None = None
-        self._nodes: list[NodeState] = []  # empty on a platform of one node
+        self._nodes: list[NodeState] = []  # empty on a single-node platform
         self._node_rows: list[dict[str, Any]] | None = None
         self._cost_s = 0.0
-        self.rows_wanted = asyncio.Event()  # a tab has asked for rows
+        self.rows_wanted = asyncio.Event()  # a tab has requested rows
         self._tabs: set[Follower] = set()
         self._tasks: list[asyncio.Task[None]] = []
         self._end: asyncio.TimerHandle | None = None
 
     def add(self, tab: Follower) -> None:
-        """Tell this tab, too."""
+        """Subscribe a tab."""
         self._tabs.add(tab)
         self.start()
 
     def remove(self, tab: Follower) -> None:
-        """It is closed. Soon after the last one nothing is followed."""
+        """Unsubscribe a tab. Following stops `LINGER_S` after the last one."""
         self._tabs.discard(tab)
         self.output.follow(tab, "")
         self.start()
 
     def start(self) -> None:
-        """Follow the platform: there is a tab, or there will be one in a moment."""
+        """Start following the platform, because a tab is open or about to connect."""
         if self._end is not None:
             self._end.cancel()
         self._end = None if self._tabs else asyncio.get_running_loop().call_later(LINGER_S, self._stop)
         if not self._tasks:
-            works = (self._follow, self._look_at_nodes, self._look_at_usage)
-            self._tasks = [asyncio.create_task(work()) for work in works]
+            loops = (self._follow, self._poll_nodes, self._poll_usage)
+            self._tasks = [asyncio.create_task(loop()) for loop in loops]
 
     def _stop(self) -> None:
         for task in self._tasks:
@@ -132,44 +132,46 @@ class Changes:
 
     @property
     def counts(self) -> dict[str, int]:
-        """How many units there are of each kind."""
+        """The unit counts by category."""
         if self._counts is None:
             self._counts = count(self.units.values())
         return self._counts
 
     @property
     def nodes(self) -> list[dict[str, Any]]:
-        """All nodes, each with the number of its units and of those with problems; none if there is only this one."""
+        """All nodes, with their numbers of units and problems; empty on a single-node platform."""
         if self._node_rows is None:
-            units = [one.unit for one in self.units.values()] if self._nodes else []
-            found = Counter((unit.node or "", not unit.has_problem) for unit in units)
+            units = [known.unit for known in self.units.values()] if self._nodes else []
+            counts = Counter((unit.node or "", not unit.has_problem) for unit in units)
             self._node_rows = []
             for node in self._nodes:
-                fine, wrong = (found["" if node.here else node.name, ok] for ok in (True, False))
-                self._node_rows.append({**msgspec.to_builtins(node), "units": fine + wrong, "problems": wrong})
+                healthy, unhealthy = (counts["" if node.here else node.name, ok] for ok in (True, False))
+                self._node_rows.append(
+                    {**msgspec.to_builtins(node), "units": healthy + unhealthy, "problems": unhealthy}
+                )
         return self._node_rows
 
     def units_on(self, node: str) -> Iterable[KnownUnit]:
-        """The units of this node; without a name those of all."""
+        """Return the units on a node, or on all nodes if `node` is empty."""
         if not node:
             return self.units.values()
-        is_here = any(one.here and one.name == node for one in self._nodes)
-        return [one for one in self.units.values() if (one.unit.node or "") == ("" if is_here else node)]
+        is_here = any(item.here and item.name == node for item in self._nodes)
+        return [item for item in self.units.values() if (item.unit.node or "") == ("" if is_here else node)]
 
     @property
     def together_s(self) -> float:
-        """Changes of so long go into one message."""
+        """The window for batching changes into one message."""
         return max(TOGETHER_S, self._cost_s * len(self._tabs) / TABS_SHARE)
 
     def note_cost(self, cost_s: float) -> None:
-        """A tab has needed so long to find out what is new for it."""
+        """Record how long a tab took to compute its updates."""
         self._cost_s = cost_s
 
     async def _follow(self) -> None:
         while True:
             try:
                 async with aclosing(follow(self._client.home, subscribe=["units", "events"])) as messages:
-                    is_first = True  # that message has all units
+                    is_first = True  # the first message lists all units
                     async for message in messages:
                         await self._secrets.refresh()
                         if message["type"] == "units":
@@ -183,10 +185,10 @@ class Changes:
                 self._set_away(error.message)
             await asyncio.sleep(AGAIN_S)
 
-    async def _look_at_nodes(self) -> None:
+    async def _poll_nodes(self) -> None:
         others = NodeChanges(self._client)
         while True:
-            with suppress(Error):  # `_follow` tells why
+            with suppress(Error):  # `_follow` reports the error
                 nodes, units, events = await others.poll()
                 if nodes or self._nodes:
                     await self._secrets.refresh()
@@ -199,50 +201,52 @@ class Changes:
             await asyncio.sleep(others.rest_s)
 
     def _missing(self, units: list[UnitShape], *, is_here: bool) -> list[str]:
-        """The known units that are not among these, which are all of this node, or all of the others."""
-        there = {unit.full_name for unit in units}
-        return [name for name in self.units if ("@" not in name) == is_here and name not in there]
+        """Return the cached units that are absent from a complete list of the local units, or of the remote ones."""
+        present = {unit.full_name for unit in units}
+        return [name for name in self.units if ("@" not in name) == is_here and name not in present]
 
     def _put_event(self, event: dict[str, Any]) -> None:
-        told = msgspec.Raw(self._secrets.body(msgspec.json.encode(event)))
+        encoded = msgspec.Raw(self._secrets.body(msgspec.json.encode(event)))
         for tab in self._tabs:
-            tab.put_event(told)
+            tab.put_event(encoded)
 
-    def _put(self, found: list[UnitShape], gone: list[str]) -> None:
-        units = [with_texts(unit, self._secrets.text) for unit in found]
+    def _put(self, reported: list[UnitShape], gone: list[str]) -> None:
+        units = [with_texts(unit, self._secrets.text) for unit in reported]
         changed = {name for name in gone if self.units.pop(name, None) is not None}
-        is_other_roster = bool(changed)
+        roster_changed = bool(changed)
         for unit in units:
             name = unit.full_name
             known = self.units.get(name)
             if known is None:
                 self.units[name] = KnownUnit(unit)
                 changed.add(name)
-                is_other_roster = True
+                roster_changed = True
                 continue
-            as_before = replace(unit, cpu_percent=known.unit.cpu_percent, rss_bytes=known.unit.rss_bytes)
-            if as_before != known.unit:
+            with_old_usage = replace(unit, cpu_percent=known.unit.cpu_percent, rss_bytes=known.unit.rss_bytes)
+            if with_old_usage != known.unit:
                 changed.add(name)
-            new = as_before if unit.run == known.unit.run else unit
+            new = with_old_usage if unit.run == known.unit.run else unit
             if new != known.unit:
                 self.units[name] = KnownUnit(new)
         self._counts = self._node_rows = None
-        self.roster += is_other_roster
+        self.roster += roster_changed
         for tab in self._tabs:
             tab.put_units(changed)
 
-    def _put_usage(self, used: list[_Usage]) -> None:
-        """Tabs are told only when something has changed."""
-        changes = False
-        for one in used:
-            name = on_node(full_name(one.app, one.name, one.instance), "" if one.here else one.node)
+    def _put_usage(self, usages: list[_Usage]) -> None:
+        """Update usage, and wake the tabs only if it has changed."""
+        has_changed = False
+        for usage in usages:
+            name = on_node(full_name(usage.app, usage.name, usage.instance), "" if usage.here else usage.node)
             known = self.units.get(name)
-            if known is None or known.unit.run != one.run:
+            if known is None or known.unit.run != usage.run:
                 continue
-            if (known.unit.cpu_percent, known.unit.rss_bytes) != (one.cpu_percent, one.rss_bytes):
-                self.units[name] = KnownUnit(replace(known.unit, cpu_percent=one.cpu_percent, rss_bytes=one.rss_bytes))
-                changes = True
-        for tab in self._tabs if changes else ():
+            if (known.unit.cpu_percent, known.unit.rss_bytes) != (usage.cpu_percent, usage.rss_bytes):
+                self.units[name] = KnownUnit(
+                    replace(known.unit, cpu_percent=usage.cpu_percent, rss_bytes=usage.rss_bytes)
+                )
+                has_changed = True
+        for tab in self._tabs if has_changed else ():
             tab.put_units(set())
 
     def _set_away(self, reason: str) -> None:
@@ -251,7 +255,7 @@ class Changes:
             for tab in self._tabs:
                 tab.wake.set()
 
-    async def _look_at_usage(self) -> None:
+    async def _poll_usage(self) -> None:
         while True:
             while not any(tab.shows_rows for tab in self._tabs):
                 self.rows_wanted.clear()
@@ -263,5 +267,5 @@ class Changes:
                 if status == 200 and self.is_known:
                     self._put_usage(msgspec.json.decode(body, type=_UsageAnswer).units)
             except Error:
-                pass  # `_follow` tells why
+                pass  # `_follow` reports the error
             await asyncio.sleep(max(USAGE_S, (time.monotonic() - began) / USAGE_SHARE))

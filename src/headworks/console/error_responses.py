@@ -1,4 +1,4 @@
-"""Errors of the console: in the shape that the platform's API has, and one that has the page ask for a login."""
+"""The console's error responses, in the format of the platform API."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from starlette.responses import Response
 from headworks.errors import Error
 from headworks.http_server import error_response
 
-LOG_IN = "log_in"  # code of that error
+LOG_IN = "log_in"  # the error code that makes the page ask for a login
 
 
 def fault(error: Error) -> Response:
-    """An error; its status says what to do."""
+    """Build the response for an error, with status 401 if a login is required."""
     return error_response(error, 401 if error.code == LOG_IN else None)

@@ -1,11 +1,11 @@
-"""Guard: the outermost layer of the console. It refuses requests that another web page could have caused.
+"""The console's outermost middleware, which rejects requests that another site could have caused.
 
-* `Host` must be an address of the console. Otherwise a foreign page could have its own name lead here (DNS rebinding).
-* `Origin`, which browsers send with each POST and each WebSocket, must be the console's own.
-* No other page may show the console in a frame, but for the status page, which has its own policy. The console loads
-  nothing from elsewhere.
+* `Host` must be one of the console's addresses, which prevents DNS rebinding.
+* `Origin`, which browsers send with each POST and WebSocket, must be the console's own.
+* The console cannot be framed, except for the status page, which has its own policy. It loads nothing from other
+  origins.
 
-It also removes the path under which a reverse proxy publishes the console. Who may do what: `authentication.py`.
+It also strips the path prefix of a reverse proxy. Authentication is in `authentication.py`.
 """
 
 from __future__ import annotations
@@ -36,23 +36,23 @@ FRAME_HEADERS = ("content-security-policy", "x-frame-options")
 
 
 class OwnHosts:
-    """What `Host` may be for a console that listens on this address."""
+    """The valid `Host` values for a console that listens on this address."""
 
     def __init__(self, settings: Settings, host: str, port: int) -> None:
         names = LOOPBACK if host in (*LOOPBACK, *EVERYWHERE) else (host,)
         self._port, self._is_everywhere = port, host in EVERYWHERE
         self._hosts = {f"{name}:{port}" for name in names} | ({*names} if port == 80 else set())
-        self._forwarded = LOOPBACK if names is LOOPBACK else ()  # `ssh -L` may give it any other port
+        self._forwarded = LOOPBACK if names is LOOPBACK else ()  # `ssh -L` may use any other port
         self._scheme, self.public = settings.url.partition(":")[0], settings.public_host
 
     def __contains__(self, host: str) -> bool:
         name, _, port = host.rpartition(":")
         is_public = bool(self.public) and "@" not in host and host_of(f"{self._scheme}://{host}") == self.public
         is_forwarded = name in self._forwarded and port.isdecimal()
-        return host in self._hosts or is_public or is_forwarded or self._is_number(host)
+        return host in self._hosts or is_public or is_forwarded or self._is_ip_literal(host)
 
-    def _is_number(self, host: str) -> bool:
-        """A console on all interfaces has IP addresses that no setting names. No foreign name can be one."""
+    def _is_ip_literal(self, host: str) -> bool:
+        """Accept any IP literal if the console listens on all interfaces. DNS rebinding needs a name."""
         address, _, port = host.rpartition(":")
         try:
             return self._is_everywhere and port == str(self._port) and bool(ip_address(address.strip("[]")))
@@ -61,7 +61,7 @@ class OwnHosts:
 
 
 class Guard:
-    """An ASGI application in front of another."""
+    """ASGI middleware that validates requests and adds the security headers."""
 
     def __init__(self, app: Any, settings: Settings, hosts: OwnHosts) -> None:
         self._app, self._path, self._hosts = app, settings.path, hosts
@@ -69,10 +69,10 @@ class Guard:
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
         refused = self._refuse(scope)
         if refused is None:
-            await self._app(self._below_path(scope), receive, _with_headers(send))
+            await self._app(self._strip_prefix(scope), receive, _with_headers(send))
         elif scope["type"] == "websocket":
             await receive()
-            await send({"type": "websocket.close", "code": 1008})  # before it was accepted: 403
+            await send({"type": "websocket.close", "code": 1008})  # before the handshake, this yields 403
         else:
             await refused(scope, receive, _with_headers(send))
 
@@ -82,14 +82,14 @@ class Guard:
         hint = "set `console: {url: https://…}` in platform.yaml to the address that browsers use"
         if host not in self._hosts:
             return fault(Refused(f"cannot serve requests for host {host[:200]!r}", hint=hint, code="bad_host"))
-        if origin and host_of(origin) not in {host, self._hosts.public} - {""}:  # a page in a sandbox says `null`
+        if origin and host_of(origin) not in {host, self._hosts.public} - {""}:  # a sandboxed page sends `null`
             return fault(Denied("cannot accept cross-origin requests", hint=hint, code="bad_origin"))
         if scope["type"] == "http" and self._path and scope["path"] == self._path:
-            return RedirectResponse(f"{self._path.rpartition('/')[2]}/", 307)  # without the slash, relative names fail
+            return RedirectResponse(f"{self._path.rpartition('/')[2]}/", 307)  # relative URLs need the trailing slash
         return None
 
-    def _below_path(self, scope: Any) -> Any:
-        """The path as the console knows it, whether or not the proxy has removed its own part."""
+    def _strip_prefix(self, scope: Any) -> Any:
+        """Strip the path prefix, unless the proxy has already done so."""
         if self._path and scope["path"].startswith(f"{self._path}/"):
             return {**scope, "path": scope["path"][len(self._path) :]}
         return scope

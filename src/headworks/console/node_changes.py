@@ -1,9 +1,9 @@
-"""What happens on other nodes. They do not tell of changes, so they are asked: once for all tabs, while there is one.
+"""Polls the other nodes, which do not push changes. All tabs share the polling, which stops with the last one.
 
-A node that gives no answer delays only this loop. Its units stay in the list as `unknown` (`offline` on an edge node),
-until it answers again or is removed from the platform. On a platform of one node nothing is asked.
+An unresponsive node delays only this loop. Its units remain listed as `unknown` (`offline` on an edge node) until it
+recovers or is removed. A single-node platform is not polled.
 
-Who gets the news: `changes.py`.
+Used by `changes.py`.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from headworks.http_client import with_query
 from headworks.model.unit_list import UnitShape
 
 EVERY_S = 2.0
-UNIT_S = 0.0004  # at least so long for each unit of other nodes
-EVENTS_MAX = 50  # of one look; pages ask for what they show
+UNIT_S = 0.0004  # minimum polling interval per remote unit
+EVENTS_MAX = 50  # per poll; pages fetch the events that they show
 AT_ONCE_MAX = 16  # nodes
 OK = 200
 
 
 class NodeState(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A node as tabs get it. `lost`: why it gives no answer. `seen_at`: when it gave its last one, if that is known."""
+    """A node as sent to tabs. `lost` is why it is unreachable, and `seen_at` when it last responded, if known."""
 
     name: str
     here: bool = False
@@ -42,7 +42,7 @@ class NodeState(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class NodeNews(NamedTuple):
-    """All nodes, all units of the others, and the events on them since the last look."""
+    """All nodes, all remote units, and the remote events since the last poll."""
 
     nodes: list[NodeState]
     units: list[UnitShape]
@@ -54,42 +54,45 @@ class _Units(msgspec.Struct):
 
 
 class NodeChanges:
-    """Asks the other nodes, and remembers what they said last."""
+    """Polls the other nodes, and caches their last responses."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
         self._units: dict[str, list[UnitShape]] = {}  # by node
         self._seen_at: dict[str, float] = {}
-        self._newest: dict[str, int] = {}  # by node: the number of its last event
+        self._newest: dict[str, int] = {}  # by node: the sequence number of its last event
 
     @property
     def rest_s(self) -> float:
-        """Until the next look."""
+        """The delay before the next poll."""
         return max(EVERY_S, UNIT_S * sum(map(len, self._units.values())))
 
     async def poll(self) -> NodeNews:
-        """How all is now. Raises Unavailable when this node does not answer."""
+        """Return the current state. Raises Unavailable if the local node does not respond."""
         if not (self._client.home / Layout.NODE_IDENTITY).exists():
             return NodeNews([], [], [])
         return await asyncio.to_thread(self._poll)
 
     def _poll(self) -> NodeNews:
         listed = self._client.call("GET", "/v1/nodes")["nodes"]
-        others = [one["name"] for one in listed if not one["here"]]
+        others = [entry["name"] for entry in listed if not entry["here"]]
         with ThreadPoolExecutor(AT_ONCE_MAX, "nodes") as threads:
-            answers = dict(zip(others, threads.map(self._ask_units, others), strict=True))
-        lost = {node: answer for node, answer in answers.items() if isinstance(answer, str)}
-        edges = {one["name"] for one in listed if one.get("edge")}
+            results = dict(zip(others, threads.map(self._fetch_units, others), strict=True))
+        lost = {node: result for node, result in results.items() if isinstance(result, str)}
+        edges = {entry["name"] for entry in listed if entry.get("edge")}
         self._units = {
-            node: self._unknown(node, is_edge=node in edges) if isinstance(one, str) else one
-            for node, one in answers.items()
+            node: self._unknown(node, is_edge=node in edges) if isinstance(entry, str) else entry
+            for node, entry in results.items()
         }
-        nodes = [self._state(one, lost.get(one["name"], "")) for one in listed]
-        units, heard = [unit for some in self._units.values() for unit in some], list(answers.keys() - lost.keys())
-        return NodeNews(nodes if others else [], units, self._ask_events(heard) if heard else [])
+        nodes = [self._state(entry, lost.get(entry["name"], "")) for entry in listed]
+        units, responding = (
+            [unit for node_units in self._units.values() for unit in node_units],
+            list(results.keys() - lost.keys()),
+        )
+        return NodeNews(nodes if others else [], units, self._fetch_events(responding) if responding else [])
 
-    def _ask_units(self, node: str) -> list[UnitShape] | str:
-        """The units of a node, or why it gives no answer. Asked alone, a busy node is waited for while it lives."""
+    def _fetch_units(self, node: str) -> list[UnitShape] | str:
+        """Return a node's units, or why it is unreachable. A single-node request waits while a busy node is alive."""
         status, body = self._client.exchange("GET", with_query("/v1/units", {"brief": 1, "node": node}))
         if status != OK:
             return from_dict(msgspec.json.decode(body)).message
@@ -97,14 +100,14 @@ class NodeChanges:
         return msgspec.json.decode(body, type=_Units).units
 
     def _unknown(self, node: str, *, is_edge: bool) -> list[UnitShape]:
-        """The units of a node that gives no answer."""
+        """Return placeholders for the units of an unreachable node."""
         state, cause = ("offline", "offline") if is_edge else ("unknown", "unreachable")
         return [
             UnitShape(
-                one.app, one.name, one.instance, one.kind, one.wanted, state, None, None, False, one.restarts, None,
-                one.version, None, f"{node} is {cause}", self._seen_at[node], ok=False, node=node, here=False,
+                old.app, old.name, old.instance, old.kind, old.wanted, state, None, None, False, old.restarts, None,
+                old.version, None, f"{node} is {cause}", self._seen_at[node], ok=False, node=node, here=False,
             )
-            for one in self._units.get(node, ())
+            for old in self._units.get(node, ())
         ]  # fmt: skip
 
     def _state(self, listed: dict[str, Any], lost: str) -> NodeState:
@@ -112,9 +115,9 @@ class NodeChanges:
         down_at = listed["since_at"] if listed["state"] == "down" else None
         return replace(state, lost=lost, seen_at=self._seen_at.get(state.name, down_at)) if lost else state
 
-    def _ask_events(self, nodes: list[str]) -> list[dict[str, Any]]:
-        with suppress(Error):  # the next look finds them
-            answer = self._client.call("GET", "/v1/events", limit=EVENTS_MAX, node=nodes)
-            before, self._newest = self._newest, self._newest | answer["next_of"]
-            return [one for one in answer["events"] if one["seq"] > before.get(one["node"], one["seq"])]
+    def _fetch_events(self, nodes: list[str]) -> list[dict[str, Any]]:
+        with suppress(Error):  # the next poll gets them
+            response = self._client.call("GET", "/v1/events", limit=EVENTS_MAX, node=nodes)
+            before, self._newest = self._newest, self._newest | response["next_of"]
+            return [event for event in response["events"] if event["seq"] > before.get(event["node"], event["seq"])]
         return []

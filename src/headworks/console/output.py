@@ -1,7 +1,7 @@
-"""Output of units for browsers: parts of it for the page, all of it for a download.
+"""Serves unit output to browsers, in pages or as a download.
 
-It is read from the files, as `hw logs` does: a search through gigabytes costs the platform nothing, and works while the
-system process is away.
+Like `hw logs`, it reads the files directly, so searching gigabytes does not load the system process, and works while
+that is down.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ NUMBERS = ("before", "after", "since", "limit")
 
 
 async def part(client: Client, secrets: SecretFilter, http: Request, name: str) -> Response:
-    """As `GET /v1/logs/{name}` of the platform's API."""
+    """Serve the equivalent of the platform's `GET /v1/logs/{name}`."""
     redact = await secrets.refresh()
     return json_response(await asyncio.to_thread(client.log_part, name, redact=redact, **_query(http)))
 
 
 async def search(client: Client, secrets: SecretFilter, http: Request) -> Response:
-    """As `GET /v1/search` of the platform's API."""
+    """Serve the equivalent of the platform's `GET /v1/search`."""
     redact = await secrets.refresh()
     word, cursor = (http.query_params.get(name, "") for name in ("filter", "cursor"))
     query = {name: value for name, value in _query(http).items() if name in (*TEXTS, "limit")}
@@ -47,17 +47,17 @@ async def search(client: Client, secrets: SecretFilter, http: Request) -> Respon
 
 
 async def download(client: Client, secrets: SecretFilter, http: Request, zone: str) -> Response:
-    """All lines that fit, as the program wrote them, but for secrets. `times=1`: after their times in `zone`."""
+    """Stream all matching lines, unchanged except for redaction. `times=1` adds timestamps in `zone`."""
     name, query = http.path_params["name"], _query(http)
-    await asyncio.to_thread(client.log_part, name, limit=1)  # raises what is wrong before the answer begins
+    await asyncio.to_thread(client.log_part, name, limit=1)  # raise any error before the response starts
     file = re.sub(r"[^\w.-]", "-", short(name))
     headers = {"content-disposition": f'attachment; filename="{file}.log"'}
     redact = await secrets.refresh()
-    wanted = {key: value for key, value in query.items() if key in TEXTS}
+    filters = {key: value for key, value in query.items() if key in TEXTS}
     if http.query_params.get("times") == "1":
-        lines = _with_times(client.timed_log_lines(name, redact=redact, **wanted), ZoneInfo(zone))
+        lines = _with_times(client.timed_log_lines(name, redact=redact, **filters), ZoneInfo(zone))
     else:
-        lines = client.log_lines(name, redact=redact, **wanted)
+        lines = client.log_lines(name, redact=redact, **filters)
     return StreamingResponse(_chunks(lines), media_type="text/plain; charset=utf-8", headers=headers)
 
 
@@ -77,12 +77,12 @@ def _chunks(lines: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _query(http: Request) -> dict[str, Any]:
-    given = http.query_params
-    query: dict[str, Any] = {name: given[name] for name in TEXTS if given.get(name)}
+    params = http.query_params
+    query: dict[str, Any] = {name: params[name] for name in TEXTS if params.get(name)}
     for name in NUMBERS:
-        if name in given:
+        if name in params:
             try:
-                query[name] = float(given[name]) if name == "since" else int(given[name])
+                query[name] = float(params[name]) if name == "since" else int(params[name])
             except ValueError:
-                raise Refused(f"cannot use {name}={given[name][:100]!r}: it must be a number") from None
+                raise Refused(f"cannot use {name}={params[name][:100]!r}: it must be a number") from None
     return query

@@ -1,7 +1,7 @@
-"""Which units have printed something: one connection to the system process for all tabs that follow a unit.
+"""Notifies tabs of new unit output, over one shared connection to the system process.
 
-Tabs are told only how far the output goes. They ask for the lines that they want to show (`output.py`). Other
-nodes are asked for that twice a second.
+Tabs receive only the end offset, and fetch the lines that they show (`output.py`). Other nodes are polled twice a
+second.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from headworks.names import instance_of
 
 AGAIN_S = 0.2
 OTHER_NODE_S = 0.5
-COMES_S = 2.0  # for a unit that is not known yet
+COMES_S = 2.0  # interval for checking whether an unknown unit has appeared
 
 
 class OutputFollower(Protocol):
@@ -28,26 +28,26 @@ class OutputFollower(Protocol):
 
 
 class OutputChanges:
-    """Follows the output of those units that a tab shows, and of no others."""
+    """Follows the output of exactly those units that tabs show."""
 
     def __init__(self, client: Client, units: Container[str]) -> None:
         self._client, self._units = client, units
         self._followed: dict[OutputFollower, str] = {}
         self._names: frozenset[str] = frozenset()
-        self._ends: dict[str, int] = {}  # how far the output of each of them goes, as tabs were told last
+        self._ends: dict[str, int] = {}  # the end offsets last sent to tabs
         self._task: asyncio.Task[None] | None = None
 
     def follow(self, tab: OutputFollower, name: str) -> None:
-        """Tell this tab when this instance prints something, and no other. An empty name: none."""
+        """Subscribe a tab to one instance's output, replacing its subscription. An empty name unsubscribes."""
         self._followed.pop(tab, None)
         if name:
             self._followed[tab] = name
-        if name in self._ends:  # another tab follows it already, and this one may have missed lines since it asked
+        if name in self._ends:  # already followed for another tab; this one may have missed lines since its fetch
             tab.put_output(name, self._ends[name])
         names = frozenset(self._followed.values())
         if names != self._names:
             self._names = names
-            self._ends = {one: end for one, end in self._ends.items() if one in names}
+            self._ends = {instance: end for instance, end in self._ends.items() if instance in names}
             if self._task is not None:
                 self._task.cancel()
             self._task = asyncio.create_task(self._poll(names)) if names else None
@@ -58,7 +58,7 @@ class OutputChanges:
 
     async def _poll_elsewhere(self, name: str) -> None:
         while True:
-            with suppress(Error):  # the page tells of a node that does not answer
+            with suppress(Error):  # the page reports an unreachable node
                 part = await asyncio.to_thread(self._client.log_part, name, limit=1)
                 if part["last"] != self._ends.get(name):
                     self._put(name, part["last"])
@@ -66,7 +66,9 @@ class OutputChanges:
 
     async def _poll_here(self, names: frozenset[str]) -> None:
         while names:
-            known = sorted(name for name in names if name in self._units)  # another one would end it for all
+            known = sorted(
+                name for name in names if name in self._units
+            )  # an unknown name would fail the whole subscription
             with suppress(Error, TimeoutError):
                 async with asyncio.timeout(None if len(known) == len(names) else COMES_S):
                     await self._watch(known)
@@ -76,7 +78,7 @@ class OutputChanges:
         if not names:
             return
         async with aclosing(follow(self._client.home, subscribe=["units", "logs"], names=names)) as messages:
-            is_first = True  # from now on nothing is missed
+            is_first = True  # the first message confirms the subscription
             async for message in messages:
                 if message["type"] == "log":
                     self._put(instance_of(message["line"]["run"]), message["line"]["offset"] + 1)
@@ -85,9 +87,9 @@ class OutputChanges:
                     await self._catch_up(names)
 
     async def _catch_up(self, names: list[str]) -> None:
-        """Tell what was printed before this connection."""
+        """Report the output that was written before this connection."""
         for name in names:
-            with suppress(NotFound):  # it has never printed anything; after other errors `_poll` tries again
+            with suppress(NotFound):  # no output yet; `_poll` retries after other errors
                 part = await asyncio.to_thread(self._client.log_part, name, limit=1)
                 self._put(name, part["last"])
 

@@ -1,12 +1,12 @@
-"""The files of the page, from `static/`.
+"""Serves the files in `static/`.
 
-They are read when the process starts, so that they fit its code also while Headworks is updated. The update replaces
-the process (`host/installed_code.py`), and open tabs then load the new page.
+They are read at startup, so that they match the running code even during an update. The update replaces the process
+(`host/installed_code.py`), and open tabs then load the new page.
 
-A browser loads the page with three requests: the page itself, which says who is logged in, its styles, and all scripts
-in one file. The addresses of the last two have a digest, so it keeps them until they change.
+A browser loads the page with three requests: the HTML, which includes the current user, the styles, and a bundle of
+all scripts. The URLs of the last two contain a digest, so they are cached until they change.
 
-In that file, each module is a block of its own, after those that it imports:
+In the bundle, each module is a block that follows its dependencies:
 
     const modules = {};
     { // view.js
@@ -15,8 +15,8 @@ In that file, each module is a block of its own, after those that it imports:
     modules["view.js"] = { View };
     }
 
-So imports have the form `import { a, b as c } from "./file.js";`, and exports stand before what they export. What does
-not fit is refused; a test bundles the page.
+Imports must have the form `import { a, b as c } from "./file.js";`, and `export` must prefix a declaration. Other
+forms are rejected; a test bundles the page.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from headworks.errors import NotFound
 STATIC = Path(__file__).parent / "static"
 INDEX, BUNDLE, STYLES = "index.html", "console.js", "console.css"
 THEMES = ("light", "dark")
-FOREVER = "max-age=31536000, immutable"  # the address changes with the content
+FOREVER = "max-age=31536000, immutable"  # the URL changes with the content
 TYPES = {
     ".html": "text/html; charset=utf-8",
     ".css": "text/css; charset=utf-8",
@@ -57,11 +57,11 @@ class _Page(NamedTuple):
 
 
 class Pages:
-    """All files, by their names, as they are now. `digest` names them: a tab with other ones loads them again."""
+    """A snapshot of all files. A tab with a different `digest` reloads."""
 
     def __init__(self, folder: Path = STATIC) -> None:
-        found = (path for path in folder.rglob("*") if path.suffix in TYPES)
-        self._files = {path.relative_to(folder).as_posix(): path.read_bytes() for path in found}
+        paths = (path for path in folder.rglob("*") if path.suffix in TYPES)
+        self._files = {path.relative_to(folder).as_posix(): path.read_bytes() for path in paths}
         scripts = {name: data.decode() for name, data in self._files.items() if name.endswith(".js")}
         self._files[BUNDLE] = bundle(scripts, "app.js").encode()
         self._pages: dict[str, _Page] = {}
@@ -69,26 +69,26 @@ class Pages:
         self.digest = hashlib.blake2b(etags.encode(), digest_size=6).hexdigest()
 
     def index(self, http: Request, me: bytes) -> Response:
-        """The page itself. `me`: what `GET session` answers, as JSON; empty when that is not known."""
+        """Serve the index page. `me` is the JSON response of `GET session`, or empty if that is unknown."""
         text = self._page(INDEX).data.decode()
         for name in (BUNDLE, STYLES):
             text = text.replace(f'"{name}"', f'"{name}?v={self._page(name).etag[1:-1]}"')
-        safe = me.decode().replace("<", "\\u003c")  # no name of a platform ends the element
+        safe = me.decode().replace("<", "\\u003c")  # a platform name must not close the element
         text = text.replace('id="me">', f'id="me">{safe}')
         if (theme := http.cookies.get("theme")) in THEMES:
             text = text.replace("<html ", f'<html data-theme="{theme}" ', 1)
         return Response(text, media_type=TYPES[".html"])
 
     def answer(self, http: Request) -> Response:
-        """The file that is asked for."""
+        """Serve the requested file."""
         name = http.path_params["path"]
         if name not in self._files:
             raise NotFound(f"cannot find the page {name[:200]!r}", code="no_such_page")
         page = self._page(name)
-        is_named = http.query_params.get("v") == page.etag[1:-1]
+        is_versioned = http.query_params.get("v") == page.etag[1:-1]
         headers = {
             "etag": page.etag,
-            "cache-control": FOREVER if is_named else "no-cache",
+            "cache-control": FOREVER if is_versioned else "no-cache",
             "vary": "accept-encoding",
         }
         if http.headers.get("if-none-match", "").removeprefix("W/") == page.etag:
@@ -108,7 +108,7 @@ class Pages:
 
 
 def bundle(files: Mapping[str, str], first: str) -> str:
-    """The module `first` of these files with all that it needs."""
+    """Bundle the module `first` with its transitive imports."""
     blocks: dict[str, str] = {}
     _add(files, first, blocks, ())
     return "".join(["const modules = {};\n", *blocks.values()])
@@ -120,14 +120,14 @@ def _add(files: Mapping[str, str], name: str, blocks: dict[str, str], importers:
     if name in importers:
         raise ValueError(f"circular import: {' → '.join((*importers, name))}")
     text = files[name]
-    folder = posixpath.dirname(name)
+    directory = posixpath.dirname(name)
 
-    def use(found: re.Match[str]) -> str:
-        other = posixpath.normpath(posixpath.join(folder, found[2]))
+    def replace_import(match: re.Match[str]) -> str:
+        other = posixpath.normpath(posixpath.join(directory, match[2]))
         _add(files, other, blocks, (*importers, name))
-        return f'const {{{found[1].replace(" as ", ": ")}}} = modules["{other}"];'
+        return f'const {{{match[1].replace(" as ", ": ")}}} = modules["{other}"];'
 
-    text = IMPORT.sub(use, text)
+    text = IMPORT.sub(replace_import, text)
     names = EXPORT.findall(text)
     text = EXPORT.sub("", text)
     if other := OTHER.search(text):

@@ -1,9 +1,9 @@
-"""Calls of the platform's API that a browser may make: `GET api/v1/units` becomes `GET /v1/units`.
+"""Proxies an allowlist of API requests for browsers: `GET api/v1/units` becomes `GET /v1/units`.
 
-Viewers get what is listed in `READ`; operators may also ask for what is in `CHANGE`. Everything else of the API is not
-there for browsers. A page that needs more adds it here.
+Viewers may use the endpoints in `READ`, and operators also those in `CHANGE`. The rest of the API is not exposed; a
+page that needs another endpoint adds it here.
 
-On a platform of several nodes, lists are those of all nodes, unless the call names units or a `node`.
+In a cluster, lists cover all nodes unless the request specifies units or a `node`.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ READ = re.compile(
     r"|alerts|graph|logs|logs/.+|search|topics|records|records/.+|groups|groups/.+/offsets|console"
     r"|fleet|inventory|usage/.+|services|apps/[^/]+/(releases|build-log))"
 )
-FILE = re.compile(r"v1/records/[^/]+/\d+/\d+")  # bytes, as they are but for secrets
-SEARCHED = re.compile(r"v1/(units|logs|search|records/.+)")  # the platform takes secrets out, before it searches
+FILE = re.compile(r"v1/records/[^/]+/\d+/\d+")  # raw bytes, with secrets redacted
+SEARCHED = re.compile(r"v1/(units|logs|search|records/.+)")  # the platform redacts before it searches
 OF_ALL_NODES = re.compile(r"v1/(units|problems|events|requests|next|pauses|schedule|logs|volumes|services)")
 CHANGE = re.compile(r"v1/(requests|groups/.+/offsets|alerts/.+|apps/[^/]+/(upgrade|rollback))")
 BODY_BYTES_MAX = 1 << 20
@@ -41,9 +41,9 @@ OK = 200
 
 
 class SharedAnswers:
-    """Asks the platform once for all tabs that want to know the same.
+    """Coalesces identical requests from different tabs.
 
-    What is asked while the same question is being answered waits for the next answer: none is older than its question.
+    A request that arrives while the same one is in flight waits for the next response, so it never gets stale data.
     """
 
     def __init__(self, client: Client) -> None:
@@ -52,19 +52,19 @@ class SharedAnswers:
         self._next: dict[str, asyncio.Task[tuple[int, bytes]]] = {}
 
     async def ask(self, target: str) -> tuple[int, bytes]:
-        """Status and body of this call, for one tab alone."""
+        """Send a request without coalescing, and return the status and body."""
         return await asyncio.to_thread(self.client.exchange, "GET", target, timeout_s=ANSWER_S + WAIT_S_MAX)
 
     async def get(self, target: str) -> tuple[int, bytes]:
-        """The same, for all who ask meanwhile."""
+        """Like `ask`, but share the response with concurrent callers."""
         if target not in self._next:
             self._next[target] = asyncio.create_task(self._ask(target, self._current.get(target)))
             self._next[target].add_done_callback(lambda task: task.cancelled() or task.exception())
         return await asyncio.shield(self._next[target])
 
-    async def _ask(self, target: str, before: asyncio.Task[tuple[int, bytes]] | None) -> tuple[int, bytes]:
-        if before is not None:
-            await asyncio.wait([before])
+    async def _ask(self, target: str, in_flight: asyncio.Task[tuple[int, bytes]] | None) -> tuple[int, bytes]:
+        if in_flight is not None:
+            await asyncio.wait([in_flight])
         task = self._current[target] = self._next.pop(target)
         try:
             return await self.ask(target)
@@ -74,7 +74,7 @@ class SharedAnswers:
 
 
 async def read(answers: SharedAnswers, secrets: SecretFilter, http: Request, visitor: Visitor) -> Response:
-    """Answer a question with what the platform says."""
+    """Proxy a read request, and redact the response."""
     path = http.path_params["path"]
     if not READ.fullmatch(path):
         raise NotFound(f"cannot read {path[:200]}: the console does not expose this endpoint", code="no_such_call")
@@ -82,7 +82,9 @@ async def read(answers: SharedAnswers, secrets: SecretFilter, http: Request, vis
         return await output.search(answers.client, secrets, http)
     if path.startswith("v1/logs/"):
         return await output.part(answers.client, secrets, http, path.removeprefix("v1/logs/"))
-    if path == "v1/health" and not http.query_params:  # the machine is known also while the system process is away
+    if (
+        path == "v1/health" and not http.query_params
+    ):  # machine health is available even while the system process is down
         status, body = OK, msgspec.json.encode(await asyncio.to_thread(answers.client.health))
     else:
         ask = answers.ask if "wait" in http.query_params else answers.get
@@ -97,7 +99,7 @@ async def read(answers: SharedAnswers, secrets: SecretFilter, http: Request, vis
 
 
 async def change(client: Client, secrets: SecretFilter, http: Request, visitor: Visitor) -> Response:
-    """Ask the platform for a change, in the name of the visitor."""
+    """Proxy a change on behalf of the visitor."""
     path = http.path_params["path"]
     if not CHANGE.fullmatch(path):
         raise NotFound(f"cannot call {path[:200]}: the console does not expose this endpoint", code="no_such_call")
@@ -105,23 +107,23 @@ async def change(client: Client, secrets: SecretFilter, http: Request, visitor: 
         hint = "run `hw console` to get an operator login link"
         raise Denied(f"cannot make changes: {visitor.name} has read-only access", hint=hint, code="viewer")
     body = await body_of(http)
-    asked = {**body, "by": f"{visitor.name} (console)"}
+    payload = {**body, "by": f"{visitor.name} (console)"}
     node = http.query_params.get("node") if path == "v1/requests" else None
-    answer = await asyncio.to_thread(client.call, "POST", f"/{_quoted(path)}", asked, timeout_s=CHANGE_S, node=node)
-    _leave_out_values(answer)
+    result = await asyncio.to_thread(client.call, "POST", f"/{_quoted(path)}", payload, timeout_s=CHANGE_S, node=node)
+    _leave_out_values(result)
     await secrets.refresh()
-    return Response(secrets.body(msgspec.json.encode(answer)), 202, media_type="application/json")
+    return Response(secrets.body(msgspec.json.encode(result)), 202, media_type="application/json")
 
 
-def _leave_out_values(answer: dict[str, Any]) -> None:
-    """The plan of an upgrade names what changes, without the values: the secrets of other releases are not known."""
-    for wave in answer.get("waves", ()):
-        for one in wave["changes"]:
-            one["why"] = list(dict.fromkeys(text.partition(": ")[0] for text in one["why"]))
+def _leave_out_values(result: dict[str, Any]) -> None:
+    """Strip the values from an upgrade plan, because the secrets of other releases cannot be redacted."""
+    for wave in result.get("waves", ()):
+        for entry in wave["changes"]:
+            entry["why"] = list(dict.fromkeys(text.partition(": ")[0] for text in entry["why"]))
 
 
 async def body_of(http: Request) -> dict[str, Any]:
-    """The JSON object that came with a request."""
+    """Parse the request body as a JSON object."""
     data = bytearray()
     try:
         async for chunk in http.stream():
@@ -134,7 +136,7 @@ async def body_of(http: Request) -> dict[str, Any]:
 
 
 def _target(http: Request, path: str) -> str:
-    """The same call of the API. `wait` is shortened, for a proxy may end long silences."""
+    """Build the API path and query. `wait` is capped, because a proxy may close idle connections."""
     query: dict[str, list[str]] = {}
     for name, value in http.query_params.multi_items():
         query.setdefault(name, []).append(value)

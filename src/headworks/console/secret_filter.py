@@ -1,4 +1,4 @@
-"""Takes secrets out of everything that browsers get, output of units included."""
+"""Redacts secrets from everything that is sent to browsers, including unit output."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from headworks.redact import Redactor, mask_variables
 
 
 class SecretFilter:
-    """Knows the secrets of one home."""
+    """Redacts the secrets of one home."""
 
     def __init__(self, client: Client) -> None:
         self._known = KnownSecrets(client.home, lambda: stored_units(client.home))
 
     async def refresh(self) -> Redactor:
-        """Read the secrets again, unless that was done a moment ago. Call this before the other methods."""
+        """Reload the secrets, unless they are fresh. Call this before the other methods."""
         return self._known.latest if self._known.is_fresh else await asyncio.to_thread(self._known.redactor)
 
     @property
@@ -27,7 +27,7 @@ class SecretFilter:
         return self._known.latest
 
     def text(self, text: str) -> str:
-        """A text without known secrets."""
+        """Redact known secrets in a string."""
         return self._redactor.known(text)
 
     def body(self, body: bytes) -> bytes:

@@ -1,6 +1,6 @@
-"""The web server of the console, and the port on which it listens.
+"""The console's web server and listening socket.
 
-Read next: `headworks/http_server.py`, the part that the system process uses as well.
+Read next: `headworks/http_server.py`, which it shares with the system process.
 """
 
 from __future__ import annotations
@@ -19,15 +19,16 @@ from headworks.home import Layout
 from headworks.http_server import HttpServer
 
 OWN_HOST = "127.0.0.1"
-PORT_FIRST, PORTS = 8470, 500  # the first platform of a machine usually gets the first one
+PORT_FIRST, PORTS = 8470, 500  # a machine's first platform usually gets the first port
 CONNECTIONS_MAX = 1000
-MESSAGE_BYTES_MAX = 4096  # tabs have little to say
+MESSAGE_BYTES_MAX = 4096  # tabs send only short messages
 BACKLOG = 128
 
 
 def listen(home: Path, address: str) -> socket.socket:
-    """A listening socket on `address` (HOST:PORT), or on the port of the loopback that this home has had before. The
-    address is written down for `hw console`.
+    """Listen on `address` (HOST:PORT), or else on loopback, preferring the port that this home used before.
+
+    The address is saved for `hw console`.
     """
     if address:
         host, _, port = address.rpartition(":")
@@ -36,21 +37,21 @@ def listen(home: Path, address: str) -> socket.socket:
         listener = _bind(host.strip("[]"), int(port))
     else:
         listener = _bind_any(home)
-    found = listener.getsockname()
-    host = bracketed(found[0])
-    files.replace(home / Layout.CONSOLE_ADDRESS, f"{host}:{found[1]}\n".encode(), durable=True)
+    bound = listener.getsockname()
+    host = bracketed(bound[0])
+    files.replace(home / Layout.CONSOLE_ADDRESS, f"{host}:{bound[1]}\n".encode(), durable=True)
     return listener
 
 
 def _bind(host: str, port: int) -> socket.socket:
     try:
-        family, kind, _, _, place = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
+        family, kind, _, _, sockaddr = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
     except OSError as error:
         raise Refused(f"cannot listen on {host}:{port}: unknown address") from error
     listener = socket.socket(family, kind)
     try:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listener.bind(place)
+        listener.bind(sockaddr)
         listener.listen(BACKLOG)
     except OSError as error:
         listener.close()
@@ -63,10 +64,10 @@ def _bind(host: str, port: int) -> socket.socket:
 
 
 def _bind_any(home: Path) -> socket.socket:
-    before = 0
+    previous_port = 0
     with suppress(OSError, ValueError):
-        before = int((home / Layout.CONSOLE_ADDRESS).read_text().rpartition(":")[2])
-    for port in [*([before] if before else []), *range(PORT_FIRST, PORT_FIRST + PORTS)]:
+        previous_port = int((home / Layout.CONSOLE_ADDRESS).read_text().rpartition(":")[2])
+    for port in [*([previous_port] if previous_port else []), *range(PORT_FIRST, PORT_FIRST + PORTS)]:
         try:
             return _bind(OWN_HOST, port)
         except Unavailable as error:
@@ -78,7 +79,7 @@ def _bind_any(home: Path) -> socket.socket:
 
 
 class Server(HttpServer):
-    """Serves the console on a socket that is bound already."""
+    """Serves the console on an already bound socket."""
 
     def __init__(self, app: Any) -> None:
         super().__init__(

@@ -1,7 +1,7 @@
-"""Settings of the console, as `console:` in platform.yaml gives them, and the time zone in which browsers show times.
+"""The `console:` settings of platform.yaml, and the time zone in which browsers show times.
 
-The page gets the clock changes of some years with its first answer. Browsers could find them out, but need a tenth of a
-second until they know a zone.
+The page receives several years of zone transitions with its first response. Browsers could compute them, but take a
+tenth of a second to load a zone.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ USUAL_PORTS = {"http": 80, "https": 443}
 
 
 class Proxy(msgspec.Struct, frozen=True):
-    """A reverse proxy that logs in the users, and names them in a header. The fields: `model/specs.py`."""
+    """A reverse proxy that authenticates users and passes them in a header. See `model/specs.py` for the fields."""
 
     addresses: tuple[str, ...] = ()
     user_header: str = "X-Forwarded-User"
@@ -32,13 +32,13 @@ class Proxy(msgspec.Struct, frozen=True):
 
 
 class Settings(msgspec.Struct, frozen=True):
-    """Where it listens, where browsers reach it, and whom it trusts."""
+    """The console's listen address, public URL and trust settings."""
 
     listen: str = ""
     url: str = ""
     proxy: Proxy | None = None
     frames: tuple[str, ...] = ()  # origins of pages that may show the status page in a frame
-    zone: str = ""  # in which users see times; empty: each chooses one, at first that of the machine
+    zone: str = ""  # display time zone; if empty, users choose, and the default is the machine's
 
     @property
     def public_host(self) -> str:
@@ -47,12 +47,12 @@ class Settings(msgspec.Struct, frozen=True):
 
     @property
     def path(self) -> str:
-        """The path of `url`, without a slash at its end: `/ops/hw`."""
+        """The path of `url`, without a trailing slash: `/ops/hw`."""
         return unquote(urlsplit(self.url).path).rstrip("/")
 
 
 def host_of(url: str) -> str:
-    """`HOST[:PORT]` as browsers write it: in ASCII, and without the usual port of the scheme. Empty for no address."""
+    """Return `HOST[:PORT]` as browsers send it: in ASCII, without the default port. Empty for an invalid URL."""
     try:
         parts = urlsplit(url)
         name, port = (parts.hostname or "").encode("idna").decode(), parts.port
@@ -75,21 +75,19 @@ def _all_zones() -> frozenset[str]:
 
 @cache
 def zones_to_choose() -> tuple[str, ...]:
-    """The zones that a user can choose: those that are named after a place, and UTC."""
+    """Return the selectable zones: UTC and those named after a place."""
     return ("UTC", *sorted(name for name in _all_zones() if "/" in name))
 
 
 def clocks(zone: str, now: float) -> dict[str, Any]:
-    """`periods`: from when on clocks are ahead of UTC by how many seconds, and the name of the zone then. All are known
-    up to `until`.
-    """
+    """Return a zone's `periods`, each with its start, UTC offset in seconds and abbreviation, valid up to `until`."""
     first, until = int(now - BEFORE_S), int(now + AFTER_S)
     begins = [first, *(change.at for change in zones.transitions(zone, first, until))]
     return {"until": until, "periods": [(at, zones.offset_at(zone, at), _name(zone, at)) for at in begins]}
 
 
 def _name(zone: str, at: int) -> str:
-    """`CET`; `GMT+3` for zones that have only a number."""
+    """Return an abbreviation such as `CET`, or `GMT+3` for zones that have only an offset."""
     name = datetime.fromtimestamp(at, ZoneInfo(zone)).strftime("%Z")
     if name.isalpha():
         return name

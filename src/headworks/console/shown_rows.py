@@ -1,13 +1,13 @@
-"""The rows that a tab shows of the list of units. It is sent those that are new or have changed, and no others.
+"""Tracks a tab's visible rows of the unit list, so that it is sent only new and changed ones.
 
     {"rows": {"turn": 3, "filter": "pump", "show": "problems", "sort": "-restarts", "offset": 40, "limit": 60}}
 
-is what the tab says, and what it gets now and after changes:
+is the tab's request. It receives this immediately and after each change:
 
     {"type": "rows", "turn": 3, "offset": 40, "count": 312, "counts": {…}, "names": […], "units": […]}
 
-`names` are the rows in their order, `units` those of them that the tab does not have as they are. `count` and `counts`
-are those of `GET /v1/units`, which takes the same parameters.
+`names` lists the rows in order, and `units` holds those that the tab lacks or has outdated. `count` and `counts`
+are as in `GET /v1/units`, which takes the same parameters.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ ROWS_MAX = 500
 
 
 class RowsQuery(UnitQuery, frozen=True):
-    """Which part of the list, in which order. `turn` comes back with the answer. `node`: only its units."""
+    """A page of the sorted list. `turn` is echoed in the response, and `node` restricts the list to one node."""
 
     node: str = ""
     turn: int = 0
@@ -31,7 +31,7 @@ class RowsQuery(UnitQuery, frozen=True):
 
 
 class ShownRows:
-    """What one tab shows, and what it knows of it."""
+    """One tab's query, and the rows that it has been sent."""
 
     def __init__(self) -> None:
         self._query = RowsQuery()
@@ -40,7 +40,7 @@ class ShownRows:
         self._last: tuple[Any, ...] = ()
 
     def show(self, query: RowsQuery) -> None:
-        """The tab shows something else. Units keep their places until the user chooses another order or filter."""
+        """Switch to a new query. Units keep their positions until the sort order or filter changes."""
         query.check()
         before, self._query, self._last = self._query, query, ()
         if (before.filter, before.show, before.sort) != (query.filter, query.show, query.sort):
@@ -48,24 +48,24 @@ class ShownRows:
 
     @property
     def node(self) -> str:
-        """Whose units the tab shows; empty for those of all nodes."""
+        """The node whose units the tab shows; empty for all nodes."""
         return self._query.node
 
     def changes(self, units: Iterable[KnownUnit]) -> dict[str, Any] | None:
-        """What to tell the tab; None when it shows all as it is."""
+        """Return the update for the tab, or None if it is up to date."""
         query = self._query
-        chosen, counts = select(units, query, self._ranks)
+        selected, counts = select(units, query, self._ranks)
         limit = max(1, min(query.limit, ROWS_MAX))
-        offset = max(0, min(query.offset, len(chosen) - limit))
-        part = chosen[offset : offset + limit]
-        names = [one.name for one in part]
-        rows = [one.row for one in part if self._sent.get(one.name) is not one]
-        self._sent = {one.name: one for one in part}
-        place = (offset, len(chosen), counts, names)
-        if not rows and place == self._last:
+        offset = max(0, min(query.offset, len(selected) - limit))
+        page = selected[offset : offset + limit]
+        names = [unit.name for unit in page]
+        rows = [unit.row for unit in page if self._sent.get(unit.name) is not unit]
+        self._sent = {unit.name: unit for unit in page}
+        view = (offset, len(selected), counts, names)
+        if not rows and view == self._last:
             return None
-        self._last = place
+        self._last = view
         return {
-            "type": "rows", "turn": query.turn, "offset": offset, "count": len(chosen), "counts": counts,
+            "type": "rows", "turn": query.turn, "offset": offset, "count": len(selected), "counts": counts,
             "names": names, "units": rows,
         }  # fmt: skip

@@ -1,7 +1,7 @@
-"""The status page: what is wrong, on one page without scripts, for a wall display or a frame in another page.
+"""The status page: current problems on one page without scripts, for a wall display or an iframe.
 
-It has the names and states of units, no output, and nothing that changes anything. With `frames` in `console:` it needs
-no login, since browsers send no cookies from a frame in a foreign page; all other pages refuse frames (`guard.py`).
+It is read-only, and shows the names and states of units but no output. With `frames` in `console:` it needs no login,
+since browsers send no cookies from a cross-site frame. All other pages forbid framing (`guard.py`).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from headworks.errors import Error
 from headworks.names import EVERY, short, short_names
 
 REFRESH_S = 10
-FRESH_S = 5.0  # however many displays there are, the platform is asked only so often
+FRESH_S = 5.0  # cache lifetime, which bounds the load from any number of displays
 POLICY = "default-src 'none'; style-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors "
 PAGE = """<!doctype html>
 <html lang="en">
@@ -45,7 +45,7 @@ PAGE = """<!doctype html>
 
 
 class StatusPage:
-    """Builds the page, for all displays at once."""
+    """Renders the page, and caches it for all displays."""
 
     def __init__(self, client: Client, frames: Sequence[str], zone: str) -> None:
         self._client, self._zone = client, ZoneInfo(zone)
@@ -55,7 +55,7 @@ class StatusPage:
         self._building = asyncio.Lock()
 
     async def answer(self) -> Response:
-        """The page as it is now."""
+        """Serve the page, rebuilding it if the cached copy is stale."""
         async with self._building:
             if time.monotonic() - self._built_at >= FRESH_S:
                 self._html = await asyncio.to_thread(self._build)
@@ -65,33 +65,35 @@ class StatusPage:
     def _build(self) -> str:
         try:
             platform = self._client.call("GET", "/v1/platform", node=EVERY)
-            found = self._client.call("GET", "/v1/problems", node=EVERY)
+            report = self._client.call("GET", "/v1/problems", node=EVERY)
         except Error:
             return self._page("The platform is not responding", [("Units keep running.", "")], "Headworks")
-        own = [(one["node"], "is unreachable") for one in found.get("unreachable", ()) if not one.get("edge")]
-        own += [
-            _platform_row(problem) for problem in found["platform"] if not problem.get("id", "").startswith("node:")
+        platform_rows = [
+            (entry["node"], "is unreachable") for entry in report.get("unreachable", ()) if not entry.get("edge")
         ]
-        units, wrong = sum(platform["counts"].values()), found["unmet"] if found["count"] else 0
+        platform_rows += [
+            _platform_row(problem) for problem in report["platform"] if not problem.get("id", "").startswith("node:")
+        ]
+        units, unhealthy = sum(platform["counts"].values()), report["unmet"] if report["count"] else 0
         name = f"{platform['platform'] or 'Headworks'} on {platform['host']}"
-        is_deploying = found["unmet"] and not wrong  # which supersedes the failure of an earlier deployment
-        superseded = sum(problem.get("kind") == "deployment" for problem in found["platform"]) if is_deploying else 0
-        if not wrong and len(own) == superseded:
-            if found["unmet"]:
+        is_deploying = report["unmet"] and not unhealthy  # which supersedes the failure of an earlier deployment
+        superseded = sum(problem.get("kind") == "deployment" for problem in report["platform"]) if is_deploying else 0
+        if not unhealthy and len(platform_rows) == superseded:
+            if report["unmet"]:
                 return self._page("Deployment in progress", [], name)
             return self._page(f"All {units} units are healthy" if units else "No units yet", [], name)
-        title = f"{wrong} of {units} units with problems" if wrong else "Platform problem"
-        rows = own + [_row(one) for one in found["problems"]]
+        title = f"{unhealthy} of {units} units with problems" if unhealthy else "Platform problem"
+        rows = platform_rows + [_row(entry) for entry in report["problems"]]
         return self._page(title, rows, name)
 
     def _page(self, title: str, rows: Iterable[tuple[str, str]], platform: str) -> str:
-        told = [f"<li><b>{escape(name)}</b> <span>{escape(state)}</span></li>" for name, state in rows]
+        items = [f"<li><b>{escape(name)}</b> <span>{escape(state)}</span></li>" for name, state in rows]
         return PAGE.format(
             refresh=REFRESH_S,
             title=escape(title),
-            icon="icon-problem" if told else "icon",
-            look="bad" if told else "good",
-            rows="".join(told),
+            icon="icon-problem" if items else "icon",
+            look="bad" if items else "good",
+            rows="".join(items),
             platform=escape(platform),
             at=datetime.now(self._zone).strftime("%-d %b %Y %H:%M:%S %Z"),
         )

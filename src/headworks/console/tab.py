@@ -1,17 +1,17 @@
-"""One open tab, on its own WebSocket.
+"""The WebSocket connection of one open tab.
 
-    {"type": "hello", …}                             who is logged in, and which console this is
-    {"type": "units", "counts": {…}, "names": […]}   units have changed: these, or many without `names`; with `nodes`
-    {"type": "rows", …}                              what has changed of the rows that it shows (`shown_rows.py`)
-    {"type": "events", "events": […], "lost": n}     what happened; n were dropped since the tab was too slow
-    {"type": "output", "name": "…", "end": n}        the unit that it follows has printed something
-    {"type": "beat", "at": …, "away": "…"}           every two seconds: the time, and why the platform does not answer
+    {"type": "hello", …}                             the current user and the console's version
+    {"type": "units", "counts": {…}, "names": […]}   changed units (`names` is omitted if many); includes `nodes`
+    {"type": "rows", …}                              changes to the visible rows (`shown_rows.py`)
+    {"type": "events", "events": […], "lost": n}     new events; n were dropped because the tab was too slow
+    {"type": "output", "name": "…", "end": n}        the followed unit has new output
+    {"type": "beat", "at": …, "away": "…"}           every two seconds: the time, and why the platform is down
 
-The tab says what it shows: `{"follow": "main/web"}`, or an empty name for none, and `{"rows": {…}}`, or null. A
+The tab subscribes with `{"follow": "main/web"}` and `{"rows": {…}}`, and unsubscribes with an empty name or null. A
 hidden tab shows no rows.
 
-A tab that reads slowly gets fewer messages: units as they are then, and only the newest events. No tab waits for
-another. When beats stay away, the page knows that the connection is lost.
+A slow tab gets fewer messages: only the latest state of units, and the newest events. No tab waits for another.
+The page detects a lost connection by missing heartbeats.
 """
 
 from __future__ import annotations
@@ -35,20 +35,20 @@ SEND_S_MAX = 30.0
 
 
 class Wanted(msgspec.Struct):
-    """What a tab says. What is left out stays as it was."""
+    """A message from a tab. Omitted fields keep their values."""
 
     follow: str | UnsetType = UNSET
     rows: RowsQuery | UnsetType | None = UNSET
 
 
 class Tab:
-    """What one browser tab has not been told yet."""
+    """Buffers and sends the updates for one browser tab."""
 
     def __init__(self, socket: WebSocket, changes: Changes, hello: dict[str, Any]) -> None:
         self._socket, self._changes, self._hello = socket, changes, hello
         self.wake = asyncio.Event()
-        self._has_asked = asyncio.Event()  # its user waits for an answer
-        self._units: set[str] | None = set()  # that have changed; None: nothing is new
+        self._has_asked = asyncio.Event()  # the user is waiting, so skip batching
+        self._units: set[str] | None = set()  # changed units; None if there is no update
         self._events: deque[msgspec.Raw] = deque(maxlen=EVENTS_MAX)
         self._lost = 0
         self._output: dict[str, int] = {}
@@ -56,34 +56,34 @@ class Tab:
 
     @property
     def shows_rows(self) -> bool:
-        """Whether its user sees the list of units."""
+        """Whether the tab shows the unit list."""
         return self._rows is not None
 
     def put_units(self, names: set[str]) -> None:
-        """These have changed or are gone. Without names only processor time and memory have."""
+        """Queue changed or removed units. An empty set means that only CPU and memory usage changed."""
         if names:
             self._units = names | (self._units or set())
         if names or self._units is not None or self.shows_rows:
             self.wake.set()
 
     def put_nodes(self) -> None:
-        """A node has come or gone, or answers no longer or again."""
+        """Queue an update because a node was added or removed, or its reachability changed."""
         self._units = self._units or set()
         self.wake.set()
 
     def put_event(self, event: msgspec.Raw) -> None:
-        """This has happened."""
+        """Queue an event, dropping the oldest if the buffer is full."""
         self._lost += len(self._events) == EVENTS_MAX
         self._events.append(event)
         self.wake.set()
 
     def put_output(self, name: str, end: int) -> None:
-        """The unit that it follows has printed something; `end` is the offset behind it."""
+        """Queue the new end offset of the followed unit's output."""
         self._output[name] = end
         self.wake.set()
 
     async def run(self) -> None:
-        """Until the tab is closed."""
+        """Serve the tab until it is closed."""
         await self._socket.accept()
         self._changes.add(self)
         sending = asyncio.create_task(self._send_all())
@@ -108,7 +108,7 @@ class Tab:
                 self._has_asked.set()
                 self.wake.set()
         except (msgspec.DecodeError, Refused):
-            return  # of a newer page, which will be loaded again
+            return  # from a newer page, which will reload
         if wanted.follow is not UNSET:
             self._output = {}
             self._changes.output.follow(self, wanted.follow)
@@ -128,34 +128,34 @@ class Tab:
         self.wake.clear()
         self._has_asked.clear()
         began = time.perf_counter()
-        told = self._news_of_units() if self._changes.is_known else []
+        updates = self._unit_updates() if self._changes.is_known else []
         self._changes.note_cost(time.perf_counter() - began)
         events, self._events = list(self._events), deque(maxlen=EVENTS_MAX)
         lost, self._lost = self._lost, 0
         if events:
-            told.append({"type": "events", "events": events, "lost": lost})
+            updates.append({"type": "events", "events": events, "lost": lost})
         output, self._output = self._output, {}
-        told += [{"type": "output", "name": name, "end": end} for name, end in output.items()]
-        return [*told, {"type": "beat", "at": time.time(), "away": self._changes.away}]
+        updates += [{"type": "output", "name": name, "end": end} for name, end in output.items()]
+        return [*updates, {"type": "beat", "at": time.time(), "away": self._changes.away}]
 
-    def _news_of_units(self) -> list[dict[str, Any]]:
+    def _unit_updates(self) -> list[dict[str, Any]]:
         names, self._units = self._units, None
-        told: list[dict[str, Any]] = []
+        updates: list[dict[str, Any]] = []
         if names is not None:
-            some = {"names": sorted(names)} if 0 < len(names) <= NAMES_MAX else {}
+            changed = {"names": sorted(names)} if 0 < len(names) <= NAMES_MAX else {}
             totals = {"counts": self._changes.counts, "roster": self._changes.roster, "nodes": self._changes.nodes}
-            told.append({"type": "units", **totals, **some})
+            updates.append({"type": "units", **totals, **changed})
         shown = self._rows
         if shown is not None and (rows := shown.changes(self._changes.units_on(shown.node))) is not None:
-            told.append(rows)
-        return told
+            updates.append(rows)
+        return updates
 
     async def _send(self, message: dict[str, Any]) -> None:
         async with asyncio.timeout(SEND_S_MAX):
             await self._socket.send_text(msgspec.json.encode(message).decode())
 
     async def _hang_up(self) -> None:
-        """The tab does not read, or is gone: it connects again when it can."""
+        """Close the connection of a stalled or vanished tab. It reconnects when it can."""
         try:
             async with asyncio.timeout(1.0):
                 await self._socket.close(1013)
@@ -164,7 +164,7 @@ class Tab:
 
 
 async def _within(event: asyncio.Event, wait_s: float) -> bool:
-    """Whether this happens within so long."""
+    """Whether the event is set within `wait_s`."""
     try:
         async with asyncio.timeout(wait_s):
             return await event.wait()
