@@ -1,11 +1,11 @@
-"""Applied from: the folder that a home belongs to, and the files with its configuration.
+"""The record of the directory and files that a home's configuration was applied from.
 
-A home records both in `runtime/applied-files` (`cli/drift.py` writes it), so that another folder with the same
-`platform:` cannot replace this platform by mistake (`client/find_home.py`).
+`cli/drift.py` writes it to `runtime/applied-files`, so that another directory with the same `platform:` cannot replace
+this platform by accident (`client/find_home.py`).
 
-A folder is stored by the path that the user typed, with its symbolic links. So all releases behind a link `current`
-count as one folder, and a restarted program finds the newest release. The release that `hw up` found there is part of
-the units' specifications, so the next `hw up` or `hw apply` restarts them when the link has changed.
+The directory is stored as the user typed it, without resolving symlinks. All releases behind a `current` link therefore
+count as one directory, and a restarted program finds the newest release. The release that `hw up` found is part of the
+unit specs, so the next `hw up` or `hw apply` restarts the units if the link has changed.
 """
 
 from __future__ import annotations
@@ -20,17 +20,15 @@ from headworks.home import Layout
 
 
 class FileState(NamedTuple):
-    """What tells whether a file is the one that was there before, without its content, which may be a password."""
+    """File metadata for detecting a change without storing the content, which may be a password."""
 
-    changed_at: float = 0.0  # also when it only got another name
+    changed_at: float = 0.0  # ctime, which a rename also updates
     written_ns: int = 0
     size_bytes: int = 0
     inode: int = 0
 
     def differs(self, before: FileState, since: float) -> bool:
-        """Whether the file has changed `since` a time. `before`: as it was noted some day. One that was moved away and
-        back has not.
-        """
+        """Whether the file has changed after `since`, given an earlier state. Moving it away and back is no change."""
         return self.changed_at > since and (self[1:] != before[1:] or before.changed_at > since)
 
 
@@ -39,62 +37,62 @@ class AppliedFrom(NamedTuple):
 
     digest: str = ""  # of the configuration
     layers: tuple[str, ...] = ()  # the files that the user named
-    files: Mapping[str, str] = {}  # a digest of each of these and of the files that they include
-    folder: str = ""  # that of the first layer, as the user typed it
-    led_to: str = ""  # the real path of that folder; empty in homes of older versions
+    files: Mapping[str, str] = {}  # digests of the layers and of the files that they include
+    folder: str = ""  # the directory of the first layer, as the user typed it
+    led_to: str = ""  # its real path; empty in homes of older versions
     release: str = ""  # as in `UnitSpec`
     reads: Mapping[
         str, tuple[str, ...]
-    ] = {}  # files with `${file:…}` or `${secret:…}`, and the services that read them
+    ] = {}  # files behind `${file:…}` and `${secret:…}`, and the services that read them
     states: Mapping[str, FileState] = {}  # of these files, when they were applied or their services were restarted
 
-    folders: Mapping[str, tuple[str, ...]] = {}  # in which units wait for files, and these units
-    patterns: Mapping[str, list[tuple[str, str]]] = {}  # by unit: the folders and patterns of its file triggers
+    folders: Mapping[str, tuple[str, ...]] = {}  # watched directories, and the units that watch them
+    patterns: Mapping[str, list[tuple[str, str]]] = {}  # by unit: the directories and patterns of its file triggers
     recipe_files: tuple[str, ...] = ()  # of the user's own recipes, for backups
 
     @property
     def is_there(self) -> bool:
-        """Whether the folder still describes a platform."""
+        """Whether the first configuration file still exists."""
         return bool(self.layers) and os.path.exists(self.layers[0])
 
     def release_in(self, folder: str) -> str:
-        """The value of `UnitSpec.release` for a configuration read from this folder now."""
+        """The value of `UnitSpec.release` for a configuration read from this directory now."""
         if folder != self.folder:
             return ""
-        leads_to = os.path.realpath(folder)
-        return self.release if self.led_to in ("", leads_to) else leads_to
+        real_path = os.path.realpath(folder)
+        return self.release if self.led_to in ("", real_path) else real_path
 
 
 def applied_from(home: str | os.PathLike[str]) -> AppliedFrom:
     """Read the record of this home."""
     try:
-        with open(os.path.join(home, Layout.APPLIED_FILES), "rb") as opened:
-            about: Any = json.loads(opened.read())
-        layers = tuple(map(str, about["layers"]))
-        folder = about.get("folder") or os.path.dirname(os.path.normpath(layers[0]))
+        with open(os.path.join(home, Layout.APPLIED_FILES), "rb") as file:
+            data: Any = json.loads(file.read())
+        layers = tuple(map(str, data["layers"]))
+        folder = data.get("folder") or os.path.dirname(os.path.normpath(layers[0]))
         return AppliedFrom(
-            str(about["digest"]), layers, dict(about["files"]), str(folder), str(about.get("led_to", "")),
-            str(about.get("release", "")), {str(path): tuple(units) for path, units in about.get("reads", {}).items()},
-            {str(path): FileState(*state) for path, state in about.get("states", {}).items()},
-            {str(path): tuple(units) for path, units in about.get("folders", {}).items()},
-            {unit: [(folder, one) for folder, one in pairs] for unit, pairs in about.get("patterns", {}).items()},
-            tuple(map(str, about.get("recipe_files", ()))),
+            str(data["digest"]), layers, dict(data["files"]), str(folder), str(data.get("led_to", "")),
+            str(data.get("release", "")), {str(path): tuple(units) for path, units in data.get("reads", {}).items()},
+            {str(path): FileState(*state) for path, state in data.get("states", {}).items()},
+            {str(path): tuple(units) for path, units in data.get("folders", {}).items()},
+            {unit: [(folder, glob) for folder, glob in pairs] for unit, pairs in data.get("patterns", {}).items()},
+            tuple(map(str, data.get("recipe_files", ()))),
         )  # fmt: skip
     except (OSError, ValueError, LookupError, TypeError, AttributeError):
         return AppliedFrom()
 
 
 def state_of(path: str) -> FileState:
-    """The state of a file now; that of none when it is missing: the next start tells."""
+    """The current state of a file; empty if it is missing, which the next start reports."""
     try:
-        found = os.stat(path)
+        status = os.stat(path)
     except OSError:
         return FileState()
-    return FileState(found.st_ctime, found.st_mtime_ns, found.st_size, found.st_ino)
+    return FileState(status.st_ctime, status.st_mtime_ns, status.st_size, status.st_ino)
 
 
 def current_folder() -> str:
-    """The folder of this process. Raises Error when it was removed, as a deployment does under an open shell."""
+    """The working directory. Raises Error if it was removed, for example by a deployment while a shell was open."""
     try:
         return os.getcwd()
     except FileNotFoundError:
@@ -103,7 +101,7 @@ def current_folder() -> str:
 
 
 def shortest_path(path: str) -> str:
-    """An absolute path for people: from the current folder, if there is one and that is shorter."""
+    """Shorten an absolute path for display: make it relative to the working directory if that is shorter."""
     try:
         return min(path, os.path.relpath(path), key=len)
     except FileNotFoundError:
@@ -111,16 +109,16 @@ def shortest_path(path: str) -> str:
 
 
 def as_typed(path: str | os.PathLike[str]) -> str:
-    """The absolute path of a file or folder with its symbolic links, as typed: shells keep that form in PWD."""
+    """Make a path absolute without resolving symlinks, using the logical directory that shells keep in PWD."""
     for start in (os.environ.get("PWD", ""), "/" if os.path.isabs(path) else current_folder()):
-        found = os.path.normpath(os.path.join(start, path))
-        if os.path.isabs(found) and is_same(found, path):
-            return found
+        candidate = os.path.normpath(os.path.join(start, path))
+        if os.path.isabs(candidate) and is_same(candidate, path):
+            return candidate
     return os.path.abspath(path)
 
 
 def is_same(one: str | os.PathLike[str], other: str | os.PathLike[str]) -> bool:
-    """Whether two paths lead to the same file or folder. A missing one equals no other."""
+    """Whether two paths refer to the same file or directory. False if either is missing."""
     try:
         return os.path.samefile(one, other)
     except OSError:

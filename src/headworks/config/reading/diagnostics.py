@@ -16,9 +16,9 @@ from msgspec.structs import asdict
 
 from headworks.errors import Error, Refused
 
-ERRORS_MAX = 200  # more do not help; the rest is counted
+ERRORS_MAX = 200  # further errors are dropped
 HINT_COLUMNS, ROOM_MIN = 110, 20
-SOURCE_CHARS_MAX, SOURCE_BEFORE = 400, 100  # shown of a line, and of that before the error
+SOURCE_CHARS_MAX, SOURCE_BEFORE = 400, 100  # characters shown of a line, and of the part before the error
 
 
 class Location(Struct, frozen=True, order=True):
@@ -47,19 +47,17 @@ class Diagnostic(Struct, frozen=True, order=True):
     source_col: int = 1
 
     def render(self, columns: int | None = None) -> str:
-        """`file:line:col: message`, the source line with a caret line under it, the hint; on a terminal with so many
-        columns.
-        """
-        place = f"{self.file}:{self.line}:{self.col}: {self.message}"
-        rows = [place] if columns is None else _wrapped(place, columns, (0, 4))
+        """Format `file:line:col: message`, the source line with carets, and the hint, wrapped to `columns`."""
+        heading = f"{self.file}:{self.line}:{self.col}: {self.message}"
+        rows = [heading] if columns is None else _wrapped(heading, columns, (0, 4))
         if self.source_line:
             number = f"{self.line:>5} | "
-            source, at = self.source_line, self.col - self.source_col
+            source, offset = self.source_line, self.col - self.source_col
             room = max(ROOM_MIN, (columns or SOURCE_CHARS_MAX + len(number)) - len(number))
-            start = max(0, min(at - room // 3, len(source) - room))
-            source, at = source[start : start + room], at - start
+            start = max(0, min(offset - room // 3, len(source) - room))
+            source, offset = source[start : start + room], offset - start
             # Tabs are kept in the indent of the caret line, so that it lines up whatever a tab's width is.
-            indent = "".join(sign if sign == "\t" else " " for sign in source[:at])
+            indent = "".join(char if char == "\t" else " " for char in source[:offset])
             width = max(1, min(self.width, len(source) - len(indent)))
             rows += [number + source, "      | " + indent + "^" * width]
         if self.hint:
@@ -78,7 +76,7 @@ def _wrapped(text: str, width: int, indents: tuple[int, int]) -> list[str]:
 
 
 class ConfigError(Refused):
-    """All errors of one configuration. Nothing was changed by it."""
+    """All errors of one configuration, none of which was applied."""
 
     code = "invalid_configuration"
 
@@ -93,31 +91,29 @@ class ConfigError(Refused):
         )
 
     def render(self) -> str:
-        """The text for a person: each error with its place, then what this means for the platform."""
+        """Format each error with its location, followed by a summary."""
         return render(self)
 
 
 def errors_of(error: Error) -> tuple[Diagnostic, ...]:
     """Return the diagnostics of a ConfigError, including one received over the API; empty for other errors."""
-    found = error.detail.get("mistakes")
-    if not isinstance(found, list):
+    entries = error.detail.get("mistakes")
+    if not isinstance(entries, list):
         return ()
     names = Diagnostic.__struct_fields__
     return tuple(
-        Diagnostic(**{k: v for k, v in one.items() if k in names}) for one in found if isinstance(one, Mapping)
+        Diagnostic(**{k: v for k, v in entry.items() if k in names}) for entry in entries if isinstance(entry, Mapping)
     )
 
 
 def render(error: Error, columns: int | None = None) -> str:
-    """The whole report as text. Without diagnostics: its message and hint."""
+    """Format an error for display: its diagnostics, if any, followed by its message and hint."""
     parts = [diagnostic.render(columns) for diagnostic in errors_of(error)]
     return "\n\n".join([*parts, f"{error.message}\n{error.hint}".rstrip()])
 
 
 class Report(Struct):
-    """Collects errors and warnings while a configuration is read; knows the lines of the files to quote from, and the
-    folder of each.
-    """
+    """Collects errors and warnings during loading. Also holds each file's directory and its lines, for quoting."""
 
     lines: dict[str, list[str]] = field(default_factory=dict)
     errors: dict[Diagnostic, None] = field(default_factory=dict)
@@ -126,23 +122,23 @@ class Report(Struct):
     folders: dict[str, str] = field(default_factory=dict)
 
     def folder_of(self, file: str) -> str:
-        """The absolute path of the folder in which a file stands."""
+        """The absolute path of the directory that contains a file."""
         return self.folders.get(file) or os.path.dirname(os.path.abspath(file))
 
     def add(self, location: Location, message: str, hint: str = "", *, width: int = 1) -> None:
-        """Record an error. The same one at the same place counts once (a class that ten units use)."""
+        """Record an error. Duplicates count once, such as an error in a class that ten units use."""
         if len(self.errors) < ERRORS_MAX and location not in self.unreadable:
             self.errors[self._made(location, message, hint, width)] = None
 
     def warn(self, location: Location, message: str, hint: str = "", *, width: int = 1) -> None:
-        """Note what is allowed but probably not meant."""
+        """Record a warning about something that is valid but probably unintended."""
         self.warnings[self._made(location, message, hint, width)] = None
 
     def raise_errors(self) -> None:
-        """Raise all errors, in the order of the files' text; none: return."""
+        """Raise ConfigError with all errors in source order, if there are any."""
         if self.errors:
             order = {name: number for number, name in enumerate(self.lines)}
-            raise ConfigError(sorted(self.errors, key=lambda one: (order.get(one.file, -1), one.line, one.col)))
+            raise ConfigError(sorted(self.errors, key=lambda error: (order.get(error.file, -1), error.line, error.col)))
 
     def _made(self, location: Location, message: str, hint: str, width: int) -> Diagnostic:
         rows = self.lines.get(location.file, [])

@@ -1,18 +1,17 @@
-"""Env files: the syntax of `.env` files, which `env_file:` names.
+r"""Parses the `.env` files in `env_file:`.
 
-    NAME=value          to the end of the line, without spaces around it; `export` may stand before it
-    NAME='value'        exactly this text, also over several lines
-    NAME="value"        the same, but \\n, \\r, \\t, \\", \\\\ and \\$ stand for one character each, and
-                        a \\ at the end of a line joins it with the next one
-    # comment           a whole line, or behind a value after a space: `#` inside of a word belongs to the value
-    ${NAME}             a variable from further above, or PATH, HOME, USER, LANG or TZ; `${NAME:-text}` has a default
+    NAME=value          the rest of the line, trimmed; a leading `export` is allowed
+    NAME='value'        literal text, which may span lines
+    NAME="value"        the same, with the escapes \n, \r, \t, \", \\ and \$; a trailing \ continues the line
+    # comment           on its own line, or after a value and a space; `#` inside a word is part of the value
+    ${NAME}             an earlier variable, or PATH, HOME, USER, LANG or TZ; `${NAME:-text}` has a default
 
-All files that docker compose, python-dotenv and foreman read alike mean the same here. Where they differ, what they
-would guess is refused: a line without `=`, a quote that is not closed, a variable that does not exist, a command in
-`$(…)`. So are curly quotes and invisible signs that a page has left around a name or a value. `$NAME` without braces
-is kept, because passwords contain `$`. Messages never quote a line: it may hold a secret.
+A file on which docker compose, python-dotenv and foreman agree has the same meaning here. Ambiguous input is rejected:
+a line without `=`, an unterminated quote, an undefined variable, `$(…)`, and curly quotes or invisible characters
+pasted around a name or value. `$NAME` without braces is literal, because passwords contain `$`. Messages never quote a
+line, which may hold a secret.
 
-Who calls this: `config/env_files.py`.
+Called by `config/env_files.py`.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from headworks.errors import Refused
 from headworks.regexes import regex
 
 OWN_PREFIX = "HEADWORKS_"  # variables that only the platform sets
-INSERTED_MAX = 1024 * 1024  # characters that the `${…}` of one file may stand for
+INSERTED_MAX = 1024 * 1024  # total characters that the `${…}` of one file may expand to
 
 _SKIPPED = regex(r"[ \t]*(?:#[^\n]*)?(?:\n|\Z)")
 _NAME = regex(r"[ \t]*(?:export[ \t]+)?([^=\s'\"#]+)[ \t]*=")
@@ -33,11 +32,11 @@ _QUOTE = regex(r"[ \t]*['\"]")
 _LINE = regex(r"[^\n]*")
 _COMMENT = regex(r"[ \t]#.*", re.DOTALL)
 _SPECIAL = regex(r"\\(.)|\$\{([^}\n]*)(\}?)", re.DOTALL)  # in double quotes
-_REFERENCE = regex(r"(?!)()|\$\{([^}\n]*)(\}?)")  # without quotes: a backslash is one
+_REFERENCE = regex(r"(?!)()|\$\{([^}\n]*)(\}?)")  # unquoted, where a backslash is literal
 _INSIDE = regex(r"([A-Za-z_][A-Za-z0-9_]*)(?::-(.*))?", re.ASCII | re.DOTALL)
 _COMMAND = regex(r"(?<!\\)\$\(.+\)", re.DOTALL)
-_UNSEEN = r"[\u00a0\u2000-\u200f\u202f\u205f\u2060\u3000\ufeff]"  # spaces and marks of pages and word processors
-_ODD_LINE = regex(rf"[^=\n]*(?:{_UNSEEN}|\x1b)")  # also the colours of a terminal
+_UNSEEN = r"[\u00a0\u2000-\u200f\u202f\u205f\u2060\u3000\ufeff]"  # from web pages and word processors
+_ODD_LINE = regex(rf"[^=\n]*(?:{_UNSEEN}|\x1b)")  # also ANSI colour codes
 _ODD_VALUE = regex(rf"^{_UNSEEN}|{_UNSEEN}(?:#|$)")
 _CURLY = regex("[“„”‘‚’].*[“”‘’]")
 _RETYPE = "retype it, as it may have been pasted from a web page"
@@ -45,17 +44,17 @@ _ESCAPES = {"\n": "", "n": "\n", "r": "\r", "t": "\t", '"': '"', "\\": "\\", "$"
 
 
 class EnvFileError(Refused):
-    """What is wrong with an env file. The message begins with its name, and the line if there is one."""
+    """An error in an env file. The message starts with the file name and, if known, the line number."""
 
 
 def parse_env(text: str, file: str, known: Mapping[str, str]) -> dict[str, str]:
-    """The variables of a file, the last one of a name. `known`: others that it may refer to. Raises EnvFileError."""
+    """Parse a file, which may refer to `known` variables. The last assignment wins. Raises EnvFileError."""
     text = text.replace("\r\n", "\n").replace("\r", "\n")
-    return _Reader(text.replace("\n\ufeff", "\n"), file, known).read()  # files that were joined keep their BOMs
+    return _Reader(text.replace("\n\ufeff", "\n"), file, known).read()  # concatenated files keep their BOMs
 
 
 class _Reader:
-    """One pass over a text."""
+    """A single-pass parser."""
 
     def __init__(self, text: str, file: str, known: Mapping[str, str]) -> None:
         self.text, self.file, self.seen = text, file, dict(known)
@@ -80,23 +79,23 @@ class _Reader:
             self.at = end
         return {name: self.seen[name] for name in names if not name.startswith(OWN_PREFIX)}
 
-    def _value(self, at: int) -> tuple[str, int]:
-        """The value that begins at an index, and the index of the next line."""
-        if quoted := _QUOTED.match(self.text, at):
+    def _value(self, offset: int) -> tuple[str, int]:
+        """Parse the value at an offset. Return it and the offset of the next line."""
+        if quoted := _QUOTED.match(self.text, offset):
             end = _SKIPPED.match(self.text, quoted.end())
             if end is None:
                 raise self._error("unexpected text after the closing quote", "quote the whole value")
             return quoted[1] if quoted[1] is not None else self._expanded(_SPECIAL, quoted[2]), end.end()
-        if _QUOTE.match(self.text, at):
+        if _QUOTE.match(self.text, offset):
             raise self._error("unterminated quote")
-        line = _LINE.match(self.text, at)
+        line = _LINE.match(self.text, offset)
         assert line is not None
-        value, kept = _COMMENT.sub("", line[0]).strip(" \t"), "use single quotes for a literal value"
+        value, literal_hint = _COMMENT.sub("", line[0]).strip(" \t"), "use single quotes for a literal value"
         if _CURLY.fullmatch(value):
-            raise self._error("curly quotes would become part of the value", f'type `"` instead; {kept}')
+            raise self._error("curly quotes would become part of the value", f'type `"` instead; {literal_hint}')
         if _ODD_VALUE.search(value):
             message = "a non-ASCII space or an invisible character would become part of the value"
-            raise self._error(message, f"{_RETYPE}; {kept}")
+            raise self._error(message, f"{_RETYPE}; {literal_hint}")
         return self._expanded(_REFERENCE, value), line.end() + 1
 
     def _expanded(self, special: re.Pattern[str], text: str) -> str:

@@ -1,15 +1,14 @@
-"""Files → one tree for each app: includes, several files on top of each other, classes under units.
+"""Merges includes, layered files and classes into one tree per app.
 
-One rule everywhere: **maps merge, lists and values replace, and `key: null` takes away what a lower layer says.**
-Lower layers are the files that `include:` names, then earlier `-f` files, then later ones; for a unit its class
-(and that class's class) lies below it. The one exception: where a map names one kind out of several (`ready:`,
-`health:`, a trigger), the upper kind replaces the lower one.
+One rule applies throughout: **maps merge, lists and scalars replace, and `key: null` removes an inherited value.**
+Precedence rises from included files through earlier `-f` files to later ones, and from base classes to the unit. The
+exception is a map that selects one of several kinds (`ready:`, `health:`, a trigger), where the upper kind replaces the
+lower one.
 
-Merged nodes keep their locations, so every mistake and `hw config --origin` point at the line that a
-value came from. An included file that says `app: NAME` is no layer: it describes an app of its own, whose units see
-the platform's variables and classes.
+Merged nodes keep their locations, so errors and `hw config --origin` point to the line that set a value. An included
+file with `app: NAME` is not a layer but a separate app, whose units see the platform's variables and classes.
 
-Read next: `variables.py`, then `loading.py`, which calls all this.
+Read next: `variables.py`, then `loading.py`, the caller.
 """
 
 from __future__ import annotations
@@ -41,20 +40,21 @@ _KINDS = {
 
 
 class Sources(Struct):
-    """What the files say: one merged tree an app, in the order in which they were met; `main` is the platform's own."""
+    """One merged tree per app, in order of appearance. `main` is the tree of the platform itself."""
 
-    root: Path  # the folder of the first file
+    root: Path  # the directory of the first file
     release: str = ""  # as in `UnitSpec`
     apps: dict[str, MappingNode] = field(default_factory=dict)
     files: list[str] = field(default_factory=list)
-    layers: list[str] = field(default_factory=list)  # the files that were named; the others are included by them
-    folders: list[str] = field(default_factory=list)  # in which patterns look for files
+    layers: list[str] = field(default_factory=list)  # the files that the user named; the rest are included
+    folders: list[str] = field(default_factory=list)  # directories searched by `include:` patterns
     too_many: bool = False
 
 
 def read_layers(paths: list[str | os.PathLike[str]], report: Report, known: AppliedFrom | None = None) -> Sources:
-    """Read all files and what they include. Raises NotFound when a named file is not there, Refused when the path to
-    the first one is no text: units are given it. `known`: the folder keeps the name that it had there.
+    """Read the files and their includes. If the root is the directory in `known`, it keeps the path recorded there.
+
+    Raises NotFound if a named file is missing, and Refused if the root, which is passed to units, is not valid UTF-8.
     """
     root = os.path.dirname(as_typed(file_of(paths[0])))
     if known is not None and known.folder and is_same(known.folder, root):
@@ -72,16 +72,16 @@ def read_layers(paths: list[str | os.PathLike[str]], report: Report, known: Appl
 
 
 def read_app(file: str, app: str, report: Report) -> Sources:
-    """Read the file of an app that is deployed alone, and what it includes."""
-    folder = os.path.dirname(file)
-    sources = Sources(root=Path(folder), layers=[file])
-    report.folders[file] = folder
+    """Read the file of a deployed app, and its includes."""
+    directory = os.path.dirname(file)
+    sources = Sources(root=Path(directory), layers=[file])
+    report.folders[file] = directory
     _layer(_Visit(sources, report, app), file, Location(file, 1), ())
     return sources
 
 
 def merge(lower: Node | None, upper: Node, key: str = "") -> Node:
-    """`upper` on top of `lower`. Neither is changed."""
+    """Merge `upper` over `lower` without modifying either."""
     if not isinstance(lower, MappingNode) or not isinstance(upper, MappingNode):
         return upper
     merged = MappingNode(upper.location, dict(lower.entries), dict(lower.keys))
@@ -100,34 +100,34 @@ def merge(lower: Node | None, upper: Node, key: str = "") -> Node:
 
 
 def with_class(unit: MappingNode, classes: MappingNode, report: Report, lowest: MappingNode) -> MappingNode:
-    """The unit on top of its class, that class on top of its own, and so on; `lowest` is below all of them."""
+    """Merge a unit over its chain of classes, with `lowest` as the bottom layer."""
     chain: list[str] = []
     layers = [unit]
-    while (named := layers[-1].get("class")) is not None:
-        if not isinstance(named, ScalarNode) or named.value is None:
-            break  # the models say what is wrong with it
-        if named.text in chain:
-            cycle = " → ".join([*chain[chain.index(named.text) :], named.text])
+    while (class_name := layers[-1].get("class")) is not None:
+        if not isinstance(class_name, ScalarNode) or class_name.value is None:
+            break  # schema validation reports this
+        if class_name.text in chain:
+            cycle = " → ".join([*chain[chain.index(class_name.text) :], class_name.text])
             report.add(
-                named.location,
+                class_name.location,
                 f"circular class inheritance: {cycle}",
                 "remove `class:` from one of these classes",
             )
             break
-        below = classes.get(named.text)
-        if below is None:
-            hint = did_you_mean(named.text, classes.entries, "classes")
+        base = classes.get(class_name.text)
+        if base is None:
+            hint = did_you_mean(class_name.text, classes.entries, "classes")
             report.add(
-                named.location,
-                f"unknown class `{named.text}`",
+                class_name.location,
+                f"unknown class `{class_name.text}`",
                 hint or "declare it under `classes:`",
-                width=len(named.text),
+                width=len(class_name.text),
             )
             break
-        if not isinstance(below, MappingNode):
+        if not isinstance(base, MappingNode):
             break
-        chain.append(named.text)
-        layers.append(below)
+        chain.append(class_name.text)
+        layers.append(base)
     merged: Node = merge(lowest, layers.pop()) if lowest.entries else layers.pop()
     while layers:
         merged = merge(merged, layers.pop())
@@ -136,31 +136,31 @@ def with_class(unit: MappingNode, classes: MappingNode, report: Report, lowest: 
 
 
 class _Visit(Struct, frozen=True):
-    """The app that the files being read belong to, and where they are collected."""
+    """The app whose files are being read, and the collections that they go into."""
 
     sources: Sources
     report: Report
     app: str
 
 
-def _layer(visit: _Visit, file: str, named_at: Location, above: tuple[str, ...]) -> None:
-    """Put a file and, before it, what it includes on top of its app."""
+def _layer(visit: _Visit, file: str, named_at: Location, ancestors: tuple[str, ...]) -> None:
+    """Merge a file's includes into its app, then the file itself. `ancestors` are the files that include it."""
     report, sources = visit.report, visit.sources
     real = os.path.realpath(file)
-    if real in above:
+    if real in ancestors:
         report.add(named_at, f"`{file}` includes itself", "remove one of the `include:` entries in the cycle")
         return
     if len(sources.files) >= FILES_MAX:
-        if not sources.too_many:  # one mistake, however many more there are
+        if not sources.too_many:  # report this only once
             report.add(named_at, f"too many included files (maximum {FILES_MAX})", "merge some of the files")
         sources.too_many = True
         return
     try:
-        if above:
+        if ancestors:
             text = read_regular_file(file, TEXT_BYTES_MAX + 1)
         else:
-            with open(file, "rb") as opened:  # the main file may be a pipe: `hw validate <(make-it)`
-                text = opened.read(TEXT_BYTES_MAX + 1)
+            with open(file, "rb") as stream:  # the main file may be a pipe: `hw validate <(make-it)`
+                text = stream.read(TEXT_BYTES_MAX + 1)
     except OSError as error:
         report.add(
             named_at,
@@ -179,36 +179,36 @@ def _layer(visit: _Visit, file: str, named_at: Location, above: tuple[str, ...])
             )
         return
     app = node.get("app")
-    if isinstance(app, ScalarNode) and app.text and above:
+    if isinstance(app, ScalarNode) and app.text and ancestors:
         visit = _Visit(sources, report, app.text)
     for item, name in _included(node, file, visit):
-        below = os.path.normpath(os.path.join(os.path.dirname(file), name))
-        stands_in = os.path.normpath(os.path.join(report.folder_of(file), os.path.dirname(name)))
-        report.folders.setdefault(below, stands_in)
-        _layer(visit, below, item.location, (*above, real))
+        included = os.path.normpath(os.path.join(os.path.dirname(file), name))
+        directory = os.path.normpath(os.path.join(report.folder_of(file), os.path.dirname(name)))
+        report.folders.setdefault(included, directory)
+        _layer(visit, included, item.location, (*ancestors, real))
     merged = merge(sources.apps.get(visit.app), node)
     assert isinstance(merged, MappingNode)
     sources.apps[visit.app] = merged
 
 
 def _included(node: MappingNode, file: str, visit: _Visit) -> Iterator[tuple[ScalarNode, str]]:
-    """The files that `include:` names, each with the entry that names it; for a pattern in the order of their names."""
-    named = node.get("include")
-    items = named.items if isinstance(named, SequenceNode) else [named]
+    """Yield each `include:` entry with the file that it names. The matches of a pattern are sorted by name."""
+    include = node.get("include")
+    items = include.items if isinstance(include, SequenceNode) else [include]
     for item in items:
         if not isinstance(item, ScalarNode) or item.value is None:
             continue
-        folder = os.path.dirname(file)
-        if not has_magic(item.text) or os.path.lexists(os.path.join(folder, item.text)):
+        directory = os.path.dirname(file)
+        if not has_magic(item.text) or os.path.lexists(os.path.join(directory, item.text)):
             yield item, item.text
             continue
-        paths = ((name, os.path.join(folder, name)) for name in iglob(item.text, root_dir=folder))
-        found = sorted(name for name, path in paths if not os.path.isdir(path) and not is_same(path, file))
-        above = os.path.dirname(item.text)
-        while has_magic(above):
-            above = os.path.dirname(above)
-        visit.sources.folders.append(os.path.normpath(os.path.join(folder, above)))
-        if not found:
+        paths = ((name, os.path.join(directory, name)) for name in iglob(item.text, root_dir=directory))
+        matches = sorted(name for name, path in paths if not os.path.isdir(path) and not is_same(path, file))
+        base = os.path.dirname(item.text)
+        while has_magic(base):
+            base = os.path.dirname(base)
+        visit.sources.folders.append(os.path.normpath(os.path.join(directory, base)))
+        if not matches:
             message = f"no file matches `{item.text}`"
             visit.report.warn(item.location, message, "check the pattern; it includes nothing", width=len(item.text))
-        yield from ((item, name) for name in found)
+        yield from ((item, name) for name in matches)

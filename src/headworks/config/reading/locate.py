@@ -1,4 +1,4 @@
-"""Locate: finds the file that describes a platform. Read next: `platform_name.py`, `layers.py`."""
+"""Finds the configuration file of a platform. Read next: `platform_name.py`, `layers.py`."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ import os
 from headworks.errors import NotFound
 
 FILE_NAME = "platform.yaml"
-FILE_NAMES = (FILE_NAME, "platform.yml")  # in a folder with both the first counts
+FILE_NAMES = (FILE_NAME, "platform.yml")  # in order of precedence
 
 
 def file_in(folder: str | os.PathLike[str]) -> str | None:
-    """The file in a folder that describes a platform; None when there is none."""
+    """The platform file in a directory, or None."""
     files = (os.path.join(folder, name) for name in FILE_NAMES)
     return next((file for file in files if os.path.isfile(file)), None)
 
 
 def file_of(path: str | os.PathLike[str]) -> str:
-    """The file itself; a folder means its platform.yaml. Raises NotFound."""
+    """Resolve a directory to its platform.yaml, and a file to itself. Raises NotFound."""
     name = os.fspath(path)
     file = (file_in(name) or os.path.join(name, FILE_NAME)) if os.path.isdir(name) else name
     if not os.path.exists(file):

@@ -1,8 +1,8 @@
-"""Finds the platform's name in the files that describe it. Every command does this first.
+"""Reads the platform name from its configuration files. Every command does this first.
 
-The name is found despite mistakes in the rest of the file: `hw ps` must find the platform's home while a user is
-editing the configuration. `loading.py` finds the same name. Most files have it in their first lines, where a regular
-expression finds it without a YAML parser, in less than a millisecond. All others are parsed like any configuration.
+Errors in the rest of the file are tolerated, because `hw ps` must find the home while a user is editing the
+configuration. The result is the same as in `loading.py`. Most files have the name in their first lines, where a regular
+expression finds it in under a millisecond. Other files go through the YAML parser.
 
 Read next: `layers.py`, which reads the whole file.
 """
@@ -26,9 +26,7 @@ _NO_NAME = {"null", "Null", "NULL"}
 
 
 def name_of_platform(paths: Sequence[str | os.PathLike[str]]) -> str:
-    """The name of the platform that these layers describe; the last layer with a name counts. Raises Refused, with the
-    mistakes in the layers, when none has a name.
-    """
+    """The platform name from the last layer that has one. Raises Refused, with the layers' errors, if none does."""
     files = [file_of(path) for path in paths]
     for file in reversed(files):
         if name := _name_in_head(file) or _name_without_includes(file):
@@ -37,7 +35,7 @@ def name_of_platform(paths: Sequence[str | os.PathLike[str]]) -> str:
 
 
 def platform_name(path: str | os.PathLike[str]) -> str:
-    """The platform's name in a file or in a folder's platform.yaml; empty when there is none."""
+    """The platform name in a file, or in a directory's platform.yaml; empty if there is none."""
     try:
         return name_of_platform([path])
     except Error:
@@ -56,34 +54,34 @@ def _name_in_head(file: str) -> str:
     head = _text(file, _HEAD_BYTES)
     lines = iter(decoded(head, "replace").splitlines())
     for line in lines:
-        if found := _NAME_LINE.fullmatch(line):
-            below = next((line for line in lines if line.strip()), None)
-            was_cut = below is None and len(head) == _HEAD_BYTES
-            goes_on = below is not None and below[0] in " \t"  # a name may have a second line
-            return "" if was_cut or goes_on or found[1] in _NO_NAME else found[1]
+        if match := _NAME_LINE.fullmatch(line):
+            following = next((line for line in lines if line.strip()), None)
+            is_truncated = following is None and len(head) == _HEAD_BYTES
+            continues = following is not None and following[0] in " \t"  # a plain scalar may span lines
+            return "" if is_truncated or continues or match[1] in _NO_NAME else match[1]
         if not _PLAIN_LINE.fullmatch(line):
             return ""
     return ""
 
 
 def _name_without_includes(file: str) -> str:
-    """The name in the file itself; does not read the lines below it."""
+    """The name in the file itself. Parsing stops there."""
     from headworks.config.reading.yaml_nodes import TEXT_BYTES_MAX, top_scalar
 
     return top_scalar(_text(file, TEXT_BYTES_MAX), "platform")
 
 
 def _read(files: Sequence[str]) -> str:
-    """The name in one of the included files."""
+    """Read the name from the fully merged files, with their includes."""
     from headworks.config.reading.diagnostics import Report
     from headworks.config.reading.layers import MAIN, read_layers
     from headworks.config.reading.yaml_nodes import ScalarNode
 
     report = Report()
     tree = read_layers(list(files), report).apps.get(MAIN)
-    found = tree.get("platform") if tree is not None else None
-    if isinstance(found, ScalarNode) and found.value is not None:
-        return found.text
+    node = tree.get("platform") if tree is not None else None
+    if isinstance(node, ScalarNode) and node.value is not None:
+        return node.text
     report.raise_errors()
     hint = "add a line such as `platform: plant-7`"
     raise Refused(f"cannot determine the platform name: {files[0]} has no `platform:` key", hint=hint)
@@ -91,7 +89,7 @@ def _read(files: Sequence[str]) -> str:
 
 def _text(file: str, bytes_max: int) -> bytes:
     try:
-        with open(file, "rb") as opened:
-            return opened.read(bytes_max)
+        with open(file, "rb") as stream:
+            return stream.read(bytes_max)
     except OSError as error:
         raise Refused(f"cannot read {file}: {(error.strerror or 'unknown error').lower()}") from None

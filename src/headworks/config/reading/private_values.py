@@ -1,4 +1,4 @@
-"""Private values: the texts in a unit's `env:` and `env_file:`. Programs print them, so `hw bundle` hides them."""
+"""The literal values in a unit's `env:` and `env_file:`, which `hw bundle` redacts because programs print them."""
 
 from __future__ import annotations
 
@@ -6,22 +6,22 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from headworks.config.reading.variables import VariableError, parse
 
-HARMLESS = frozenset({  # values that are no secret, and without which a log cannot be read
+HARMLESS = frozenset({  # never secret, and redacting them would make logs unreadable
     "true", "false", "none", "null", "auto", "trace", "debug", "info", "warn", "warning", "error", "main", "test",
     "production", "development", "utf-8", "c.utf-8", "localhost", "127.0.0.1",
 })  # fmt: skip
 
 
 def private_values(env: Mapping[str, str]) -> Iterator[str]:
-    """The texts of an `env:` without its `${…}`."""
+    """The literal parts of the values in `env:`, without their `${…}`."""
     for value in env.values():
         try:
-            known = [part for part in parse(value) if isinstance(part, str)]
+            literals = [part for part in parse(value) if isinstance(part, str)]
         except VariableError:
-            known = [value]
-        yield from possible_secrets(known)
+            literals = [value]
+        yield from possible_secrets(literals)
 
 
 def possible_secrets(texts: Iterable[str]) -> Iterator[str]:
-    """Those that may be a secret."""
+    """Filter out empty and harmless values."""
     return (text for text in texts if text and text.lower() not in HARMLESS)

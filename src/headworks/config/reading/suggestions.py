@@ -1,4 +1,4 @@
-"""The hint for a word that is not known: "did you mean …", and what is allowed."""
+"""Builds "did you mean …" hints for unknown names."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from collections.abc import Iterable
 
 
 def did_you_mean(word: str, known: Iterable[str], what: str = "allowed") -> str:
-    """A hint for a word that is not known: the nearest known ones, or all of them when they are few."""
-    from difflib import get_close_matches  # slow to import, needed only when something is wrong
+    """Suggest the closest known name, and list all of them unless there are too many."""
+    from difflib import get_close_matches  # slow to import, and needed only for errors
 
     names = sorted(set(known))
     folded = {name.lower().replace("-", "_"): name for name in names}

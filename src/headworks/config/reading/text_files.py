@@ -1,6 +1,6 @@
-"""Text files that a run is given: secrets, `${file:…}` and `env_file:`. They are read when it starts.
+"""Reads the text files that a run receives when it starts: secrets, `${file:…}` and `env_file:`.
 
-Reading waits for the writer of a pipe: some programs that keep secrets hand them over in one.
+Reading a FIFO waits for its writer, because some secret managers deliver values that way.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ FILE_BYTES_MAX = 64 * 1024
 
 
 def read_text(path: Path, what: str) -> str | None:
-    """The text without its last line end; None when there is no such file. Raises Refused, which calls it `what`."""
+    """Read a file without its final newline; None if it is missing. Raises Refused, naming the file as `what`."""
     try:
         with path.open("rb") as file:
             data = file.read(FILE_BYTES_MAX + 1)

@@ -1,10 +1,9 @@
-"""Parsers of single values: sizes, rates, signals, octal masks, lists of processors. Pure.
+"""Parsers for scalar values: sizes, rates, signals, umasks and CPU lists. Pure.
 
-Each function takes the text as it was written and gives a value, or raises ValueError with a sentence that says
-what is allowed. A number without a unit is refused on purpose: `timeout: 5` means milliseconds, seconds or
-minutes in other tools.
+Each takes the source text and returns a value, or raises ValueError with a message that states the allowed form. A
+number without a unit is rejected on purpose: in other tools, `timeout: 5` may mean milliseconds, seconds or minutes.
 
-Durations: `headworks/durations.py`. Read next: `config/schema/platform.py`, which names these in its fields.
+Durations are in `headworks/durations.py`. Read next: `config/schema/platform.py`, whose fields use these parsers.
 """
 
 from __future__ import annotations

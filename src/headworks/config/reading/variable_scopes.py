@@ -1,9 +1,8 @@
-"""The variables visible in a place: its own, then those of its app and of the platform.
+"""Variable scopes: a unit sees its own variables, then those of its app, then those of the platform.
 
-Thousands of units may see the same thousands of variables, so nothing is copied for each unit: its own variables are a
-layer over the shared ones.
+Thousands of units may see the same thousands of variables, so each unit's own are an overlay rather than a copy.
 
-Who calls this: `loading.py`. Kinds of variables: `config/reading/variables.py`.
+Called by `loading.py`. The kinds of variables are in `config/reading/variables.py`.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ V = TypeVar("V")
 
 
 class Overlay(Mapping[K, V]):
-    """`upper` on top of `lower`, without the keys in `hidden` of the lower one."""
+    """A view of `upper` over `lower`, in which the `hidden` keys of `lower` are omitted."""
 
     def __init__(self, upper: Mapping[K, V], lower: Mapping[K, V], hidden: frozenset[K] = frozenset()) -> None:
         self._upper, self._lower, self._hidden = upper, lower, hidden
@@ -43,7 +42,7 @@ class Overlay(Mapping[K, V]):
 
 
 class VisibleVariables(Struct, frozen=True):
-    """Variables by name: the position of each, its text, and a folder for those that name files."""
+    """The node and text of each variable, and the base directory of those that refer to files."""
 
     nodes: Mapping[str, Node]
     texts: Mapping[str, str]
@@ -55,22 +54,22 @@ def variables_of(mapping: MappingNode, report: Report) -> VisibleVariables:
     for name in mapping.entries:
         _check_name(name, mapping, report)
     texts = {name: text_of(node) for name, node in mapping.entries.items()}
-    folders: dict[str | None, str] = {
+    directories: dict[str | None, str] = {
         name: report.folder_of(mapping.entries[name].location.file) for name, text in texts.items() if "${file:" in text
     }
-    return VisibleVariables(mapping.entries, texts, folders)
+    return VisibleVariables(mapping.entries, texts, directories)
 
 
 def overlay(own: MappingNode, below: VisibleVariables, report: Report) -> VisibleVariables:
-    """A place's own variables on top of those below; `name: null` removes one of these."""
+    """Layer `own` variables over inherited ones. `name: null` removes an inherited variable."""
     if not own.entries:
         return below
-    gone = {name for name, node in own.entries.items() if _is_null(node) and name in below.nodes}
-    kept = {name: node for name, node in own.entries.items() if name not in gone}
+    removed = {name for name, node in own.entries.items() if _is_null(node) and name in below.nodes}
+    kept = {name: node for name, node in own.entries.items() if name not in removed}
     upper = variables_of(MappingNode(own.location, kept, own.keys), report)
     return VisibleVariables(
-        Overlay(upper.nodes, below.nodes, frozenset(gone)),
-        Overlay(upper.texts, below.texts, frozenset(gone)),
+        Overlay(upper.nodes, below.nodes, frozenset(removed)),
+        Overlay(upper.texts, below.texts, frozenset(removed)),
         Overlay(upper.folders, below.folders, frozenset(own.entries)),
     )
 

@@ -1,20 +1,19 @@
-"""Variables: the syntax of `${…}`, and the two times at which it is replaced.
+"""The syntax of `${…}`, and its two phases of expansion.
 
-    ${name}        a variable of the unit, its class, its app or the platform, or one of the built-in ones
-    ${env:X}       the environment of the command that applies the file, taken when it is applied
-    ${secret:x}    the file `secrets/x` of the platform's home, read when a run starts; only allowed in `env:`
-    ${file:path}   the text of a file, read when a run starts
+    ${name}        a variable of the unit, its class, its app or the platform, or a built-in one
+    ${env:X}       an environment variable of the command that applies the file
+    ${secret:x}    the file `secrets/x` in the home, read when a run starts; only in confidential settings like `env:`
+    ${file:path}   the content of a file, read when a run starts
     ${volume:x}    the path of a volume, which starts with `${home}`
     ${label:x}     a label of the node, read when a run starts
-    ${…:-text}     the text, when there is no such thing or it is empty
-    $${            the characters `${`; each `$` right before a `{` is doubled, all others are what they are
+    ${…:-text}     a default for a missing or empty value
+    $${            a literal `${`; each `$` directly before `{` is doubled, and any other `$` is literal
 
-**While the file is read** (`Scope.resolve`) constants are inserted, so that a plan compares what
-really runs, and every unknown name and circle is found. What remains are the names in `LATE`, secrets and files:
-these are replaced **when a run starts** (`expand`), because only then the date, the run and the secret are known.
-Values never pass a shell.
+**At load time** (`Scope.resolve`), constants are substituted, so that a plan compares what will really run, and
+undefined names and cycles are detected. The names in `LATE`, secrets and files remain. They are expanded **when a run
+starts** (`expand`), because only then are the date, the run and the secret known. Values never pass through a shell.
 
-Read next: `run_environment.py`, which replaces the rest when a run starts.
+Read next: `run_environment.py`, which performs the second phase.
 """
 
 from __future__ import annotations
@@ -27,9 +26,9 @@ from msgspec import Struct, field
 
 EARLY = ("platform", "app", "unit", "root_dir", "app_dir")
 LATE = ("version", "version_dir", "run_date", "run_time", "instance", "node", "home", "run")
-TEXT_MAX = 128 * 1024  # characters of one value: what Linux takes as one argument
-CHAIN_MAX = 50  # variables that build on each other
-NESTING_MAX = 8  # defaults inside of defaults
+TEXT_MAX = 128 * 1024  # characters per value; Linux's limit for one argument
+CHAIN_MAX = 50  # depth of variables that refer to each other
+NESTING_MAX = 8  # depth of nested defaults
 
 _BEFORE_BRACE = re.compile(r"\$+(?=\{)")
 _BRACE_FIRST = re.compile(r"\$*\{")
@@ -40,9 +39,7 @@ SECRET_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*", re.ASCII)
 
 
 class VariableError(ValueError):
-    """A `${…}` that cannot be replaced. `at` is its index in the text of the variable `owner`, or of the value
-    itself (None).
-    """
+    """A `${…}` that cannot be expanded. `at` is its offset in the variable `owner`, or in the value itself if None."""
 
     def __init__(self, message: str, hint: str = "", *, at: int = 0, owner: str | None = None) -> None:
         super().__init__(message)
@@ -60,35 +57,35 @@ class Reference(Struct, frozen=True):
 
 @lru_cache(maxsize=4096)
 def parse(text: str) -> tuple[str | Reference, ...]:
-    """The text as literal pieces and references."""
+    """Split a string into literals and references."""
     parts: list[str | Reference] = []
-    literal, at = "", 0
-    while found := _BEFORE_BRACE.search(text, at):
-        dollars = len(found[0])
-        literal += text[at : found.start()] + "$" * (dollars // 2)
-        at = found.end()
+    literal, offset = "", 0
+    while match := _BEFORE_BRACE.search(text, offset):
+        dollars = len(match[0])
+        literal += text[offset : match.start()] + "$" * (dollars // 2)
+        offset = match.end()
         if dollars % 2:
-            end = _closing(text, at - 1)
-            parts += [literal, _ref(text[at + 1 : end], at - 1)]
-            literal, at = "", end + 1
-    parts.append(literal + text[at:])
+            end = _closing(text, offset - 1)
+            parts += [literal, _ref(text[offset + 1 : end], offset - 1)]
+            literal, offset = "", end + 1
+    parts.append(literal + text[offset:])
     return tuple(part for part in parts if part != "")
 
 
 def _closing(text: str, start: int) -> int:
     """Index of the `}` that closes the `${` at `start`."""
-    depth, at = 0, start
-    while at < len(text):
-        if text.startswith("${", at):
-            depth, at = depth + 1, at + 2
+    depth, offset = 0, start
+    while offset < len(text):
+        if text.startswith("${", offset):
+            depth, offset = depth + 1, offset + 2
             if depth > NESTING_MAX:
                 raise VariableError(f"defaults are nested deeper than {NESTING_MAX} levels", at=start)
-        elif text[at] == "}":
-            depth, at = depth - 1, at + 1
+        elif text[offset] == "}":
+            depth, offset = depth - 1, offset + 1
             if depth == 0:
-                return at - 1
+                return offset - 1
         else:
-            at += 1
+            offset += 1
     raise VariableError("unterminated `${`", "write `${name}`, or `$${` for a literal `${`", at=start)
 
 
@@ -110,7 +107,7 @@ def _ref(inside: str, at: int) -> Reference:
 
 
 def expand(text: str, answer: Callable[[Reference], str | None]) -> str:
-    """The text with every reference replaced by `answer`, or by its default when the answer is None or empty."""
+    """Replace each reference with the result of `answer`, or with its default if that is None or empty."""
     parts: list[str] = []
     for part in parse(text):
         if isinstance(part, str):
@@ -127,44 +124,42 @@ def expand(text: str, answer: Callable[[Reference], str | None]) -> str:
 
 
 def describe(ref: Reference) -> str:
-    """`variable x`, `secret x` … for messages."""
+    """Describe a reference for messages, such as `variable x` or `secret x`."""
     return {"var": "variable", "env": "environment variable"}.get(ref.kind, ref.kind) + f" `{ref.name}`"
 
 
 def secrets_in(text: str) -> list[str]:
-    """Names of the secrets that a resolved text refers to, also inside of defaults."""
+    """The names of the secrets that a resolved string refers to, including those in defaults."""
     return [name for kind, name in late_references(text) if kind == "secret"]
 
 
 def late_references(text: str) -> list[tuple[str, str]]:
-    """Kind and name of the files and secrets that a resolved text refers to, also inside of defaults."""
+    """The kind and name of each file and secret that a resolved string refers to, including those in defaults."""
     refs = [part for part in parse(text) if isinstance(part, Reference)]
-    inner = [found for ref in refs if ref.default for found in late_references(ref.default)]
+    inner = [nested for ref in refs if ref.default for nested in late_references(ref.default)]
     return [(ref.kind, ref.name) for ref in refs if ref.kind in ("file", "secret")] + inner
 
 
 def escape(text: str) -> str:
-    """A literal text in the form that `parse` reads back as itself."""
-    return _BEFORE_BRACE.sub(lambda found: found[0] * 2, text)
+    """Escape a string so that `parse` reads it as a literal."""
+    return _BEFORE_BRACE.sub(lambda match: match[0] * 2, text)
 
 
 def joined(parts: Iterable[str]) -> str:
-    """Escaped texts and references one after the other, so that none changes the meaning of its neighbour: a `$` at the
-    end of one may come to stand before the `{` of the next.
-    """
-    whole = ""
+    """Concatenate escaped strings and references, escaping a trailing `$` that ends up before the next part's `{`."""
+    result = ""
     for part in parts:
-        if whole.endswith("$") and _BRACE_FIRST.match(part):
-            whole += "$" * (len(whole) - len(whole.rstrip("$")))
-        whole += part
-    return whole
+        if result.endswith("$") and _BRACE_FIRST.match(part):
+            result += "$" * (len(result) - len(result.rstrip("$")))
+        result += part
+    return result
 
 
 class Scope(Struct):
-    """What names mean for one unit while the file is read.
+    """The variables of one unit at load time.
 
-    `values` are the user's variables, still with `${…}`; `constants` the built-in ones that are known; `folders`
-    where a variable was written, for the paths of `${file:…}` (key None: the value itself).
+    `values` holds the user's variables, unresolved, and `constants` the built-in ones that are already known. `folders`
+    holds the directory in which each variable was defined, for `${file:…}` paths; the key None is the value itself.
     """
 
     values: Mapping[str, str]
@@ -175,11 +170,11 @@ class Scope(Struct):
     volumes: Mapping[str, str] = field(default_factory=dict)  # paths by name
 
     def resolve(self, text: str, folder: str = "") -> str:
-        """The text with everything constant in its place. Raises VariableError."""
+        """Substitute everything that is known at load time. Raises VariableError."""
         return text if "$" not in text else self._resolve(text, (), folder)
 
     def constant(self, text: str) -> str:
-        """The text for a value that must be known now: nothing late may remain."""
+        """Resolve a value that must be fully known at load time, rejecting late references."""
         resolved = self.resolve(text)
         for part in parse(resolved):
             if isinstance(part, Reference):
@@ -189,10 +184,12 @@ class Scope(Struct):
                 raise VariableError(f"{describe(part)} is known only when a run starts", hint)
         return expand(resolved, lambda ref: None)
 
-    def _resolve(self, text: str, chain: tuple[str, ...], folder: str) -> str:
+    def _resolve(self, text: str, chain: tuple[str, ...], directory: str) -> str:
         owner = chain[-1] if chain else None
         try:
-            parts = [escape(part) if isinstance(part, str) else self._one(part, chain, folder) for part in parse(text)]
+            parts = [
+                escape(part) if isinstance(part, str) else self._one(part, chain, directory) for part in parse(text)
+            ]
         except VariableError as error:
             if error.owner is None:
                 error.owner = owner
@@ -202,16 +199,16 @@ class Scope(Struct):
             raise VariableError(f"the value expands to more than {TEXT_MAX // 1024} KiB", owner=owner)
         return resolved
 
-    def _one(self, ref: Reference, chain: tuple[str, ...], folder: str) -> str:
+    def _one(self, ref: Reference, chain: tuple[str, ...], directory: str) -> str:
         value: str | None = None
         if ref.kind in ("secret", "file", "label") or (ref.kind == "var" and ref.name in LATE):
-            default = None if ref.default is None else self._resolve(ref.default, chain, folder)
-            name = _join(folder, ref.name) if ref.kind == "file" else ref.name
+            default = None if ref.default is None else self._resolve(ref.default, chain, directory)
+            name = _join(directory, ref.name) if ref.kind == "file" else ref.name
             prefix = "" if ref.kind == "var" else f"{ref.kind}:"
             return f"${{{prefix}{name}{'' if default is None else ':-' + default}}}"
         if ref.kind == "env":
-            found = self.environment.get(ref.name)
-            value = None if found is None else escape(found)
+            raw = self.environment.get(ref.name)
+            value = None if raw is None else escape(raw)
         elif ref.kind == "volume":
             value = self.volumes.get(ref.name)
         elif ref.name in self.constants:
@@ -219,14 +216,14 @@ class Scope(Struct):
         elif ref.name in self.values:
             value = self._variable(ref, chain)
         if not value and ref.default is not None:
-            return self._resolve(ref.default, chain, folder)
+            return self._resolve(ref.default, chain, directory)
         if value is None:
             raise self._unknown(ref)
         return value
 
     def _variable(self, ref: Reference, chain: tuple[str, ...]) -> str:
         if ref.name in chain:
-            raise self._circle(list(chain[chain.index(ref.name) :]))
+            raise self._cycle_error(list(chain[chain.index(ref.name) :]))
         if len(chain) >= CHAIN_MAX:
             raise VariableError(f"variable references are chained more than {CHAIN_MAX} levels deep", at=ref.at)
         if ref.name not in self.known:
@@ -235,8 +232,8 @@ class Scope(Struct):
             )
         return self.known[ref.name]
 
-    def _circle(self, names: list[str]) -> VariableError:
-        """Always begins with the same variable, so that a circle is reported once."""
+    def _cycle_error(self, names: list[str]) -> VariableError:
+        """Rotate the cycle to a canonical start, so that it is reported only once."""
         first = names.index(min(names))
         names = [*names[first:], *names[:first]]
         at = next(part.at for part in parse(self.values[names[0]]) if isinstance(part, Reference))
@@ -251,13 +248,13 @@ class Scope(Struct):
             return VariableError(f"undefined volume `{ref.name}`", "declare it under `volumes:`", at=ref.at)
         if ref.name == "data_dir":
             return VariableError("undefined variable `data_dir`", "add `data: true` to the unit", at=ref.at)
-        from headworks.config.reading.suggestions import did_you_mean  # needed only when something is wrong
+        from headworks.config.reading.suggestions import did_you_mean  # needed only for errors
 
         known = did_you_mean(ref.name, {*self.values, *EARLY, *LATE} - {"data_dir"}, "known")
         hint = f"{known}\ndeclare it under `vars:`, or escape a shell variable as `$${{{ref.name}}}`"
         return VariableError(f"undefined variable `{ref.name}`", hint, at=ref.at)
 
 
-def _join(folder: str, path: str) -> str:
-    """An absolute path; one that begins with `~` or `/` is kept."""
-    return path if path.startswith("/") or not folder else f"{folder.rstrip('/')}/{path.removeprefix('./')}"
+def _join(directory: str, path: str) -> str:
+    """Resolve a relative path against a directory, if there is one."""
+    return path if path.startswith("/") or not directory else f"{directory.rstrip('/')}/{path.removeprefix('./')}"

@@ -1,16 +1,16 @@
-"""YAML text → a tree of nodes with their locations. Bytes in, nodes out; no file is opened here.
+"""Parses YAML into a tree of nodes with source locations. Opens no files.
 
-The scanner is PyYAML's binding to libyaml; what scalars *mean* is decided here, by the core rules of YAML 1.2. So
-`no` and `on` are words, `22:22` is text and not 1342, `012` is twelve, and only `true`, `false`, `null`, numbers
-and their few spellings are special. A scalar keeps its text beside its value, so `version: 1.10` is still "1.10"
-where text is wanted.
+PyYAML's libyaml binding does the scanning, but scalars are resolved here, by the YAML 1.2 core schema. So `no` and `on`
+are strings, `22:22` is a string and not 1342, `012` is twelve, and only booleans, `null` and numbers are special. A
+scalar keeps its source text, so `version: 1.10` is still "1.10" where a string is expected.
 
-Refused, because each has hidden a mistake in real files: duplicate keys, tags, merge keys, keys that are not
-plain words. Anchors are allowed. An alias is a copy, and copies count against `NODES_MAX`, which ends alias bombs.
-The tree is built from the event stream with a stack of our own: nesting that would exhaust the C stack of a
-recursive reader is a mistake like any other.
+Duplicate keys, tags, merge keys and non-scalar keys are rejected, because each has hidden errors in real files. Anchors
+are allowed. Each alias counts in full against `NODES_MAX`, which stops alias bombs.
 
-Read next: `layers.py`, which finds the files and puts several trees on top of each other.
+The tree is built from the event stream with an explicit stack, so nesting that would overflow the C stack of a
+recursive parser is an ordinary error.
+
+Read next: `layers.py`, which finds the files and merges their trees.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ TEXT_BYTES_MAX = 16 * 1024 * 1024
 NODES_MAX = 1_000_000
 DEPTH_MAX = 32
 
-_CURLY = frozenset("“”„‘’‚")  # as word processors and web pages write quotes
+_CURLY = frozenset("“”„‘’‚")  # typographic quotes
 _NULL = {"", "~", "null", "Null", "NULL"}
 _TRUE = {"true", "True", "TRUE"}
 _FALSE = {"false", "False", "FALSE"}
@@ -42,7 +42,7 @@ _SPECIAL = {".inf": float("inf"), "-.inf": float("-inf"), "+.inf": float("inf"),
 
 
 class ScalarNode(Struct):
-    """A word, number, switch or null: `text` as it was written, `value` what it means."""
+    """A string, number, boolean or null, with both its source `text` and its resolved `value`."""
 
     location: Location
     text: str
@@ -58,7 +58,7 @@ class SequenceNode(Struct):
 
 
 class MappingNode(Struct):
-    """A map. `keys` holds where each key stands; `entries` its value."""
+    """A map. `entries` holds the value of each key, and `keys` its location."""
 
     location: Location
     entries: dict[str, Node] = field(default_factory=dict)
@@ -72,7 +72,7 @@ class MappingNode(Struct):
         self.keys[key] = location
 
     def only(self, keys: Collection[str]) -> MappingNode:
-        """A copy with those of these keys that it has."""
+        """A copy that is restricted to these keys."""
         kept = {key: node for key, node in self.entries.items() if key in keys}
         return MappingNode(self.location, kept, {key: self.keys[key] for key in kept})
 
@@ -81,7 +81,7 @@ Node = ScalarNode | SequenceNode | MappingNode
 
 
 class TypedText(str):
-    """A scalar on its way into the models: text for models that want text, with its typed `value` for the rest."""
+    """A scalar as input to the models: a string that also carries its typed `value`, for fields of other types."""
 
     __slots__ = ("quoted", "value")
     value: str | int | float | bool | None
@@ -89,7 +89,7 @@ class TypedText(str):
 
 
 def core_value(text: str) -> str | int | float | bool | None:
-    """What a plain scalar means by the core schema of YAML 1.2."""
+    """Resolve a plain scalar by the YAML 1.2 core schema."""
     if text in _NULL:
         return None
     if text in _TRUE or text in _FALSE:
@@ -109,14 +109,14 @@ def core_value(text: str) -> str | int | float | bool | None:
 
 def typed_text(text: str, value: str | int | float | bool | None, quoted: bool = False) -> TypedText:
     """A `TypedText` with its value."""
-    made = TypedText(text)
-    made.value = value
-    made.quoted = quoted
-    return made
+    typed = TypedText(text)
+    typed.value = value
+    typed.quoted = quoted
+    return typed
 
 
 def plain(node: Node) -> Any:
-    """The tree as dicts, lists, `TypedText`s and None: what the models take."""
+    """Convert a tree to the input of the models: dicts, lists, `TypedText`s and None."""
     if isinstance(node, MappingNode):
         return {key: plain(value) for key, value in node.entries.items()}
     if isinstance(node, SequenceNode):
@@ -124,7 +124,7 @@ def plain(node: Node) -> Any:
     return None if node.value is None else typed_text(node.text, node.value, node.quoted)
 
 
-# How JSON writes characters such as emoji: \ud83d\udea8. YAML knows only \U0001f6a8.
+# JSON escapes emoji as surrogate pairs, \ud83d\udea8, but YAML accepts only \U0001f6a8.
 _SURROGATES = re.compile(r"\\u([dD][89abAB][0-9a-fA-F]{2})\\u([dD][c-fC-F][0-9a-fA-F]{2})")
 
 
@@ -134,8 +134,9 @@ def _joined(pair: re.Match[str]) -> str:
 
 
 def read(text: str | bytes, file: str, report: Report, *, merge_keys: bool = False) -> Node | None:
-    """The one document in `text`; None when it is empty or cannot be parsed. `merge_keys`: `<<` is a key like any
-    other, for files of tools that know it.
+    """Parse a single document; None if it is empty or invalid.
+
+    `merge_keys` accepts `<<` as an ordinary key, for the files of tools that support it.
     """
     if isinstance(text, str):
         text = text.encode("utf-8", "surrogatepass")
@@ -173,9 +174,7 @@ def read(text: str | bytes, file: str, report: Report, *, merge_keys: bool = Fal
 
 
 def top_scalar(text: bytes, key: str) -> str:
-    """The value of a top-level key. Reads no further than that, so mistakes below do not matter. Empty when the key has
-    no value, or when there is a mistake above it.
-    """
+    """The value of a top-level key; empty if it has none or if an error precedes it. Later errors are ignored."""
     try:
         events = yaml.parse(decoded(text), Loader=yaml.CLoader)
         root = next(event for event in events if isinstance(event, yaml.NodeEvent))
@@ -183,14 +182,14 @@ def top_scalar(text: bytes, key: str) -> str:
             _skip(name, events)
             value = next(events)
             if isinstance(name, yaml.ScalarEvent) and name.value == key:
-                return _says(value)
+                return _scalar_text(value)
             _skip(value, events)
     except (UnicodeDecodeError, StopIteration, yaml.YAMLError):
         pass
     return ""
 
 
-def _says(event: Any) -> str:
+def _scalar_text(event: Any) -> str:
     """The text of a scalar; empty for `null` and for anything else."""
     if not isinstance(event, yaml.ScalarEvent) or (not event.style and core_value(event.value) is None):
         return ""
@@ -206,20 +205,20 @@ def _skip(event: Any, events: Iterator[Any]) -> None:
 
 
 class _Stop(Exception):
-    """The rest cannot be read; the mistake is in the report."""
+    """Parsing cannot continue. The error is already in the report."""
 
 
 class _Open(Struct):
-    """A list or map that is being filled; `key` waits for its value."""
+    """A list or map under construction. `key` is the key whose value comes next."""
 
     node: SequenceNode | MappingNode
     anchor: str | None
     key: tuple[str, Location] | None = None
-    skip: bool = False  # the key was refused: drop its value
+    skip: bool = False  # the key was rejected, so drop its value
 
 
 class _Builder:
-    """Puts events together to nodes, with a stack instead of recursion."""
+    """Assembles parser events into nodes, using a stack instead of recursion."""
 
     def __init__(self, file: str, report: Report, merge_keys: bool) -> None:
         self.file = file
@@ -261,10 +260,10 @@ class _Builder:
         return Location(self.file, mark.line + 1, mark.column + 1)
 
     def _scalar(self, event: Any, location: Location) -> None:
-        self._no_tag(event, location)
+        self._reject_tag(event, location)
         quoted = event.style is not None and event.style != ""
         if not event.value and not quoted:
-            self._not_alone(event.start_mark)
+            self._reject_bare_key(event.start_mark)
         if not quoted and event.value[:1] in _CURLY:
             hint = 'replace it with `"`, or quote the whole string if the character is intended'
             self.report.warn(location, f"`{event.value[0]}` is treated as part of the string, not as a quote", hint)
@@ -274,8 +273,8 @@ class _Builder:
             self.anchors[event.anchor] = node
         self._attach(node)
 
-    def _not_alone(self, mark: Any) -> None:
-        """Refuse a key without a `:`. In `{cron: 0 9 * * Mon,Wed}` that is `Wed`, and Wednesday would be lost."""
+    def _reject_bare_key(self, mark: Any) -> None:
+        """Reject a key without a `:`, such as `Wed` in `{cron: 0 9 * * Mon,Wed}`, which would silently be lost."""
         top = self.stack[-1] if self.stack else None
         if top is None or top.key is None:
             return
@@ -283,7 +282,7 @@ class _Builder:
         if ":" not in row[self.end.column : mark.column if mark.line == self.end.line else None]:
             key, location = top.key
             hint = "inside `{…}`, quote strings that contain commas"
-            if not key.startswith(("//", "/*")):  # the parser's error tells about these
+            if not key.startswith(("//", "/*")):  # these are reported as syntax errors
                 self.report.add(location, f"`{key}` is parsed as a key without a value", hint, width=len(key))
             top.key, top.skip = None, True
 
@@ -304,7 +303,7 @@ class _Builder:
         self._attach(node)
 
     def _open(self, event: Any, location: Location) -> None:
-        self._no_tag(event, location)
+        self._reject_tag(event, location)
         if len(self.stack) >= DEPTH_MAX:
             self._too_deep(location)
         node: SequenceNode | MappingNode = (
@@ -349,7 +348,7 @@ class _Builder:
         else:
             top.key, top.skip = (node.text, node.location), False
 
-    def _no_tag(self, event: Any, location: Location) -> None:
+    def _reject_tag(self, event: Any, location: Location) -> None:
         if event.tag is not None:
             name = event.tag.replace("tag:yaml.org,2002:", "!!")
             self.report.add(
@@ -375,13 +374,17 @@ class _Builder:
 
 
 def _measure(node: Node) -> tuple[int, int]:
-    """How many nodes a tree has and how deep it is; stops counting above `NODES_MAX`."""
-    count, deepest, left = 0, 0, [(node, 0)]
-    while left and count <= NODES_MAX:
-        one, depth = left.pop()
+    """The node count and depth of a tree. Stops counting above `NODES_MAX`."""
+    count, deepest, pending = 0, 0, [(node, 0)]
+    while pending and count <= NODES_MAX:
+        current, depth = pending.pop()
         count, deepest = count + 1, max(deepest, depth)
-        inner = (
-            one.items if isinstance(one, SequenceNode) else one.entries.values() if isinstance(one, MappingNode) else ()
+        children = (
+            current.items
+            if isinstance(current, SequenceNode)
+            else current.entries.values()
+            if isinstance(current, MappingNode)
+            else ()
         )
-        left.extend((child, depth + 1) for child in inner)
+        pending.extend((child, depth + 1) for child in children)
     return count, deepest
