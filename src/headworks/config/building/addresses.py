@@ -1,6 +1,6 @@
-"""Addresses as written in a file: `127.0.0.1:8080`, `http://web:8080/healthz`. Pure.
+"""Validates addresses such as `127.0.0.1:8080` and `http://web:8080/healthz`. Pure.
 
-Nothing is looked up: a name that is unknown today may be there tomorrow. Refused is what can never be one.
+Only the syntax is checked, because a name that does not resolve today may resolve tomorrow.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ HOST_CHARS_MAX = 253
 
 
 def address_problem(kind: str, text: str) -> str:
-    """What would be right instead of this address for a `tcp` or `http` probe; empty when it can be one."""
-    found = _SHAPES[kind].fullmatch(text)
-    if found is None:
+    """A hint for correcting the address of a `tcp` or `http` probe; empty if it is valid."""
+    match = _SHAPES[kind].fullmatch(text)
+    if match is None:
         return f"use the form {_EXAMPLES[kind]}"
-    host, port = found.groups()
+    host, port = match.groups()
     if port is not None and not is_port(port):
         return "use a port from 1 to 65535"
     if host is not None and not is_host(host):
@@ -35,12 +35,12 @@ def address_problem(kind: str, text: str) -> str:
 
 
 def is_port(text: str) -> bool:
-    """Whether a program can listen there."""
+    """Whether these digits are a valid port number."""
     return len(text) <= 5 and 0 < int(text) < 65536
 
 
 def is_host(text: str) -> bool:
-    """Whether this can be a machine: a name, four numbers, or `[::1]`."""
+    """Whether this is a host name, an IPv4 address or a bracketed IPv6 address."""
     if text.startswith("[") or _NUMBERS.fullmatch(text):
         try:
             return ip_address(text.strip("[]")).version == (6 if text.startswith("[") else 4)

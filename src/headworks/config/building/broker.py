@@ -1,7 +1,7 @@
-"""Builds who may use the embedded broker with a password, from `broker:`.
+"""Builds `broker:`, the users and the authenticated listener of the embedded broker.
 
-The applied configuration has references to passwords and paths of certificates, never their content. Read next:
-`system/processes/broker_access.py`, which makes of them what the broker needs.
+The applied configuration holds password references and certificate paths, never their content. Read next:
+`system/processes/broker_access.py`, which derives the broker's settings from them.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _USER = re.compile(r"[\w.@-]{1,64}", re.ASCII)
 
 
 def build_broker(declared: Declared, settings: Broker | None, streams: str, checks: Checks) -> BrokerSpec | None:
-    """What the broker is told. Notes what is wrong. `streams`: where topics are kept."""
+    """Build and validate the broker's spec. `streams` is the streams engine."""
     if settings is None:
         return None
     if not streams.startswith("embedded"):
@@ -51,7 +51,7 @@ def build_broker(declared: Declared, settings: Broker | None, streams: str, chec
 
 
 def _check_parts(declared: Declared, settings: Broker) -> None:
-    """Check that what belongs together is there."""
+    """Check that a listener has TLS, and that the number of users is in range."""
     if settings.listen and settings.tls is None and "tls" not in declared.wrong:
         hint = "add `tls: {certificate: site.pem, key: site.key}`"
         declared.refuse(("broker", "listen"), "passwords and records would cross the network in plain text", hint)
@@ -63,19 +63,19 @@ def _check_parts(declared: Declared, settings: Broker) -> None:
 
 
 def _user(declared: Declared, name: str, settings: BrokerUser, checks: Checks) -> BrokerUserSpec:
-    at = ("broker", "users", name)
+    path = ("broker", "users", name)
     if not _USER.fullmatch(name):
         hint = "use up to 64 letters, digits and `-_.@`"
-        declared.refuse(at, f"invalid user name `{name}`", hint, key=True)
+        declared.refuse(path, f"invalid user name `{name}`", hint, key=True)
     if not (settings.read or settings.write):
         declared.warn(
-            at, f"user `{name}` has no read or write permission", 'add `read: ["plc.*"]` or `write: [orders]`'
+            path, f"user `{name}` has no read or write permission", 'add `read: ["plc.*"]` or `write: [orders]`'
         )
     for key, rate in (("write_rate", settings.write_rate), ("read_rate", settings.read_rate)):
         if rate is not None and rate < RATE_BYTES_MIN:
-            declared.refuse((*at, key), "the quota is too low for a client to work", "use at least `1kB`")
+            declared.refuse((*path, key), "the quota is too low for a client to work", "use at least `1kB`")
     return BrokerUserSpec(
-        secret_reference(declared, settings.password, (*at, "password"), checks, f"{name}.password"),
+        secret_reference(declared, settings.password, (*path, "password"), checks, f"{name}.password"),
         tuple(settings.read),
         tuple(settings.write),
         tuple(settings.groups) or (name, f"{name}-*", f"{name}.*"),
@@ -88,17 +88,17 @@ def _tls(declared: Declared, tls: ListenerTls | None, checks: Checks) -> tuple[s
     """The absolute paths of certificate and key."""
     if tls is None:
         return "", ""
-    at = ("broker", "tls")
+    key_path = ("broker", "tls")
     certificate, key = (
-        os.path.normpath(os.path.join(declared.folder(*at, name), getattr(tls, name)))
+        os.path.normpath(os.path.join(declared.folder(*key_path, name), getattr(tls, name)))
         for name in ("certificate", "key")
     )
     if not checks.machine:
         return certificate, key
     problems = {name: list(pem_problems(path)) for name, path in (("certificate", certificate), ("key", key))}
-    for name, found in problems.items():
-        for problem in found:
-            declared.refuse((*at, name), *problem)
+    for name, file_problems in problems.items():
+        for problem in file_problems:
+            declared.refuse((*key_path, name), *problem)
     if not any(problems.values()):
         _check_certificate(declared, certificate, key)
     return certificate, key
@@ -107,11 +107,11 @@ def _tls(declared: Declared, tls: ListenerTls | None, checks: Checks) -> tuple[s
 def _check_certificate(declared: Declared, certificate: str, key: str) -> None:
     from headworks.streams.certificate import valid_until  # it loads OpenSSL, which few platforms need here
 
-    at = ("broker", "tls", "certificate")
+    path = ("broker", "tls", "certificate")
     try:
         days = (valid_until(certificate, key) - time.time()) / (24 * 3600)
     except Refused as error:
-        declared.refuse(at, error.message, error.hint or "request a new certificate from your CA")
+        declared.refuse(path, error.message, error.hint or "request a new certificate from your CA")
         return
     if days < EXPIRY_WARNED_DAYS:
-        declared.warn(at, f"the certificate expires in {int(days)} days", "replace the file; no restart is needed")
+        declared.warn(path, f"the certificate expires in {int(days)} days", "replace the file; no restart is needed")

@@ -1,10 +1,9 @@
 """Builds the `UnitSpec` of one declared unit.
 
-Defaults that depend on the kind of unit are filled in, short names become full ones, relative paths absolute, and
-constants are inserted into texts. What is wrong is noted in the report and left at its default, so that the
-checks that follow still find everything else.
+This fills in the defaults for the unit's kind, qualifies names, makes paths absolute and substitutes constants. An
+invalid value is reported and left at its default, so that later checks still find the remaining errors.
 
-Read next: `triggers.py`, `policies.py` for readiness and restarts; `loading.py`, which calls this for every unit.
+Read next: `triggers.py`; `policies.py` for readiness and restarts; `loading.py`, which calls this for every unit.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ _ENV_NAME = re.compile(r"[^=\0\s]+")
 
 
 def build_unit(declared: Declared) -> UnitSpec:
-    """The value of one unit."""
+    """Build the spec, reporting any errors through `declared`."""
     settings = declared.settings
     zone = time_zone(declared, settings.zone, "zone")
     publish = settings.publish if isinstance(settings, Service) else None
@@ -61,8 +60,8 @@ def build_unit(declared: Declared) -> UnitSpec:
         directory=_directory(declared),
         env=checked_env(declared, "env", declared.settings.env),
         env_file=tuple(_env_files(declared)),
-        vars={},  # texts hold their values already
-        depends_on={declared.full(name): one.condition for name, one in settings.depends_on.items()},
+        vars={},  # already substituted
+        depends_on={declared.full(name): dependency.condition for name, dependency in settings.depends_on.items()},
         follows=_follows(declared),
         triggers=build_triggers(declared, zone),
         ready=build_ready(declared),
@@ -98,7 +97,7 @@ def build_unit(declared: Declared) -> UnitSpec:
 
 
 def build_pools(declared: Declared, pools: dict[str, int]) -> dict[str, int]:
-    """The pools that tasks may name. `declared`: the file."""
+    """Validate and sort `pools:`. `declared` represents the whole file."""
     if len(pools) > POOLS_MAX:
         hint = "use `concurrency` to limit the runs of a single task"
         declared.refuse(("pools",), f"too many pools (maximum {POOLS_MAX})", hint, key=True)
@@ -149,7 +148,11 @@ def _command(declared: Declared) -> tuple[str, ...]:
 
 
 def _follows(declared: Declared) -> dict[str, Follow]:
-    follows = {name: one.follow for name, one in declared.settings.depends_on.items() if one.follow is not None}
+    follows = {
+        name: dependency.follow
+        for name, dependency in declared.settings.depends_on.items()
+        if dependency.follow is not None
+    }
     if declared.kind == "task" and follows:
         message, hint = "`follow` is not valid for tasks", "remove `follow:`; a task always runs to completion"
         declared.refuse(("depends_on", next(iter(follows)), "follow"), message, hint, key=True)
@@ -162,9 +165,7 @@ def _stop_command(declared: Declared) -> tuple[str, ...]:
 
 
 def _directory(declared: Declared) -> str:
-    """Absolute. A relative one is meant from the folder of the file that says so; none at all is the folder of the
-    unit's file.
-    """
+    """The absolute working directory, resolved against the file that sets it. Defaults to that of the unit's file."""
     if declared.settings.directory is None or declared.settings.image:
         return declared.folder()
     return declared.path(declared.settings.directory, "directory")
@@ -188,36 +189,38 @@ def checked_env(declared: Declared, key: str, env: Mapping[str, str]) -> dict[st
 
 
 def _env_files(declared: Declared) -> Iterator[EnvFile]:
-    for at, file in enumerate(declared.settings.env_file):
-        place = ("env_file", at, "path")
+    for index, file in enumerate(declared.settings.env_file):
+        key_path = ("env_file", index, "path")
         if not file.path:
-            declared.refuse(place, "the path is empty", "specify a file, such as `env_file: .env`")
+            declared.refuse(key_path, "the path is empty", "specify a file, such as `env_file: .env`")
         elif file.path.startswith("-"):  # as in systemd
             hint = f"if the file is optional, write `{{path: {file.path[1:]}, required: false}}`"
-            declared.refuse(place, f"file `{file.path}` does not exist", hint)
+            declared.refuse(key_path, f"file `{file.path}` does not exist", hint)
         else:
-            yield EnvFile(declared.path(file.path, *place), file.required)
+            yield EnvFile(declared.path(file.path, *key_path), file.required)
 
 
 def _publish(declared: Declared) -> Publish | None:
-    given = declared.settings.publish if isinstance(declared.settings, Service) else None
-    if given is None:
+    settings = declared.settings.publish if isinstance(declared.settings, Service) else None
+    if settings is None:
         return None
-    name = given.name.lower()
+    name = settings.name.lower()
     if name and not (is_host(name) and "." in name and not name[-1].isdigit()):
-        declared.refuse(("publish", "name"), f"invalid host name `{given.name}`", "use a name such as shop.example.com")
-    if not name and "rate_limit" in given.model_fields_set:
+        declared.refuse(
+            ("publish", "name"), f"invalid host name `{settings.name}`", "use a name such as shop.example.com"
+        )
+    if not name and "rate_limit" in settings.model_fields_set:
         hint = "add `name`; the limit applies only to HTTPS requests for that host name"
         declared.refuse(("publish", "rate_limit"), "`rate_limit` has no effect here", hint, key=True)
-    return Publish(given.port, name, given.rate_limit)
+    return Publish(settings.port, name, settings.rate_limit)
 
 
 def _listen(declared: Declared) -> dict[str, str]:
     listen = {name: declared.text(address, "listen", name) for name, address in declared.settings.listen.items()}
     for name, address in listen.items():
         match = _LISTEN.fullmatch(address)
-        wrong = match is None or (match[1] is not None and not (is_host(match[1]) and int(match[2]) <= 65535))
-        if "${" not in address and wrong:
+        is_invalid = match is None or (match[1] is not None and not (is_host(match[1]) and int(match[2]) <= 65535))
+        if "${" not in address and is_invalid:
             declared.refuse(
                 ("listen", name),
                 f"invalid listen address `{address}`",

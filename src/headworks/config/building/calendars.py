@@ -1,9 +1,9 @@
-"""Named calendars and blackouts: from the lists and files of a configuration to values that triggers hold.
+"""Builds named calendars and blackouts from the lists and files in a configuration.
 
-A calendar may build on others, wherever those are declared; each is built at its first use. A mistake is reported once,
-at the calendar; a trigger that names it gets every day instead.
+A calendar may refer to others in any order, so each is built at its first use. An error is reported once, at the
+calendar, and triggers that use it fall back to every day.
 
-Read next: `triggers.py`, which asks for them; `schedules/calendar.py`, the values.
+Read next: `triggers.py`, which uses them; `schedules/calendar.py`, which defines the types.
 """
 
 from __future__ import annotations
@@ -44,15 +44,15 @@ def build_calendars(
     times: Mapping[str, BlackoutSection],
     above: NamedCalendars,
 ) -> NamedCalendars:
-    """Everything that one app can name: its own, and what `above` has."""
-    made = _Calendars(declared, calendars, above)
-    own = {name: made.named(name) for name in calendars}
+    """Build an app's calendars and blackouts, and merge them over those inherited from `above`."""
+    builder = _Calendars(declared, calendars, above)
+    own = {name: builder.named(name) for name in calendars}
     blocked = {name: _blackouts(declared, name, settings) for name, settings in times.items()}
     return NamedCalendars({**above.calendars, **own}, {**above.blackouts, **blocked})
 
 
 class _Calendars:
-    """Works out each calendar once, in whatever order they build on each other."""
+    """Builds each calendar once, resolving references on demand."""
 
     def __init__(self, declared: Declared, sections: Mapping[str, CalendarSection], above: NamedCalendars) -> None:
         self.declared, self.sections, self.above = declared, sections, above
@@ -78,48 +78,50 @@ class _Calendars:
             *self._others((*path, "with"), settings.with_),
         ]
         if settings.file is not None:
-            found = _file(self.declared, (*path, "file"), settings.file, dates)
-            if found == Calendar():
+            from_file = _file(self.declared, (*path, "file"), settings.file, dates)
+            if from_file == Calendar():
                 self.declared.warn(
                     (*path, "file"),
                     f"`{settings.file}` contains no dates",
                     "write one date per line, such as 2026-12-25",
                 )
-            elif found is not None and is_over(found):
+            elif from_file is not None and is_over(from_file):
                 self.declared.warn(
                     (*path, "file"), f"all dates in `{settings.file}` are in the past", "add upcoming dates"
                 )
-            parts.append(found or Calendar())
-        made = combined(or_, parts) or EVERY_DAY
+            parts.append(from_file or Calendar())
+        days = combined(or_, parts) or EVERY_DAY
         only = combined(and_, self._others((*path, "only"), settings.only)) or EVERY_DAY
         without = combined(or_, self._others((*path, "without"), settings.without)) or NO_DAY
-        return (made & only) - without
+        return (days & only) - without
 
     def _others(self, path: Path, names: Sequence[str]) -> Iterator[Calendar]:
-        for at, name in enumerate(names):
+        for index, name in enumerate(names):
             if name in self.open:
-                circle = " → ".join([*self.open[self.open.index(name) :], name])
+                cycle = " → ".join([*self.open[self.open.index(name) :], name])
                 self.declared.refuse(
-                    (*path, at), f"circular calendar reference: {circle}", "remove one of the references"
+                    (*path, index), f"circular calendar reference: {cycle}", "remove one of the references"
                 )
             elif name in self.sections:
                 yield self.named(name)
             else:
                 known = NamedCalendars({**self.above.calendars, **dict.fromkeys(self.sections, EVERY_DAY)})
-                yield from _read_all(self.declared, (*path, at), [name], known.days)
+                yield from _read_all(self.declared, (*path, index), [name], known.days)
 
 
 def _blackouts(declared: Declared, name: str, settings: BlackoutSection) -> tuple[Blackout, ...]:
     path = ("blackouts", name)
-    found = [one for some in _read_all(declared, (*path, "times"), settings.times, blackouts) for one in some]
+    periods = [
+        period for parsed in _read_all(declared, (*path, "times"), settings.times, blackouts) for period in parsed
+    ]
     if settings.file is not None:
-        read = _file(declared, (*path, "file"), settings.file, blackouts)
-        if read == ():
+        from_file = _file(declared, (*path, "file"), settings.file, blackouts)
+        if from_file == ():
             declared.warn(
                 (*path, "file"), f"`{settings.file}` contains no periods", "write one date per line, such as 2026-12-25"
             )
-        found += read or ()
-    return tuple(Blackout(one.start, one.until, one.name or name) for one in found)
+        periods += from_file or ()
+    return tuple(Blackout(period.start, period.until, period.name or name) for period in periods)
 
 
 def is_over(days: Calendar) -> bool:
@@ -136,16 +138,16 @@ def _is_weekday(name: str) -> bool:
 
 
 def _read_all(declared: Declared, path: Path, words: Sequence[str], read: Callable[[str], T]) -> Iterator[T]:
-    """What each word means; those that mean nothing are noted."""
-    for at, word in enumerate(words):
+    """Parse each word, reporting and skipping the invalid ones."""
+    for index, word in enumerate(words):
         try:
             yield read(word)
         except ValueError as error:
-            refuse_text(declared, (*path, at), error)
+            refuse_text(declared, (*path, index), error)
 
 
 def refuse_text(declared: Declared, path: Path, error: ValueError, file: str = "") -> None:
-    """Note what a reader of `model/` says; its counting of lines only helps in a file."""
+    """Report a ValueError from a schedule parser. Its line number is shown only if the text came from a file."""
     line = _LINE.fullmatch(str(error))
     if line is None:
         message, _, hint = str(error).partition(": ")
@@ -155,17 +157,17 @@ def refuse_text(declared: Declared, path: Path, error: ValueError, file: str = "
 
 
 def _file(declared: Declared, path: Path, name: str, read: Callable[[str], T]) -> T | None:
-    """What a file means. It is read when the configuration is, so a changed file is a changed configuration."""
-    full = os.path.join(declared.folder(*path), name)
+    """Parse a file. It is read at load time, so changing it changes the configuration."""
+    full_path = os.path.join(declared.folder(*path), name)
     try:
-        data = read_regular_file(full, FILE_BYTES_MAX + 1)
+        data = read_regular_file(full_path, FILE_BYTES_MAX + 1)
         if len(data) > FILE_BYTES_MAX:
             declared.refuse(path, f"`{name}` is larger than {FILE_BYTES_MAX // 1024} KiB", "remove past years")
             return None
         return read(decoded(data))
     except OSError as error:
-        why = (error.strerror or "unknown error").lower()
-        declared.refuse(path, f"cannot read `{name}`: {why}", "paths are relative to the file that contains them")
+        reason = (error.strerror or "unknown error").lower()
+        declared.refuse(path, f"cannot read `{name}`: {reason}", "paths are relative to the file that contains them")
     except UnicodeDecodeError:
         declared.refuse(path, f"`{name}` is not valid UTF-8", "write one date per line, such as 2026-12-25")
     except ValueError as error:

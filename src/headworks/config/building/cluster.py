@@ -1,8 +1,8 @@
-"""Builds the place of topics from `engines: {streams: …}`: the embedded broker, or a Kafka cluster with TLS and SASL.
+"""Builds `engines: {streams: …}`: the embedded broker, or a Kafka cluster with TLS and SASL.
 
-The applied configuration has it as one text, such as `embedded` or `kafka://k1:9092,k2:9092`. What TLS and SASL need
-stands behind a `?` (`ClusterConnection.url`), with `${file:…}` or `${secret:…}` for each secret, so the text itself may
-be stored and shown. Addresses that were copied from the settings of another Kafka client are recognised.
+The applied configuration holds one string, such as `embedded` or `kafka://k1:9092,k2:9092`. TLS and SASL settings go in
+its query (`ClusterConnection.url`), with `${file:…}` or `${secret:…}` for each secret, so the string is safe to store
+and display. Addresses copied from the settings of another Kafka client are recognised and get a specific hint.
 
 Read next: `config/cluster_connection.py`, which reads the secrets when a client connects.
 """
@@ -25,12 +25,12 @@ from headworks.streams.kafka.connection import SCHEME, ClusterConnection
 
 KEY_PATH = ("engines", "streams")
 SERVERS_MAX = 100
-_PROTOCOL = re.compile(r"(SASL_SSL|SSL|SASL_PLAINTEXT|PLAINTEXT)://", re.IGNORECASE)  # of listeners
+_PROTOCOL = re.compile(r"(SASL_SSL|SSL|SASL_PLAINTEXT|PLAINTEXT)://", re.IGNORECASE)  # as in Kafka's `listeners`
 _SASL = 'sasl: {mechanism: SCRAM-SHA-512, username: plant, password: "${file:kafka.password}"}'
 
 
 def build_streams(declared: Declared, settings: Streams, checks: Checks) -> str:
-    """Where topics are kept, as the applied configuration has it. Notes what is wrong."""
+    """Validate the streams engine, and return it as the applied configuration stores it."""
     if settings == Streams.defaults():
         return "embedded"
     node = find_node(declared.node, KEY_PATH)[0]
@@ -42,46 +42,46 @@ def build_streams(declared: Declared, settings: Streams, checks: Checks) -> str:
     if not isinstance(node, MappingNode | SequenceNode) and not address.startswith(SCHEME):
         _check_address(declared, address)
         return address
-    at = (*KEY_PATH, "servers") if isinstance(node, MappingNode) else KEY_PATH
+    path = (*KEY_PATH, "servers") if isinstance(node, MappingNode) else KEY_PATH
     servers = list[str]()
     for number, text in enumerate(settings.servers):
-        found = [part.strip() for part in text.removeprefix(SCHEME).split(",")]
-        if problem := next(filter(None, map(server_problem, found)), None):
-            declared.refuse((*at, number), *problem)
-        servers += found
+        addresses = [part.strip() for part in text.removeprefix(SCHEME).split(",")]
+        if problem := next(filter(None, map(server_problem, addresses)), None):
+            declared.refuse((*path, number), *problem)
+        servers += addresses
     if len(servers) > SERVERS_MAX:
-        declared.refuse(at, f"too many servers (maximum {SERVERS_MAX})", "list only a few; clients discover the rest")
+        declared.refuse(path, f"too many servers (maximum {SERVERS_MAX})", "list only a few; clients discover the rest")
     tls, sasl = settings.tls, settings.sasl
     _check_tls(declared, tls or Tls(), checks)
     if sasl is not None and tls is None:
-        told = "the password crosses" if sasl.mechanism == "PLAIN" else "records cross"
+        exposed = "the password crosses" if sasl.mechanism == "PLAIN" else "records cross"
         hint = "set `tls: true` if the cluster has a SASL_SSL listener"
-        declared.warn((*KEY_PATH, "sasl"), f"without `tls`, {told} the network in plain text", hint)
+        declared.warn((*KEY_PATH, "sasl"), f"without `tls`, {exposed} the network in plain text", hint)
     return _connection(declared, tuple(servers), (tls, sasl), checks).url()
 
 
 def _connection(
-    declared: Declared, servers: tuple[str, ...], how: tuple[Tls | None, Sasl | None], checks: Checks
+    declared: Declared, servers: tuple[str, ...], security: tuple[Tls | None, Sasl | None], checks: Checks
 ) -> ClusterConnection:
-    tls, sasl = how
-    given = {name: _file(declared, name, getattr(tls, name)) for name in ("ca", "certificate", "key") if tls}
+    tls, sasl = security
+    options = {name: _file(declared, name, getattr(tls, name)) for name in ("ca", "certificate", "key") if tls}
     if tls is not None and tls.key_password:
-        given["key_password"] = secret_reference(
+        options["key_password"] = secret_reference(
             declared, tls.key_password, (*KEY_PATH, "tls", "key_password"), checks, "key.password"
         )
     if sasl is not None:
-        given |= {"mechanism": sasl.mechanism, "username": sasl.username}
-        given["password"] = secret_reference(
+        options |= {"mechanism": sasl.mechanism, "username": sasl.username}
+        options["password"] = secret_reference(
             declared, sasl.password, (*KEY_PATH, "sasl", "password"), checks, "kafka.password"
         )
-    return ClusterConnection(servers, tls=tls is not None, check_host=tls is None or tls.check_host, **given)
+    return ClusterConnection(servers, tls=tls is not None, check_host=tls is None or tls.check_host, **options)
 
 
 # --- addresses
 
 
 def _check_address(declared: Declared, address: str) -> None:
-    """Note what is wrong with `embedded`, `embedded://127.0.0.1:9092`, or with a text that is none of ours."""
+    """Validate `embedded` or `embedded://127.0.0.1:9092`, and reject other schemes."""
     scheme, _, host = address.partition("://")
     if address == "embedded":
         return
@@ -104,13 +104,13 @@ def _check_address(declared: Declared, address: str) -> None:
 
 
 def server_problem(text: str) -> tuple[str, str] | None:
-    """What is wrong with one address of a cluster, and what would be right."""
+    """The message and hint for an invalid server address, or None."""
     _, slashes, rest = text.partition("://")
-    if found := _PROTOCOL.match(text):
-        name = found[1].upper()
+    if protocol := _PROTOCOL.match(text):
+        name = protocol[1].upper()
         parts = [f"servers: [{_PROTOCOL.sub('', text).replace(',', ', ')}]"]
         parts += (["tls: true"] if name.endswith("_SSL") or name == "SSL" else []) + [_SASL] * name.startswith("SASL")
-        return f"`{found[0]}` is not allowed in a server address", f"write `streams: {{{', '.join(parts)}}}`"
+        return f"`{protocol[0]}` is not allowed in a server address", f"write `streams: {{{', '.join(parts)}}}`"
     if slashes:
         return f"invalid address `{text}`", f"write HOST:PORT, such as {rest or 'k1:9092'}"
     if not text:
@@ -137,7 +137,7 @@ def server_problem(text: str) -> tuple[str, str] | None:
 
 
 def _file(declared: Declared, name: str, text: str) -> str:
-    """The absolute path of a file that `tls:` names."""
+    """The absolute path of a file in `tls:`."""
     return os.path.normpath(os.path.join(declared.folder(*KEY_PATH, "tls", name), text)) if text else ""
 
 

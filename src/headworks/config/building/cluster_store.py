@@ -1,4 +1,4 @@
-"""Builds the place of the shared store from `engines: {store: …}`: the platform itself, or a server."""
+"""Builds the address of the cluster store from `engines: {store: …}`: embedded, or an external server."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ KEY_PATH = ("engines", "store")
 
 
 def build_store(declared: Declared, written: str, checks: Checks) -> str:
-    """As the applied configuration has it, with `${…}` for passwords. Notes what is wrong."""
+    """Validate the address and return it with its password references unexpanded."""
     address = declared.text(written, *KEY_PATH, secrets=True)
     if address.startswith("service:"):
         hint = "all nodes need the store before bindings work; write the address of a server that they can reach"
@@ -23,8 +23,8 @@ def build_store(declared: Declared, written: str, checks: Checks) -> str:
     for message, hint in address_problems(address):
         declared.refuse(KEY_PATH, message, hint)
         return address
-    if checks.machine and (lacking := missing_client(address)):
-        declared.refuse(KEY_PATH, *lacking)
+    if checks.machine and (missing := missing_client(address)):
+        declared.refuse(KEY_PATH, *missing)
     if checks.home is not None:
         for kind, name in late_references(address):
             problem = secret_problem(checks.home, name) if kind == "secret" else private_problem(Path(name))

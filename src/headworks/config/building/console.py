@@ -1,4 +1,4 @@
-"""Builds the settings of the web page from `console:`."""
+"""Builds the settings of the web console from `console:`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ HEADER = re.compile(r"[\w.-]+", re.ASCII)
 
 
 def build_console(declared: Declared, settings: Console | None) -> ConsoleSpec | None:
-    """What the console process is given. Notes what is wrong."""
+    """Build and validate the spec of the console process."""
     if settings is None:
         return None
     if settings.listen:
@@ -42,22 +42,22 @@ def _check_origin(declared: Declared, number: int, origin: str) -> None:
 
 def _check_listen(declared: Declared, settings: Console) -> None:
     host, _, port = settings.listen.rpartition(":")
-    at = ("console", "listen") if settings != Console(listen=settings.listen) else ("console",)
+    path = ("console", "listen") if settings != Console(listen=settings.listen) else ("console",)
     if not host or not (port.isdecimal() and is_port(port)) or not (is_host(host) or _ip(host.strip("[]"))):
-        declared.refuse(at, f"invalid address `{settings.listen}`", "write HOST:PORT, such as 127.0.0.1:8470")
+        declared.refuse(path, f"invalid address `{settings.listen}`", "write HOST:PORT, such as 127.0.0.1:8470")
     elif not is_loopback(host.strip("[]")):
         hint = "listen on 127.0.0.1 behind a reverse proxy with TLS"
-        declared.warn(at, "console traffic crosses the network in plain text", hint)
+        declared.warn(path, "console traffic crosses the network in plain text", hint)
 
 
 def _check_url(declared: Declared, url: str) -> None:
     try:
         parts = urlsplit(url)
-        is_right = parts.scheme in ("http", "https") and bool(parts.hostname) and not parts.query and not parts.fragment
-        is_right = is_right and parts.port != 0 and "@" not in parts.netloc and bool(parts.netloc.encode("idna"))
+        is_valid = parts.scheme in ("http", "https") and bool(parts.hostname) and not parts.query and not parts.fragment
+        is_valid = is_valid and parts.port != 0 and "@" not in parts.netloc and bool(parts.netloc.encode("idna"))
     except ValueError:
-        is_right = False
-    if not is_right:
+        is_valid = False
+    if not is_valid:
         hint = "use an absolute URL, such as https://ops.example.com/plant-7/"
         declared.refuse(("console", "url"), f"invalid URL `{url}`", hint)
 
@@ -74,7 +74,7 @@ def _proxy(declared: Declared, settings: Proxy | None) -> ProxySpec | None:
             hint = "write only the header name, such as X-Forwarded-User"
             declared.refuse(("console", "proxy", key), f"invalid header name `{header}`", hint)
     for number, name in enumerate(settings.operators):
-        if "," in name and "=" not in name:  # `cn=alice,ou=ops` is one
+        if "," in name and "=" not in name:  # `cn=alice,ou=ops` is a single name
             hint = f"write a list: [{name}]"
             declared.warn(("console", "proxy", "operators", number), f"`{name}` is treated as a single name", hint)
     return ProxySpec(tuple(settings.addresses), settings.user_header, settings.groups_header, tuple(settings.operators))

@@ -1,9 +1,9 @@
-"""Cross-checks between units: unknown names, dependency cycles, conditions that cannot occur, an address used twice.
+"""Checks across units: unknown names, dependency cycles, unreachable conditions and duplicate addresses.
 
-`depends_on:` and `after:` triggers form one graph, since a cycle through both also blocks its units for ever. It is
-walked with a stack, not by recursion, because a chain of ten thousand tasks is legal.
+`depends_on:` and `after:` triggers form one graph, because a cycle through both also blocks its units forever. The
+traversal uses a stack rather than recursion, because a chain of ten thousand tasks is legal.
 
-Read next: `host_checks.py`, for what only this machine can answer.
+Read next: `host_checks.py`, for the checks that depend on this machine.
 """
 
 from __future__ import annotations
@@ -24,8 +24,10 @@ Pair = tuple[Declared, UnitSpec]
 
 
 def check_units(units: Mapping[str, Pair], names: set[str], more_bytes: int) -> None:
-    """Check all units against each other. `names` also holds units that could not be read: naming them is no
-    mistake. `more_bytes`: the size of the configuration without its units.
+    """Check all units against each other.
+
+    `names` includes invalid units, so that references to them are not reported too. `more_bytes` is the size of the
+    configuration without its units.
     """
     for declared, spec in units.values():
         for path, name, condition in _waits(spec):
@@ -39,13 +41,13 @@ def check_units(units: Mapping[str, Pair], names: set[str], more_bytes: int) -> 
                 _check_condition(declared, path, units[name][1], condition)
         _check_follows(declared, spec, units)
         _check_skip(declared, spec)
-    _check_circles(units)
+    _check_cycles(units)
     _check_addresses(units)
     _check_sizes(units, more_bytes)
 
 
 def check_pools(units: Iterable[Pair], names: Collection[str]) -> None:
-    """Refuse a `pool` that is not one of the declared ones."""
+    """Reject references to undeclared pools."""
     for declared, spec in units:
         if spec.pool and spec.pool not in names:
             declare = f"declare it at the top of platform.yaml: `pools: {{{spec.pool}: 2}}`"
@@ -54,15 +56,16 @@ def check_pools(units: Iterable[Pair], names: Collection[str]) -> None:
 
 
 def _waits(spec: UnitSpec, *, always: bool = False) -> Iterator[tuple[tuple[str | int, ...], str, Condition]]:
-    """The units that a unit waits for: the path of the setting, the full name, the condition. `always`: without those
-    that another trigger can replace.
+    """Yield the key path, full name and condition of each unit that this one waits for.
+
+    `always` skips `after:` triggers when another trigger could also start the unit.
     """
     for name, condition in spec.depends_on.items():
         yield ("depends_on",), name, condition
-    for at, trigger in enumerate(spec.triggers):
+    for index, trigger in enumerate(spec.triggers):
         if isinstance(trigger, After) and not (always and len(spec.triggers) > 1):
             for name, condition in trigger.units.items():
-                yield ("trigger", at, "after"), name, condition
+                yield ("trigger", index, "after"), name, condition
 
 
 def _check_condition(declared: Declared, path: tuple[str | int, ...], other: UnitSpec, condition: Condition) -> None:
@@ -83,12 +86,12 @@ def _is_manual_task(unit: UnitSpec) -> bool:
 
 
 def _check_follows(declared: Declared, spec: UnitSpec, units: Mapping[str, Pair]) -> None:
-    """Only what runs all the time can be stopped for a while."""
+    """`follow: stop` and `follow: end` require a dependency that runs continuously."""
     for name, follow in spec.follows.items():
-        lasts = spec.depends_on[name] in ("started", "ready") and (
+        is_continuous = spec.depends_on[name] in ("started", "ready") and (
             name not in units or units[name][1].kind == "service"
         )
-        if follow != "restart" and not lasts:
+        if follow != "restart" and not is_continuous:
             written = name.removeprefix(f"{declared.app}/")
             message = f"`{declared.name}` would be stopped whenever `{written}` is not running"
             hint = "use `follow: restart`; `stop` and `end` require a service with the condition `started` or `ready`"
@@ -96,14 +99,14 @@ def _check_follows(declared: Declared, spec: UnitSpec, units: Mapping[str, Pair]
 
 
 def _check_skip(declared: Declared, spec: UnitSpec) -> None:
-    inputs = [one for one in spec.triggers if isinstance(one, Data | File) and one.absent_s is None]
+    inputs = [trigger for trigger in spec.triggers if isinstance(trigger, Data | File) and trigger.absent_s is None]
     if spec.skip and inputs:
-        what = "records" if isinstance(inputs[0], Data) else "files"
-        message = f"`skip` leaves the {what} of `{declared.name}` pending, so downstream tasks do not start"
+        noun = "records" if isinstance(inputs[0], Data) else "files"
+        message = f"`skip` leaves the {noun} of `{declared.name}` pending, so downstream tasks do not start"
         declared.warn(("skip",), message, "remove `skip` to process the input that is still available")
 
 
-def _check_circles(units: Mapping[str, Pair]) -> None:
+def _check_cycles(units: Mapping[str, Pair]) -> None:
     done: set[str] = set()
     for start in units:
         path: list[str] = []
@@ -116,7 +119,7 @@ def _check_circles(units: Mapping[str, Pair]) -> None:
                 on_path.discard(name)
                 done.add(name)
             elif name in on_path:
-                _note_circle(units, [*path[path.index(name) :], name])
+                _report_cycle(units, [*path[path.index(name) :], name])
             elif name not in done and name in units:
                 path.append(name)
                 on_path.add(name)
@@ -124,16 +127,16 @@ def _check_circles(units: Mapping[str, Pair]) -> None:
                 stack.extend((other, False) for _, other, _ in _waits(units[name][1], always=True))
 
 
-def _note_circle(units: Mapping[str, Pair], circle: list[str]) -> None:
-    declared, spec = units[circle[0]]
-    shown = " → ".join(name.removeprefix(f"{declared.app}/") for name in circle)
-    where = next(
+def _report_cycle(units: Mapping[str, Pair], cycle: list[str]) -> None:
+    declared, spec = units[cycle[0]]
+    shown = " → ".join(name.removeprefix(f"{declared.app}/") for name in cycle)
+    key_path = next(
         (*path, name.removeprefix(f"{declared.app}/"))
         for path, name, _ in _waits(spec, always=True)
-        if name == circle[1]
+        if name == cycle[1]
     )
-    message = f"`{declared.name}` depends on itself" if len(circle) == 2 else f"dependency cycle: {shown}"
-    declared.refuse(where, message, "remove a dependency; units in a cycle can never start", key=True)
+    message = f"`{declared.name}` depends on itself" if len(cycle) == 2 else f"dependency cycle: {shown}"
+    declared.refuse(key_path, message, "remove a dependency; units in a cycle can never start", key=True)
 
 
 def _check_addresses(units: Mapping[str, Pair]) -> None:
@@ -151,12 +154,12 @@ def _check_addresses(units: Mapping[str, Pair]) -> None:
 
 
 def _check_sizes(units: Mapping[str, Pair], size_bytes: int) -> None:
-    """Refuse what the platform cannot store or start."""
+    """Reject units that exceed the limits on instances and size."""
     count = 0
     for declared, spec in units.values():
-        few, small = count <= INSTANCES_MAX, size_bytes <= CONFIG_BYTES_MAX
+        count_was_ok, size_was_ok = count <= INSTANCES_MAX, size_bytes <= CONFIG_BYTES_MAX
         count += spec.instances or spec.concurrency or 1
-        if few and count > INSTANCES_MAX:
+        if count_was_ok and count > INSTANCES_MAX:
             message = f"this unit takes the platform over its limit of {INSTANCES_MAX} instances"
             _refuse_unit(declared, message, "reduce the number of instances")
         try:
@@ -166,7 +169,7 @@ def _check_sizes(units: Mapping[str, Pair], size_bytes: int) -> None:
             _refuse_unit(declared, message, "check the variables that it uses, such as `${env:…}`")
             continue
         size_bytes += size
-        if small and size_bytes > CONFIG_BYTES_MAX:
+        if size_was_ok and size_bytes > CONFIG_BYTES_MAX:
             message = f"this unit takes the configuration over its size limit of {CONFIG_BYTES_MAX >> 20} MiB"
             _refuse_unit(declared, message, "move long values and schemas to files, or run a second platform")
         if size > UNIT_BYTES_MAX:
@@ -178,7 +181,9 @@ def _check_sizes(units: Mapping[str, Pair], size_bytes: int) -> None:
 
 def _check_arguments(declared: Declared, spec: UnitSpec) -> None:
     """Refuse arguments and variables that are too long for Linux."""
-    texts: list[tuple[tuple[str | int, ...], str]] = [(("command", at), text) for at, text in enumerate(spec.command)]
+    texts: list[tuple[tuple[str | int, ...], str]] = [
+        (("command", index), text) for index, text in enumerate(spec.command)
+    ]
     texts += [(("env", name), f"{name}={text}") for name, text in spec.env.items()]
     for path, text in texts:
         if len(text.encode()) > ARGUMENT_BYTES_MAX:

@@ -1,6 +1,6 @@
-"""Builds `data` and `file` triggers, as values of `model/triggers.py`.
+"""Builds `data` and `file` triggers (`model/triggers.py`).
 
-Who calls this: `triggers.py`, for each trigger; `loading.py`, for what shows only when all topics are known.
+Called by `triggers.py` for each trigger, and by `loading.py` for the checks that need all topics.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from headworks.model.stages import SHARED
 from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.model.triggers import any_case
 
-_OF_A_SHELL = re.compile(r"^~|\$[A-Za-z]|\{[^{}]*,[^{}]*\}")  # what a shell would replace
-_OTHER_SIGNS = re.compile(r"\\|, ")  # a path of Windows, or several in one text
+_OF_A_SHELL = re.compile(r"^~|\$[A-Za-z]|\{[^{}]*,[^{}]*\}")  # syntax that a shell would expand
+_OTHER_SIGNS = re.compile(r"\\|, ")  # a Windows path, or several paths in one string
 _WILD = re.compile(r"[*?\[]")
 
 
 def build_data_trigger(declared: Declared, settings: Trigger, zone: str, path: Path) -> Sequence[triggers.Trigger]:
-    """Records of a topic."""
+    """Build a trigger that fires on the records of a topic."""
     assert settings.data is not None
     path = (*path, "data")
     _check_unit(declared, path)
@@ -49,30 +49,30 @@ def build_data_trigger(declared: Declared, settings: Trigger, zone: str, path: P
 
 
 def build_file_trigger(declared: Declared, settings: Trigger, zone: str, path: Path) -> Sequence[triggers.Trigger]:
-    """Files of a folder: the fixed part of the path is the folder, the rest a pattern."""
+    """Build a trigger that fires on files, splitting its path into a fixed directory and a pattern."""
     assert settings.file is not None
     path = (*path, "file")
     _check_unit(declared, path)
-    folder, pattern = folder_and_pattern(declared, settings.file.path, (*path, "path"))
+    directory, pattern = folder_and_pattern(declared, settings.file.path, (*path, "path"))
     pattern = any_case(pattern) if settings.file.ignore_case else pattern
     _check_input(declared, settings.file, path)
-    return (settings.file.to_spec(triggers.File, folder=folder, pattern=pattern),)
+    return (settings.file.to_spec(triggers.File, folder=directory, pattern=pattern),)
 
 
 def build_watch(declared: Declared) -> Watch | None:
-    """The files of `watch:`."""
+    """Build `watch:`."""
     settings = declared.settings.watch if isinstance(declared.settings, Service) else None
     if settings is None:
         return None
     if settings.files in ([], ["true"]):
         declared.refuse(("watch",), "no files are specified", "add a pattern, such as `watch: [config/*.toml]`")
     texts = [f"{text}**/*" if text.endswith("/") else text for text in settings.files]
-    pairs = (folder_and_pattern(declared, text, ("watch", "files", at)) for at, text in enumerate(texts))
+    pairs = (folder_and_pattern(declared, text, ("watch", "files", index)) for index, text in enumerate(texts))
     return settings.to_spec(Watch, files=tuple(pairs))
 
 
 def folder_and_pattern(declared: Declared, text: str, path: Path) -> tuple[str, str]:
-    """The fixed part of a path, which ends with `/`, and the rest."""
+    """Split a path into its fixed directory, with a trailing `/`, and a glob pattern."""
     if not text:
         declared.refuse(path, "no files are specified", "add a pattern, such as `inbox/*.csv`")
     if _OF_A_SHELL.search(text):
@@ -81,12 +81,12 @@ def folder_and_pattern(declared: Declared, text: str, path: Path) -> tuple[str, 
     elif _OTHER_SIGNS.search(text):
         message = "`\\` and `, ` are matched literally as part of the file name"
         declared.warn(path, message, "separate directories with `/`, and list each pattern separately")
-    steps = os.path.join(declared.folder(*path), text).split("/")
-    fixed = next((at for at, step in enumerate(steps) if _WILD.search(step)), len(steps) - 1)
-    folder, pattern = os.path.normpath("/".join(steps[:fixed]) or "/"), "/".join(steps[fixed:]) or "*"
+    parts = os.path.join(declared.folder(*path), text).split("/")
+    fixed = next((index for index, part in enumerate(parts) if _WILD.search(part)), len(parts) - 1)
+    directory, pattern = os.path.normpath("/".join(parts[:fixed]) or "/"), "/".join(parts[fixed:]) or "*"
     if ".." in pattern.split("/"):
         declared.refuse(path, "`..` cannot follow a wildcard", "put the directory first: `../inbox/*.csv`")
-    return folder.rstrip("/") + "/", pattern
+    return directory.rstrip("/") + "/", pattern
 
 
 def _check_unit(declared: Declared, path: Path) -> None:
@@ -120,10 +120,10 @@ def check_topics(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str
     for declared, spec in units:
         if not spec.uses_topics and (spec.stage or any(isinstance(item, triggers.Data) for item in spec.triggers)):
             declared.refuse(("uses_topics",), "stages and data triggers need topics", "set `uses_topics: true`")
-        for at, trigger in enumerate(spec.triggers):
+        for index, trigger in enumerate(spec.triggers):
             if not isinstance(trigger, triggers.Data):
                 continue
-            path = ("trigger", at, "data", "topic")
+            path = ("trigger", index, "data", "topic")
             if trigger.topic == EVENTS_TOPIC:
                 if not trigger.where:
                     hint = (

@@ -1,6 +1,6 @@
-"""A declared unit: its nodes with their locations, its validated settings, and the methods that report its mistakes.
+"""A declared unit: its nodes and their locations, its validated settings, and methods for reporting errors.
 
-Read next: `build.py`, which makes the unit's value out of this; `policies.py` for when it starts and how it behaves.
+Read next: `build.py`, which builds the unit's spec from this; `policies.py` for its runtime behaviour.
 """
 
 from __future__ import annotations
@@ -39,29 +39,27 @@ class NamedCalendars(Struct, frozen=True):
     blackouts: Mapping[str, tuple[Blackout, ...]] = field(default_factory=dict)
 
     def days(self, word: str) -> Calendar:
-        """The days that a word means: a calendar's name, weekdays, or dates. ValueError for any other."""
+        """Resolve a calendar name, weekdays or dates. Raises ValueError for anything else."""
         if word in self.calendars:
             return self.calendars[word]
         for read in (dates, weekdays):
             with suppress(ValueError):
                 return read(word)
-        near = did_you_mean(word, self.calendars, "calendars") if self.calendars else "declare it in `calendars:`"
-        raise ValueError(f"`{word}` is not a calendar, weekday or date: {near}\nor write Mo-Fr, [Sa, Su] or 2026-12-25")
+        hint = did_you_mean(word, self.calendars, "calendars") if self.calendars else "declare it in `calendars:`"
+        raise ValueError(f"`{word}` is not a calendar, weekday or date: {hint}\nor write Mo-Fr, [Sa, Su] or 2026-12-25")
 
     def times(self, word: str) -> tuple[Blackout, ...]:
-        """The blackouts that a word means: a name, or a time from..until. ValueError for any other."""
+        """Resolve a blackout name or a `from..until` period. Raises ValueError for anything else."""
         if word in self.blackouts:
             return self.blackouts[word]
         if not begins_with_date(word):
-            near = did_you_mean(word, self.blackouts, "blackouts") if self.blackouts else "declare it in `blackouts:`"
-            raise ValueError(f"unknown blackout `{word}`: {near}\nor write 2026-12-24 18:00..2027-01-02 06:00")
+            hint = did_you_mean(word, self.blackouts, "blackouts") if self.blackouts else "declare it in `blackouts:`"
+            raise ValueError(f"unknown blackout `{word}`: {hint}\nor write 2026-12-24 18:00..2027-01-02 06:00")
         return blackouts(word)
 
 
 class Declared(Struct, frozen=True):
-    """`node` is the unit on top of its classes, `wrong` the keys that were left out of `settings` because they are
-    mistakes.
-    """
+    """`node` is the unit merged over its classes. `wrong` holds the invalid keys, which `settings` omits."""
 
     app: str
     name: str
@@ -83,42 +81,42 @@ class Declared(Struct, frozen=True):
         return self.settings.proxy if isinstance(self.settings, Service) else None
 
     def full(self, name: str) -> str:
-        """The full name of a unit that this one names: short names are of the same app."""
+        """Qualify a unit name. A short name refers to the same app."""
         return name if "/" in name else f"{self.app}/{name}"
 
     def refuse(self, path: Sequence[str | int], message: str, hint: str = "", *, key: bool = False) -> None:
-        """Note a mistake at the value under `path`, or at its key."""
+        """Report an error at the value under `path`, or at its key."""
         location, width = self.at(path, key=key)
         self.context.report.add(location, message, hint, width=width)
 
     def warn(self, path: Sequence[str | int], message: str, hint: str) -> None:
-        """Note what is allowed but probably not meant."""
+        """Warn about a value that is valid but probably unintended."""
         location, width = self.at(path)
         self.context.report.warn(location, message, hint, width=width)
 
     def at(self, path: Sequence[str | int], *, key: bool = False) -> tuple[Location, int]:
-        """Where a value stands, or its key, and how wide it is."""
+        """The location and width of a value, or of its key."""
         node, location, width = find_node(self.node, path)
         return (location, width) if key else find_node(node, ())[1:]
 
     def folder(self, *path: str | int) -> str:
-        """The folder of the file in which a value stands."""
+        """The directory of the file that defines a value."""
         location = find_node(self.node, path)[0].location if path else self.location
         return self.context.report.folder_of(location.file)
 
     def path(self, written: str, *path: str | int) -> str:
-        """Resolve a file system path relative to the file in which it stands."""
+        """Resolve a file system path relative to the file that contains it."""
         text = self.text(written, *path)
         return text if text.startswith("${") else os.path.normpath(os.path.join(self.folder(*path), text))
 
     def words(self, words: Sequence[str], *path: str | int) -> tuple[str, ...]:
-        """A program and its arguments, which no shell reads."""
+        """Resolve and check a command, which runs without a shell."""
         if not words[0]:
             self.refuse((*path, 0), "the program name is empty", "put the program first: [python, main.py]")
-        for at in range(len(words)):
-            if not (self.proxy and words[at] == PORT_VARIABLE) and (doubtful := _doubt(words, at)):
-                self.warn((*path, at), *doubtful)
-        resolved = tuple(self.text(word, *path, at) for at, word in enumerate(words))
+        for index in range(len(words)):
+            if not (self.proxy and words[index] == PORT_VARIABLE) and (warning := _argument_warning(words, index)):
+                self.warn((*path, index), *warning)
+        resolved = tuple(self.text(word, *path, index) for index, word in enumerate(words))
         if words[0] and not resolved[0]:
             self.refuse(
                 (*path, 0), f"the program name `{words[0]}` expands to an empty string", "give the variable a value"
@@ -126,7 +124,7 @@ class Declared(Struct, frozen=True):
         return resolved
 
     def text(self, text: str, *path: str | int, secrets: bool = False) -> str:
-        """The text with everything constant in its place; what cannot be replaced is noted."""
+        """Substitute the constants in a string, and report references that cannot be resolved."""
         if "\0" in text:
             self.refuse(path, "the value contains a NUL byte", "remove it; NUL bytes cannot be passed to a program")
             text = text.replace("\0", "")
@@ -144,23 +142,21 @@ class Declared(Struct, frozen=True):
         return resolved
 
 
-def _doubt(words: Sequence[str], at: int) -> tuple[str, str] | None:
-    """The message and hint about a word that a program may not understand: it is meant for a shell, or a word processor
-    or web page has changed it. None when it looks right.
-    """
-    word = words[at]
-    as_it_is = f"`{word}` is passed to the program literally"
+def _argument_warning(words: Sequence[str], index: int) -> tuple[str, str] | None:
+    """A warning and hint for an argument that looks like shell syntax or was mangled by pasting; otherwise None."""
+    word = words[index]
+    literal_message = f"`{word}` is passed to the program literally"
     if _FOR_A_SHELL.fullmatch(word):
-        return as_it_is, (
+        return literal_message, (
             "commands do not run in a shell; write `${env:NAME}` for a variable, or use [sh, -c, 'the whole line']"
         )
     if _DASH.fullmatch(word):
-        return as_it_is, f"replace `{word[0]}` with the ASCII hyphen `-`"
+        return literal_message, f"replace `{word[0]}` with the ASCII hyphen `-`"
     if word.isascii():
         return None
     if _INVISIBLE.search(word):
         return "the value contains an invisible character", "retype it; it may have been pasted from a web page"
-    if at and words[at - 1] == "-c" and words[0].rpartition("/")[2] in ("sh", "bash", "dash", "zsh"):
+    if index and words[index - 1] == "-c" and words[0].rpartition("/")[2] in ("sh", "bash", "dash", "zsh"):
         script = _QUOTED.sub("", word)
         if ODD_SPACE.search(script):
             return (

@@ -1,11 +1,10 @@
-"""Host checks: whether the programs, users and secrets of units exist on this machine, and whether the platform has the
-rights that they need.
+"""Checks that this machine has the programs, users, secrets and privileges that the units need.
 
-`Checks` selects them. `Checks()` checks nothing, so a file is judged by its text alone (an editor, another machine);
-`Checks.here()` is for the machine that will run the units. Without these checks such a mistake shows only as a crash
-loop.
+`Checks` selects the checks. `Checks()` performs none, so a file is judged by its text alone, as in an editor or on
+another machine. `Checks.here()` is for the machine that will run the units. Without these checks, such errors would
+appear only as a crash loop.
 
-Read next: `run_environment.py`, which looks programs up by the same rule when a run starts.
+Read next: `run_environment.py`, which resolves programs by the same rule when a run starts.
 """
 
 from __future__ import annotations
@@ -38,24 +37,24 @@ from headworks.model.specs import EnvFile, UnitSpec
 from headworks.procfs import CGROUP_V2_HINT, has_cgroup_v2
 from headworks.streams.kafka.connection import SCHEME, ClusterConnection
 
-if TYPE_CHECKING:  # it needs pydantic, and the system process checks users while the first unit waits
+if TYPE_CHECKING:  # it imports pydantic, which would delay the system process's first unit start
     from headworks.config.building.declared import Declared
 
 FIRST_LINE_BYTES_MAX = 256  # as in the kernel
-ENTER, READ = 1, 4  # bits of a mode; that for entering a folder also lets a program be started
-CAP_SYS_RESOURCE = 24  # the bit of the right to raise limits
+ENTER, READ = 1, 4  # permission bits; ENTER is the execute bit
+CAP_SYS_RESOURCE = 24  # the capability for raising hard limits
 
 
 class Checks(Struct, frozen=True):
-    """What validation checks and knows. `environment` answers `${env:X}`."""
+    """The checks that validation performs, and their inputs. `environment` supplies `${env:X}`."""
 
-    machine: bool = False  # look for programs, folders and users
+    machine: bool = False  # check that programs, directories and users exist
     root: bool = False  # the platform runs as root
-    user: str = ""  # the platform's own user: naming it is allowed without root
+    user: str = ""  # the platform's own user, which `user:` may name without root
     environment: Mapping[str, str] = {}
-    home: str | None = None  # the platform's home, for secrets; None: they are not looked for
+    home: str | None = None  # the platform's home; if None, secrets are not checked
     interpreter_dir: str = ""  # first in every unit's PATH
-    path: str = SYSTEM_PATH  # what follows there
+    path: str = SYSTEM_PATH  # the rest of PATH
     pending_secrets: frozenset[str] = frozenset()  # missing now, but generated before the configuration is applied
     upgrades: Mapping[str, str] = {}  # services that get the current recipe, each with a version or ""
     packages_only: bool = False  # choose conda packages even if the machine has the programs
@@ -63,12 +62,12 @@ class Checks(Struct, frozen=True):
     renewed_nodes: frozenset[str] = frozenset()  # their members of replicated services get new ids
 
     def __repr__(self) -> str:
-        """Without the environment, which may hold secrets."""
+        """Omit the environment, which may hold secrets."""
         return f"Checks(machine={self.machine}, home={self.home!r})"
 
     @classmethod
     def here(cls, home: str | os.PathLike[str] | None = None) -> Checks:
-        """Everything, for the machine, user and environment of this process."""
+        """All checks, for the machine, user and environment of this process."""
         return cls(
             machine=True,
             root=os.geteuid() == 0,
@@ -82,7 +81,7 @@ class Checks(Struct, frozen=True):
 
 def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks) -> None:
     """Check units against this machine."""
-    find, present = ProgramFinder(), os.cpu_count() or 1
+    find, cpu_count = ProgramFinder(), os.cpu_count() or 1
     missing_extras: list[tuple[Declared, str, str]] = []
     env_files: dict[tuple[EnvFile, ...], list[Declared]] = {}
     for declared, spec in units:
@@ -96,9 +95,9 @@ def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks) -> No
         missing_extras += [(declared, key, extra) for key, extra in _missing_extras(spec)]
         if spec.stage is not None and spec.stage.plugin and checks.home is not None:
             _check_plugin(declared, spec.stage.plugin, checks.home)
-        if spec.cpus and spec.cpus[-1] >= present:
+        if spec.cpus and spec.cpus[-1] >= cpu_count:
             declared.refuse(
-                ("cpus",), f"CPU {spec.cpus[-1]} does not exist", f"this machine has CPUs 0 to {present - 1}"
+                ("cpus",), f"CPU {spec.cpus[-1]} does not exist", f"this machine has CPUs 0 to {cpu_count - 1}"
             )
         for files in env_files_of(spec, checks.home or "/"):
             env_files.setdefault(files, []).append(declared)
@@ -107,7 +106,7 @@ def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks) -> No
 
 
 def _missing_extras(spec: UnitSpec) -> list[tuple[str, str]]:
-    """Pairs of a key (`from` or `to`) and an extra."""
+    """The extras that a stage lacks, each with the key (`from` or `to`) that needs it."""
     if spec.stage is None:
         return []
     from headworks.connectors.table import connectors_of
@@ -121,7 +120,7 @@ def _missing_extras(spec: UnitSpec) -> list[tuple[str, str]]:
 
 
 def _report_extras(missing: list[tuple[Declared, str, str]]) -> None:
-    """One command installs them all. Only a warning for the connectors of 0.1.0, which accepted such configurations."""
+    """Suggest one command for all. The connectors of 0.1.0 get only a warning, as that version accepted them."""
     names = ",".join(sorted({extra for _, _, extra in missing}))
     for declared, key, extra in missing:
         report = declared.warn if extra in ("kafka", "parquet", "postgresql") else declared.refuse
@@ -129,11 +128,11 @@ def _report_extras(missing: list[tuple[Declared, str, str]]) -> None:
 
 
 def _check_stage_files(declared: Declared, spec: UnitSpec) -> None:
-    """Its query and its certificates. Only a warning: another unit may still write them."""
-    for at, text in spec.stage.texts().items() if spec.stage else ():
+    """Warn about missing query and certificate files. Another unit may still create them."""
+    for key_path, text in spec.stage.texts().items() if spec.stage else ():
         names = []
-        if at == ("sql",) and ":-" not in text:
-            with suppress(ValueError):  # noted when the text was read
+        if key_path == ("sql",) and ":-" not in text:
+            with suppress(ValueError):  # already reported
                 names = [name for kind, name in late_references(text) if kind == "file"]
         elif text.startswith(SCHEME):
             cluster = ClusterConnection.from_url(text)
@@ -141,15 +140,17 @@ def _check_stage_files(declared: Declared, spec: UnitSpec) -> None:
         for path in (os.path.join(spec.directory, name) for name in names if name):
             if "${" not in path and not os.path.exists(path):
                 declared.warn(
-                    at, f"file {path} does not exist", f"create it; `{declared.name}` cannot move records without it"
+                    key_path,
+                    f"file {path} does not exist",
+                    f"create it; `{declared.name}` cannot move records without it",
                 )
-            elif text.startswith(SCHEME) and os.path.isfile(path):  # authorities may also be in a folder
+            elif text.startswith(SCHEME) and os.path.isfile(path):  # `ca` may also be a directory
                 for problem, hint in pem_problems(path):
-                    declared.warn(at, f"`{declared.name}` cannot use {path}: {problem}", hint)
+                    declared.warn(key_path, f"`{declared.name}` cannot use {path}: {problem}", hint)
 
 
 def _check_plugin(declared: Declared, name: str, home: str) -> None:
-    """Only a warning: a plugin that was removed must not keep the other units from being applied."""
+    """Only warn: a removed plugin must not prevent the other units from being applied."""
     from headworks import plugins
 
     try:
@@ -159,16 +160,16 @@ def _check_plugin(declared: Declared, name: str, home: str) -> None:
 
 
 def _check_env_files(readers: Mapping[tuple[EnvFile, ...], Sequence[Declared]]) -> None:
-    """Refuse units that could not start with their `env_file:`."""
-    for files, found in zip(readers, read_beforehand(list(readers)), strict=True):
+    """Reject units whose `env_file:` would prevent their start."""
+    for files, result in zip(readers, read_beforehand(list(readers)), strict=True):
         for declared in readers[files]:
-            if not isinstance(found, Error):
+            if not isinstance(result, Error):
                 break
-            if isinstance(found, Unavailable):
+            if isinstance(result, Unavailable):
                 message = f"`{declared.name}` cannot start while reading its env file hangs"
                 declared.warn(("env_file",), message, "check for an unavailable network file system")
             else:
-                declared.refuse(("env_file",), found.message, found.hint)
+                declared.refuse(("env_file",), result.message, result.hint)
 
 
 def _check_secrets(declared: Declared, spec: UnitSpec, home: str, pending: frozenset[str]) -> None:
@@ -178,7 +179,7 @@ def _check_secrets(declared: Declared, spec: UnitSpec, home: str, pending: froze
     for key, probe in (("ready", spec.ready.probe), ("health", spec.health), *smoke):
         if probe is not None:
             texts.update(((key, "headers", name), text) for name, text in probe.headers.items())
-    for at, text in texts.items():
+    for key_path, text in texts.items():
         try:
             secrets = secrets_in(text) if "${secret:" in text else []
         except ValueError:  # already reported as an invalid reference
@@ -186,14 +187,14 @@ def _check_secrets(declared: Declared, spec: UnitSpec, home: str, pending: froze
         for secret in secrets:
             problem = "" if secret in pending else secret_problem(home, secret)
             if problem and not (":-" in text and problem.endswith("does not exist")):
-                declared.refuse(at, problem, secret_hint(home, secret))
+                declared.refuse(key_path, problem, secret_hint(home, secret))
 
 
 def _check_rights(declared: Declared, spec: UnitSpec, checks: Checks) -> None:
-    for key, name, known in (("user", spec.user, _user_exists), ("group", spec.group, _group_exists)):
+    for key, name, exists in (("user", spec.user, _user_exists), ("group", spec.group, _group_exists)):
         if name is None:
             continue
-        if not known(name):
+        if not exists(name):
             declared.refuse((key,), f"{key} `{name}` does not exist on this machine", f"create it, or remove `{key}:`")
         elif not checks.root and not (key == "user" and name == checks.user):
             declared.refuse(
@@ -207,37 +208,37 @@ def _check_rights(declared: Declared, spec: UnitSpec, checks: Checks) -> None:
         message = "cannot enforce these limits: this machine does not use cgroup v2"
         declared.refuse(("limits",), message, CGROUP_V2_HINT, key=True)
     for name, (_, hard) in spec.limits.items():
-        most = _limit_max(name)
-        if hard > most or (hard == -1 and most < math.inf):
-            more = "" if checks.root else "; higher values require the platform to run as root"
+        maximum = _limit_max(name)
+        if hard > maximum or (hard == -1 and maximum < math.inf):
+            root_hint = "" if checks.root else "; higher values require the platform to run as root"
             declared.refuse(
-                ("limits", name), f"the limit `{name}` exceeds the permitted maximum", f"allowed: at most {most}{more}"
+                ("limits", name),
+                f"the limit `{name}` exceeds the permitted maximum",
+                f"allowed: at most {maximum}{root_hint}",
             )
 
 
 def _limit_max(name: str) -> float:
-    """The highest limit that this process may give to a program. Even root may lack the right to raise one, as in many
-    containers.
-    """
+    """The highest rlimit that this process can set. Even root may be unable to raise one, as in many containers."""
     number = getattr(resource, f"RLIMIT_{name.upper()}", None)
-    present = -1 if number is None else resource.getrlimit(number)[1]
-    most = math.inf if present == -1 or _may_raise_limits() else present
-    if name == "nofile":  # the kernel refuses more to every user
+    hard = -1 if number is None else resource.getrlimit(number)[1]
+    maximum = math.inf if hard == -1 or _may_raise_limits() else hard
+    if name == "nofile":  # the kernel's cap applies to every user
         with suppress(OSError, ValueError):
-            most = min(most, int(Path("/proc/sys/fs/nr_open").read_text()))
-    return most
+            maximum = min(maximum, int(Path("/proc/sys/fs/nr_open").read_text()))
+    return maximum
 
 
 def _may_raise_limits() -> bool:
     """Whether this process has CAP_SYS_RESOURCE."""
     with suppress(OSError, ValueError):
-        rights = re.search(r"^CapEff:\s*([0-9a-f]+)$", Path("/proc/self/status").read_text(), re.MULTILINE)
-        return rights is not None and bool(int(rights[1], 16) >> CAP_SYS_RESOURCE & 1)
+        capabilities = re.search(r"^CapEff:\s*([0-9a-f]+)$", Path("/proc/self/status").read_text(), re.MULTILINE)
+        return capabilities is not None and bool(int(capabilities[1], 16) >> CAP_SYS_RESOURCE & 1)
     return os.geteuid() == 0
 
 
 def _check_programs(declared: Declared, spec: UnitSpec, checks: Checks, find: Finder) -> None:
-    """The unit's own, and those that ask it: a probe that cannot be run would end a healthy unit again and again."""
+    """Check the unit's program and its helpers. A probe that cannot run would repeatedly kill a healthy unit."""
     directory = spec.directory
     if "${" in directory or spec.command[0] == ENTRYPOINT:
         return
@@ -251,7 +252,7 @@ def _check_programs(declared: Declared, spec: UnitSpec, checks: Checks, find: Fi
     if command:
         _check_program(declared, ("command", 0), command[0], (directory, path), find)
         if spec.user and checks.root:
-            _check_way(declared, spec.user, find(command[0], directory, path))
+            _check_reachable(declared, spec.user, find(command[0], directory, path))
     if spec.user and checks.root and "?" in spec.streams:
         _check_certificates(declared, spec.user, spec.streams)
     if spec.stop.command:
@@ -267,40 +268,42 @@ def _check_programs(declared: Declared, spec: UnitSpec, checks: Checks, find: Fi
 
 
 def _check_smoke_tests(declared: Declared, spec: UnitSpec, *, has_java: bool) -> None:
-    """What asks Java programs and databases must be there before an upgrade begins."""
-    for at, test in enumerate(spec.upgrade.smoke if spec.upgrade is not None else ()):
+    """The clients for `jmx` and `sql` tests must be installed before an upgrade begins."""
+    for index, test in enumerate(spec.upgrade.smoke if spec.upgrade is not None else ()):
         if test.kind == "jmx" and not has_java:
             hint = "run `apt install default-jre-headless`, or set JAVA_HOME in `env:`"
-            declared.refuse(("upgrade", "smoke", at, "jmx"), "`jmx` requires `java`, which was not found", hint)
+            declared.refuse(("upgrade", "smoke", index, "jmx"), "`jmx` requires `java`, which was not found", hint)
         if test.kind == "sql" and test.address.startswith("postgres") and find_spec("psycopg") is None:
             hint = "pip install 'headworks[postgresql]'"
-            declared.refuse(("upgrade", "smoke", at, "sql"), "the PostgreSQL driver is not installed", hint)
+            declared.refuse(("upgrade", "smoke", index, "sql"), "the PostgreSQL driver is not installed", hint)
 
 
 def _check_program(
-    declared: Declared, at: tuple[str | int, ...], program: str, places: tuple[str, str], find: Finder
+    declared: Declared, key_path: tuple[str | int, ...], program: str, search: tuple[str, str], find: Finder
 ) -> None:
-    """`places`: the unit's folder and its PATH."""
-    directory, path = places
+    """`search` holds the unit's working directory and its PATH."""
+    directory, path = search
     if not program or "${" in program or "${" in path:
         return
-    if found := find(program, directory, path):
-        _check_first_line(declared, at, found)
+    if executable := find(program, directory, path):
+        _check_shebang(declared, key_path, executable)
         return
-    full = os.path.join(directory, program)
-    if os.path.isfile(full):
-        hint = f"chmod +x {full}" if "/" in program else f"write ./{program} to run the file in the unit's directory"
-        declared.refuse(at, f"`{program}` cannot be executed", hint)
+    candidate = os.path.join(directory, program)
+    if os.path.isfile(candidate):
+        hint = (
+            f"chmod +x {candidate}" if "/" in program else f"write ./{program} to run the file in the unit's directory"
+        )
+        declared.refuse(key_path, f"`{program}` cannot be executed", hint)
     elif "/" in program:
         hint = _meant_for_shell(program) or "relative paths are resolved from the unit's `directory`"
-        declared.refuse(at, f"program {os.path.normpath(full)} not found", hint)
+        declared.refuse(key_path, f"program {os.path.normpath(candidate)} not found", hint)
     else:
         hint = _meant_for_shell(program) or f"install it, or use an absolute path; searched {path}"
-        declared.refuse(at, f"program `{program}` not found", hint)
+        declared.refuse(key_path, f"program `{program}` not found", hint)
 
 
 def _meant_for_shell(text: str) -> str:
-    """A hint for `~/bin/job` and `sh -c job`, which only a shell understands; else empty."""
+    """A hint for shell syntax such as `~/bin/job` or `sh -c job`; otherwise empty."""
     from headworks.config.schema.yaml_snippets import as_list, command_words
 
     if text.startswith("~/"):
@@ -312,28 +315,28 @@ def _meant_for_shell(text: str) -> str:
     )
 
 
-def _check_first_line(declared: Declared, at: tuple[str | int, ...], path: str) -> None:
-    """A script names its interpreter there. If that is missing, the system only says that the script is."""
+def _check_shebang(declared: Declared, key_path: tuple[str | int, ...], path: str) -> None:
+    """Check a script's shebang. If the interpreter is missing, the kernel reports the script itself as not found."""
     try:
         with open(path, "rb") as script:
             line = script.readline(FIRST_LINE_BYTES_MAX) if script.read(2) == b"#!" else b""
-    except OSError:  # closed to this user, who may still start it
+    except OSError:  # unreadable, but possibly still executable
         return
     words = line.split()
     interpreter = os.fsdecode(words[0]) if words else ""
     if line.endswith(b"\r\n"):
-        told = f"cannot execute `{os.path.basename(path)}`: it has Windows line endings"
-        declared.refuse(at, told, f"convert them with: sed -i 's/\\r$//' {os.path.normpath(path)}")
+        message = f"cannot execute `{os.path.basename(path)}`: it has Windows line endings"
+        declared.refuse(key_path, message, f"convert them with: sed -i 's/\\r$//' {os.path.normpath(path)}")
     elif interpreter.startswith("/") and not os.path.exists(interpreter):
         declared.refuse(
-            at,
+            key_path,
             f"cannot execute `{os.path.basename(path)}`: interpreter {interpreter} not found",
             "install the interpreter, or correct the script's `#!` line",
         )
 
 
-def _check_way(declared: Declared, user: str, program: str) -> None:
-    """Warn of a program that its user cannot reach."""
+def _check_reachable(declared: Declared, user: str, program: str) -> None:
+    """Warn if the unit's user lacks permission to execute its program."""
     for path in filter(None, (program, os.path.realpath(program))):
         if closed := closed_to(user, path):
             message = f"user `{user}` cannot execute {path}: no permission to access {closed}"
@@ -342,7 +345,7 @@ def _check_way(declared: Declared, user: str, program: str) -> None:
 
 
 def _check_certificates(declared: Declared, user: str, engine: str) -> None:
-    """Warn of files that this user's programs need to connect to the Kafka cluster, and cannot read."""
+    """Warn if the unit's user cannot read the TLS files of the Kafka cluster."""
     cluster = ClusterConnection.from_url(engine)
     for path in filter(os.path.exists, (cluster.ca, cluster.certificate, cluster.key)):
         if closed := closed_to(user, path, READ):
@@ -354,32 +357,33 @@ def _check_certificates(declared: Declared, user: str, engine: str) -> None:
 
 
 def closed_to(user: str, path: str | os.PathLike[str], wanted: int = ENTER) -> Path | None:
-    """The first folder on the way to `path`, or that itself, whose mode keeps a user out. More than modes may count.
-    `wanted`: what the user must be allowed at the end of the way.
+    """The first component of `path` whose mode bits deny this user access, or None. ACLs are not considered.
+
+    `wanted` is the permission that the last component must grant.
     """
     if not _user_exists(user):
         return None
     account = pwd.getpwnam(user)
     groups = os.getgrouplist(user, account.pw_gid)
-    for place in (*reversed(Path(path).parents), Path(path)):
-        status = place.stat()
-        digit = 6 if status.st_uid == account.pw_uid else 3 if status.st_gid in groups else 0
-        if account.pw_uid and not status.st_mode >> digit & (wanted if place == Path(path) else ENTER):
-            return place
+    for component in (*reversed(Path(path).parents), Path(path)):
+        status = component.stat()
+        shift = 6 if status.st_uid == account.pw_uid else 3 if status.st_gid in groups else 0
+        if account.pw_uid and not status.st_mode >> shift & (wanted if component == Path(path) else ENTER):
+            return component
     return None
 
 
 def _own_name() -> str:
     try:
         return pwd.getpwuid(os.geteuid()).pw_name
-    except KeyError:  # a number without a name: usual in containers
+    except KeyError:  # a UID without a passwd entry, common in containers
         return str(os.geteuid())
 
 
 def _user_exists(name: str) -> bool:
     try:
         pwd.getpwnam(name)
-    except (KeyError, ValueError):  # unknown, or no possible name
+    except (KeyError, ValueError):  # unknown or invalid name
         return False
     return True
 
@@ -387,6 +391,6 @@ def _user_exists(name: str) -> bool:
 def _group_exists(name: str) -> bool:
     try:
         grp.getgrnam(name)
-    except (KeyError, ValueError):  # unknown, or no possible name
+    except (KeyError, ValueError):  # unknown or invalid name
         return False
     return True

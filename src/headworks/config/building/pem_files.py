@@ -1,4 +1,4 @@
-"""Checks the certificates and keys that a configuration names, since the errors of OpenSSL come late and say little."""
+"""Checks certificate and key files in advance, because OpenSSL's errors come late and are cryptic."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _PEM = re.compile(rb"-----BEGIN [A-Z ]+-----")
 
 
 def pem_problems(path: str) -> Iterator[tuple[str, str]]:
-    """What is wrong with a PEM file, and what to do; nothing without a path."""
+    """Yield a message and a hint for each problem with a PEM file. An empty path has none."""
     if not path:
         return
     try:
@@ -21,8 +21,8 @@ def pem_problems(path: str) -> Iterator[tuple[str, str]]:
         return
     if not _PEM.search(data):
         is_java = data.startswith(b"\xfe\xed\xfe\xed") or path.endswith((".jks", ".p12", ".pfx"))
-        more = f"keytool -exportcert -rfc -keystore {os.path.basename(path)} -alias NAME > ca.pem"
+        command = f"keytool -exportcert -rfc -keystore {os.path.basename(path)} -alias NAME > ca.pem"
         yield (
             "the file is not in PEM format",
-            f"convert a Java keystore with: {more}" if is_java else "use a file with a -----BEGIN line",
+            f"convert a Java keystore with: {command}" if is_java else "use a file with a -----BEGIN line",
         )

@@ -1,6 +1,6 @@
-"""Placement of a unit: builds where it may run, the room that it needs, and whether it runs once on the whole platform.
+"""Builds a unit's placement: its eligible nodes, its reserved resources, and whether it is a singleton.
 
-Only apps that `hw deploy` releases can run on several nodes, since the folder of a platform.yaml exists on one machine.
+Only deployed apps can span nodes, because the directory of a platform.yaml exists on one machine.
 
 Read next: `core/cluster/placement.py`, which chooses the nodes.
 """
@@ -18,7 +18,7 @@ from headworks.model.limits import NODE_NAME
 from headworks.model.placement import UNIT_LEASE_S, Needs, NodeChoice
 from headworks.model.stages import is_topic
 
-LEASE_S_MIN = 3.0  # a node ends the unit a second earlier, and renews the lease several times before
+LEASE_S_MIN = 3.0  # allows several renewals before the node kills the unit, one second before expiry
 ANY, EVERY = "any", "every"
 
 
@@ -33,8 +33,8 @@ def build_placement(declared: Declared) -> dict[str, Any]:
                 declared.refuse((key,), message, hint, key=True)
         return {"node": None, "needs": None, "exclusive": False, "access": None}
     node = _node(declared)
-    room = settings.needs
-    needs = Needs(room.memory or 0, room.cpus or 0.0) if room is not None else None
+    resources = settings.needs
+    needs = Needs(resources.memory or 0, resources.cpus or 0.0) if resources is not None else None
     _check_count(declared, node)
     return {
         "node": node,
@@ -57,12 +57,12 @@ def _node(declared: Declared) -> NodeChoice | None:
         return NodeChoice(labels={name: str(value) for name, value in chosen.items()})
     if len(chosen) == 1 and chosen[0] in (ANY, EVERY):
         return NodeChoice(every=chosen[0] == EVERY)
-    for at, name in enumerate(chosen):
+    for index, name in enumerate(chosen):
         if name in (ANY, EVERY):
-            declared.refuse(("node", at), f"`{name}` cannot be combined with node names", "keep one of them")
+            declared.refuse(("node", index), f"`{name}` cannot be combined with node names", "keep one of them")
         elif not NODE_NAME.fullmatch(name):
             hint = "use up to 63 lowercase letters, digits and `-`; write a label as `{site: north}`"
-            declared.refuse(("node", at), f"invalid node name `{name}`", hint)
+            declared.refuse(("node", index), f"invalid node name `{name}`", hint)
     return NodeChoice(names=tuple(dict.fromkeys(chosen)))
 
 
@@ -83,7 +83,7 @@ def _access(declared: Declared) -> UnitAccess | None:
 
 
 def _check_count(declared: Declared, node: NodeChoice | None) -> None:
-    """Each node has one instance of a unit that runs on every node, and an exclusive unit has one in all."""
+    """Check the instance count: one per node for `node: every`, and one in total for a singleton."""
     settings = declared.settings
     if node is not None and node.every and settings.instances is not None:
         hint = "remove `instances`, or use `node: any` to spread the instances across nodes"

@@ -1,9 +1,9 @@
-"""Policies of a unit: builds its readiness, health check, restarts and upgrades. What starts it: `triggers.py`.
+"""Builds a unit's readiness check, health check, restart policy and upgrade settings.
 
-Each function takes the declared unit, notes what cannot be right in itself (two kinds of readiness, a wait above
-the longest wait, a time zone that does not exist), and gives the value with the defaults of its kind of unit.
+Each function reports the errors that are local to the unit, such as two kinds of readiness check, a backoff above its
+maximum or an unknown time zone, and fills in the defaults for the unit's kind.
 
-Read next: `triggers.py`; `cross_checks.py`, for mistakes that only show when units are seen together.
+Read next: `triggers.py`; `cross_checks.py`, for errors that involve several units.
 """
 
 from __future__ import annotations
@@ -32,20 +32,20 @@ HTTP_KEYS = ("status", "headers")
 QUERY_KINDS = ("sql", "jmx")
 SMOKE_KINDS = (*PROBE_KINDS, "log", *QUERY_KINDS)
 QUERY_S = 15.0  # a JVM takes a while to start
-TASK_WAITS = Restart(backoff_s=60.0, backoff_max_s=600.0)  # `retries: 3` last through an outage of some minutes
+TASK_WAITS = Restart(backoff_s=60.0, backoff_max_s=600.0)  # `retries: 3` outlasts an outage of several minutes
 
 
 def zone_exists(name: str) -> bool:
-    """Whether the time zone database knows this name."""
+    """Whether the time zone database has this name."""
     try:
         ZoneInfo(name)
-    except (OSError, ValueError, KeyError):  # a folder, a name that leaves the database, an unknown one
+    except (OSError, ValueError, KeyError):  # a directory, a path outside the database, or an unknown name
         return False
     return True
 
 
 def time_zone(declared: Declared, name: str | None, *path: str | int) -> str:
-    """The zone that stands under `path`; without one, or with a wrong one, that of the surroundings."""
+    """Validate the zone at `path`. If it is missing or invalid, return the file's default zone."""
     if name is None:
         return declared.zone
     if not zone_exists(name):
@@ -62,7 +62,7 @@ SUMMER_TIMES = {
 
 
 def zone_hint(name: str) -> str:
-    """The nearest names of the time zone database."""
+    """Suggest the closest names in the time zone database."""
     from zoneinfo import available_timezones
 
     if name.upper() in SUMMER_TIMES:
@@ -78,15 +78,15 @@ def zone_hint(name: str) -> str:
 
 
 def named_kinds(settings: Any, kinds: tuple[str, ...]) -> list[str]:
-    """The kinds that a map names. `0s` and descriptor 0 name one too; `false` does not."""
+    """The kinds that are set in a section. `0s` and descriptor 0 count as set; `false` does not."""
     return [kind for kind in kinds if getattr(settings, kind) is not None and getattr(settings, kind) is not False]
 
 
 def one_kind(declared: Declared, settings: Any, kinds: tuple[str, ...], path: tuple[str | int, ...]) -> str | None:
-    """Which of several kinds a map names. None, with a mistake noted, unless it is exactly one."""
+    """The single kind that is set in a section. Otherwise report an error and return None."""
     named = named_kinds(settings, kinds)
     if not named and str(path[0]) in declared.wrong:
-        return None  # what it named is a mistake that is reported already
+        return None  # the invalid value was already reported
     words = [kind.replace("_", "-") for kind in (named or kinds)]
     if not named:
         declared.refuse(path, "no check or trigger type is specified", f"set one of: {', '.join(words)}")
@@ -102,11 +102,11 @@ def one_kind(declared: Declared, settings: Any, kinds: tuple[str, ...], path: tu
 
 
 def build_ready(declared: Declared) -> Ready:
-    """What makes a run ready; `alive: 1s` by default. A stage says so itself: it may fail later than that."""
+    """Build the readiness check. The default is `alive: 1s`, or `notify` for stages, which can fail later than that."""
     settings = declared.settings.ready
     named = named_kinds(settings, READY_KINDS)
-    usual = "notify" if isinstance(declared.settings, Stage) else "alive"
-    kind: Any = one_kind(declared, settings, READY_KINDS, ("ready",)) if named else usual
+    default_kind = "notify" if isinstance(declared.settings, Stage) else "alive"
+    kind: Any = one_kind(declared, settings, READY_KINDS, ("ready",)) if named else default_kind
     if kind is None:
         return Ready()
     within_s = (
@@ -125,7 +125,7 @@ def build_ready(declared: Declared) -> Ready:
             ("ready", "within"), "`notify` already sets the startup timeout", "write `ready: {notify: 10s}`", key=True
         )
     if kind not in PROBE_KINDS:
-        _idle_keys(declared, settings, ("ready",), ("every", "timeout", *HTTP_KEYS))
+        _reject_unused_keys(declared, settings, ("ready",), ("every", "timeout", *HTTP_KEYS))
         if declared.proxy is not None and not named:
             return Ready(kind="http", probe=DEFAULT_CHECK, within_s=within_s)
         pattern = _pattern(declared, settings.log, ("ready", "log")) if settings.log is not None else None
@@ -136,7 +136,7 @@ def build_ready(declared: Declared) -> Ready:
 
 
 def _pattern(declared: Declared, text: str, path: tuple[str | int, ...]) -> str:
-    """The regular expression for lines of output, which are bytes."""
+    """Validate a regular expression for output lines, which are matched as bytes."""
     pattern = declared.text(text, *path)
     if not pattern:
         hint = "match part of the expected log line" + (
@@ -152,13 +152,13 @@ def _pattern(declared: Declared, text: str, path: tuple[str | int, ...]) -> str:
 
 
 def build_incident_log(declared: Declared) -> str:
-    """The pattern of `incident_log`; empty without one."""
+    """The pattern of `incident_log`; empty if there is none."""
     text = declared.settings.incident_log
     return "" if text is None else _pattern(declared, text, ("incident_log",))
 
 
 def build_health(declared: Declared) -> Probe | None:
-    """The question that is asked while the unit runs."""
+    """Build the health check, if the unit has one."""
     settings = declared.settings.health
     if settings is None:
         return None
@@ -167,18 +167,18 @@ def build_health(declared: Declared) -> Probe | None:
 
 
 def _probe(declared: Declared, settings: Any, path: tuple[str | int, ...], kind: Any, every_s: float) -> Probe:
-    """The question that a map of `ready`, `health` or `smoke` asks."""
-    given = getattr(settings, kind)
+    """Build a probe from a `ready`, `health` or `smoke` section."""
+    written = getattr(settings, kind)
     target: str | tuple[str, ...]
     if kind == "exec":
-        target = declared.words(given, *path, kind)
+        target = declared.words(written, *path, kind)
     else:
-        target = private_target(declared, kind, declared.text(given, *path, kind))
+        target = private_target(declared, kind, declared.text(written, *path, kind))
         sample = target.replace(PORT_VARIABLE, "1") if declared.proxy else target
         if "${" not in target and (hint := address_problem(kind, sample)):
             declared.refuse((*path, kind), f"invalid `{kind}` address `{target}`", hint)
     if kind != "http":
-        _idle_keys(declared, settings, path, HTTP_KEYS)
+        _reject_unused_keys(declared, settings, path, HTTP_KEYS)
     if every_s < EVERY_S_MIN:
         allowed = f"allowed: at least {duration_text(EVERY_S_MIN)}"
         declared.refuse((*path, "every"), "the check interval is too short", allowed, key=True)
@@ -195,29 +195,29 @@ def _probe(declared: Declared, settings: Any, path: tuple[str | int, ...], kind:
     )
 
 
-def _headers(declared: Declared, given: dict[str, str], path: tuple[str | int, ...]) -> dict[str, str]:
-    headers = {name: declared.text(value, *path, name, secrets=True) for name, value in given.items()}
+def _headers(declared: Declared, written: dict[str, str], path: tuple[str | int, ...]) -> dict[str, str]:
+    headers = {name: declared.text(value, *path, name, secrets=True) for name, value in written.items()}
     for name, value in headers.items():
         if problem := header_problem(name, value):
             declared.refuse((*path, name), problem, "example: `headers: {Host: shop.example.com}`", key=True)
     return headers
 
 
-def _idle_keys(
-    declared: Declared, settings: Any, path: tuple[str | int, ...], keys: tuple[str, ...], belongs: str = ""
+def _reject_unused_keys(
+    declared: Declared, settings: Any, path: tuple[str | int, ...], keys: tuple[str, ...], applies_to: str = ""
 ) -> None:
-    """Refuse keys that would do nothing: the user who wrote them expects something."""
+    """Reject keys that would have no effect, since their author expects one."""
     for key in keys:
         if key in settings.model_fields_set:
-            where = belongs or ("`http`" if key in HTTP_KEYS else "`http`, `tcp` and `exec`")
-            declared.refuse((*path, key), f"`{key}` has no effect here", f"it applies only to {where}", key=True)
+            kinds = applies_to or ("`http`" if key in HTTP_KEYS else "`http`, `tcp` and `exec`")
+            declared.refuse((*path, key), f"`{key}` has no effect here", f"it applies only to {kinds}", key=True)
 
 
 def build_restart(declared: Declared) -> Restart:
-    """When an ended run starts again. Tasks have `retries` for that; of this they only use how long to wait."""
+    """Build the restart policy. Tasks use `retries` instead, and take only the backoff from it."""
     settings = declared.settings.restart
     policy = settings.policy or ("always" if declared.kind == "service" else "never")
-    backoff_s, backoff_max_s = _waits_of(declared)
+    backoff_s, backoff_max_s = _backoff_range(declared)
     if both := sorted(set(settings.prevent) & set(settings.force)):
         declared.refuse(
             ("restart", "force"),
@@ -243,15 +243,15 @@ def build_restart(declared: Declared) -> Restart:
     )
 
 
-def _waits_of(declared: Declared) -> tuple[float, float]:
-    """The first and the longest wait in seconds; a default adapts to the value that the user sets."""
+def _backoff_range(declared: Declared) -> tuple[float, float]:
+    """The initial and maximum backoff in seconds. If only one is set, the default of the other adapts to it."""
     first_s, longest_s = declared.settings.restart.backoff, declared.settings.restart.backoff_max
-    usual = Restart() if declared.kind == "service" else TASK_WAITS
+    defaults = Restart() if declared.kind == "service" else TASK_WAITS
     if first_s is None:
-        longest_s = usual.backoff_max_s if longest_s is None else longest_s
-        return min(usual.backoff_s, longest_s), longest_s
+        longest_s = defaults.backoff_max_s if longest_s is None else longest_s
+        return min(defaults.backoff_s, longest_s), longest_s
     if longest_s is None:
-        return first_s, max(first_s, usual.backoff_max_s)
+        return first_s, max(first_s, defaults.backoff_max_s)
     if first_s > longest_s:
         message = "`backoff` is longer than `backoff_max`"
         declared.refuse(("restart", "backoff"), message, "lower `backoff` or raise `backoff_max`")
@@ -259,15 +259,15 @@ def _waits_of(declared: Declared) -> tuple[float, float]:
 
 
 def exit_codes(declared: Declared, codes: list[int], *path: str) -> tuple[int, ...]:
-    """The codes, each checked to be one."""
-    for at, code in enumerate(codes):
+    """Validate a list of exit statuses."""
+    for index, code in enumerate(codes):
         if not 0 <= code <= 255:
-            declared.refuse((*path, at), f"invalid exit status `{code}`", "allowed: 0 to 255")
+            declared.refuse((*path, index), f"invalid exit status `{code}`", "allowed: 0 to 255")
     return tuple(codes)
 
 
 def build_upgrade(declared: Declared) -> Upgrade | None:
-    """How a release reaches the unit; None when it says nothing about that."""
+    """Build the rolling update settings; None without `upgrade:`."""
     settings = declared.settings.upgrade
     if settings is None:
         return None
@@ -284,19 +284,21 @@ def build_upgrade(declared: Declared) -> Upgrade | None:
             "remove `smoke`; the task's own result decides whether the deployment continues",
             key=True,
         )
-    smoke = tuple(one for at, test in enumerate(settings.smoke) if (one := _smoke_test(declared, test, at)) is not None)
+    smoke = tuple(
+        probe for index, test in enumerate(settings.smoke) if (probe := _smoke_test(declared, test, index)) is not None
+    )
     order = {"sequence": settings.sequence or 0, "first": settings.sequence == 0}
     return settings.to_spec(Upgrade, smoke=smoke, files=tuple(settings.files), **order)
 
 
-def _smoke_test(declared: Declared, test: SmokeTest, at: int) -> Probe | None:
-    path = ("upgrade", "smoke", at)
+def _smoke_test(declared: Declared, test: SmokeTest, index: int) -> Probe | None:
+    path = ("upgrade", "smoke", index)
     kind = one_kind(declared, test, SMOKE_KINDS, path)
     if kind is None:
         return None
     if kind in QUERY_KINDS:
         return _query(declared, test, path, kind)
-    _idle_keys(declared, test, path, ("address", "expect"), "`sql` and `jmx`")
+    _reject_unused_keys(declared, test, path, ("address", "expect"), "`sql` and `jmx`")
     if kind == "log":
         pattern = _pattern(declared, test.log or "", (*path, "log"))
         return Probe("log", pattern, test.every, test.timeout, test.failures)
@@ -304,8 +306,8 @@ def _smoke_test(declared: Declared, test: SmokeTest, at: int) -> Probe | None:
 
 
 def _query(declared: Declared, test: SmokeTest, path: tuple[str | int, ...], kind: Any) -> Probe | None:
-    """A question to a database or a Java program."""
-    _idle_keys(declared, test, path, HTTP_KEYS)
+    """Build a `sql` or `jmx` smoke test."""
+    _reject_unused_keys(declared, test, path, HTTP_KEYS)
     target = declared.text(getattr(test, kind), *path, kind)
     example = "sqlite:${data_dir}/shop.db or postgresql://…" if kind == "sql" else "9010 or 127.0.0.1:9010"
     if not test.address:

@@ -1,4 +1,4 @@
-"""Files that a configuration names and whose content never becomes a part of it: secrets.
+"""Validates references to passwords, whose values never become part of the configuration.
 
 Read next: `pem_files.py`, for certificates and keys.
 """
@@ -14,13 +14,14 @@ from headworks.config.secrets import private_problem, secret_hint, secret_proble
 
 
 def secret_reference(declared: Declared, text: str, at: tuple[str, ...], checks: Checks, example: str) -> str:
-    """The reference to a secret; a text that holds the secret itself is refused, and not part of the result. `example`:
-    a name for its file.
+    """Validate and return a `${secret:…}` or `${file:…}` reference. A literal password is rejected and not returned.
+
+    `example` is a file name for the hint.
     """
     resolved = declared.text(text, *at, secrets=True)
     try:
         parts = parse(resolved)
-    except VariableError:  # noted by `text`
+    except VariableError:  # already reported by `declared.text`
         return ""
     ref = parts[0] if len(parts) == 1 else None
     if not isinstance(ref, Reference) or ref.kind not in ("secret", "file") or ref.default is not None:

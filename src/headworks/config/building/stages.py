@@ -1,6 +1,6 @@
-"""Builds what a stage does, and checks its addresses and its SQL.
+"""Builds the spec of a stage, and validates its addresses and SQL.
 
-Read next: `headworks/connectors/` for addresses, `headworks/stage/` for the program that runs.
+Read next: `headworks/connectors/` for addresses, `headworks/stage/` for the runtime.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ from headworks.model.specs import TopicSpec, UnitSpec
 from headworks.model.stages import SHARED, Address, StageSpec, group_of, is_topic, without_topic_options
 from headworks.streams.sql_text import groups_by_key
 
-PROGRAM = ("python", "-m", "headworks.stage")  # each run gets the Python of Headworks for it
+PROGRAM = ("python", "-m", "headworks.stage")  # `python` is replaced with Headworks' interpreter at each start
 WINDOW_S_MIN = 0.1
 SQL_CHARS_MAX = 100_000
 _REFERENCE = re.compile(r"\$\{[^}]*\}")
 
 
 def build_stage(declared: Declared) -> StageSpec | None:
-    """What a stage does; None for other units."""
+    """Build the stage spec; None for other units."""
     settings = declared.settings
     if not isinstance(settings, Stage):
         return None
@@ -56,7 +56,7 @@ def build_stage(declared: Declared) -> StageSpec | None:
     if settings.options and not settings.plugin:
         declared.refuse(("options",), "`options` requires `plugin`", "add `plugin: NAME`", key=True)
     source = without_topic_options(_address(declared, settings.from_, "from")) if settings.from_ else ""
-    targets = tuple(_address(declared, text, "to", at) for at, text in enumerate(settings.to))
+    targets = tuple(_address(declared, text, "to", index) for index, text in enumerate(settings.to))
     _check_distinct(declared, source, targets)
     _check_instances(declared, settings, source, targets)
     _check_live_source(declared, settings, source, targets)
@@ -210,12 +210,12 @@ def _address(declared: Declared, written: str, *path: str | int) -> str:
 
 
 def known(text: str) -> Address:
-    """The parts of an address whose `${…}` are not known yet."""
+    """Parse an address with a placeholder for each unexpanded `${…}`."""
     return parse_address(_REFERENCE.sub(UNRESOLVED, text))
 
 
 def _sql(declared: Declared, settings: Stage) -> str:
-    """The query. Its syntax is checked here; its columns once all topics are known."""
+    """Resolve the query and check its syntax. Its columns are checked once all topics are known."""
     if settings.sql is None:
         return ""
     sql = declared.text(settings.sql, "sql")
@@ -236,7 +236,7 @@ def _sql(declared: Declared, settings: Stage) -> str:
 
 
 def _with_files(sql: str) -> str | None:
-    """The query as a run would get it now; None when only the run can know."""
+    """Expand `${file:…}` in the query now; None if it can be expanded only when a run starts."""
     try:
         return expand(sql, lambda ref: read_text(Path(ref.name), "query") if ref.kind == "file" else None)
     except (VariableError, Error):
@@ -244,10 +244,10 @@ def _with_files(sql: str) -> str | None:
 
 
 def check_stages(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str, TopicSpec]) -> None:
-    """Note stages that read an unknown topic, and columns that a declared schema does not have."""
-    found = [(declared, spec, spec.stage) for declared, spec in units if spec.stage is not None]
-    _check_former_names(found)
-    stages = [(declared, stage) for declared, _, stage in found]
+    """Report stages that read an unknown topic, or columns that the topic's schema lacks."""
+    declarations = [(declared, spec, spec.stage) for declared, spec in units if spec.stage is not None]
+    _check_former_names(declarations)
+    stages = [(declared, stage) for declared, _, stage in declarations]
     written = {target for _, stage in stages for target in stage.target_topics}
     for declared, stage in stages:
         if not is_topic(stage.source):
@@ -263,14 +263,14 @@ def check_stages(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str
 
 
 def _check_former_names(stages: Sequence[tuple[Declared, UnitSpec, StageSpec]]) -> None:
-    """Two stages with the same positions would lock each other out."""
+    """Two stages that store their positions under the same name would lock each other out."""
     taken = Counter(stage.position_name(unit.app, unit.name) for _, unit, stage in stages)
     for declared, unit, stage in stages:
         if stage.formerly and not NAME.fullmatch(stage.formerly):
             declared.refuse(("formerly",), "invalid stage name", "use the stage's original name")
         elif stage.formerly and taken[stage.position_name(unit.app, unit.name)] > 1:
-            told = f"another stage also stores its positions under the name `{stage.formerly}`"
-            declared.refuse(("formerly",), told, "use this name for only one stage")
+            message = f"another stage also stores its positions under the name `{stage.formerly}`"
+            declared.refuse(("formerly",), message, "use this name for only one stage")
 
 
 def with_wiring(units: Mapping[str, UnitSpec]) -> dict[str, UnitSpec]:
@@ -279,12 +279,12 @@ def with_wiring(units: Mapping[str, UnitSpec]) -> dict[str, UnitSpec]:
     chains = list[tuple[set[str], dict[str, str]]]()  # each with its topics and other targets
     for unit, stage in stages.values():
         targets = [known(target) for target in stage.targets]
-        places = {stage.source, *(target.label for target in targets)}
+        endpoints = {stage.source, *(target.label for target in targets)}
         wiring = {group_of(stage.position_name(unit.app, unit.name), target): stage.source for target in targets}
-        for other in [chain for chain in chains if chain[0] & places]:
+        for other in [chain for chain in chains if chain[0] & endpoints]:
             chains.remove(other)
-            places, wiring = places | other[0], wiring | other[1]
-        chains.append((places, dict(sorted(wiring.items()))))
+            endpoints, wiring = endpoints | other[0], wiring | other[1]
+        chains.append((endpoints, dict(sorted(wiring.items()))))
     by_source = {source: wiring for _, wiring in chains for source in wiring.values()}
     return {
         name: msgspec.structs.replace(unit, stage=msgspec.structs.replace(stage, wiring=by_source[stage.source]))
@@ -325,13 +325,13 @@ def _with_default(target: str, option: str, value: str) -> str:
 
 
 def _check_columns(declared: Declared, sql: str, schema: str) -> None:
-    """Only for schemas that list all fields."""
+    """Check the query's columns, if the schema forbids additional properties."""
     from headworks.streams.sql_statements import query_problem
 
-    told = json.loads(schema)
-    if not isinstance(told, dict) or told.get("additionalProperties") is not False or "properties" not in told:
+    parsed = json.loads(schema)
+    if not isinstance(parsed, dict) or parsed.get("additionalProperties") is not False or "properties" not in parsed:
         return
-    fields = list(told["properties"])
+    fields = list(parsed["properties"])
     if (problem := query_problem(sql, fields)) and problem[1] is not None:
         hint = did_you_mean(problem[1], fields, "fields") or f"fields: {', '.join(fields)}"
         declared.refuse(("sql",), f"the source records have no field `{problem[1]}`", hint)

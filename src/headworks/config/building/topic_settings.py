@@ -1,10 +1,10 @@
-"""Checks `settings:` and `replicas:` of a topic: what Kafka can set for one, by Kafka's own names.
+"""Validates a topic's `replicas:` and its `settings:`, which use Kafka's names.
 
-Three of these names say the same as keys of ours, such as `retention.ms`. They become fields of the topic like those
-keys, so that there is one truth about how long records are kept. A cluster may know settings that we do not: an unknown
-name is a warning there. The embedded broker refuses what it does not have.
+Three settings, such as `retention.ms`, duplicate Headworks keys. They set the same spec fields as those keys, so that
+retention has a single source of truth. An unknown setting is a warning with an external cluster, which may support it,
+and an error with the embedded broker.
 
-Read next: `streams/log/topic_settings.py`, the names and what the embedded broker does with them.
+Read next: `streams/log/topic_settings.py`, which lists the settings and how the embedded broker handles them.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from headworks.errors import Refused
 from headworks.streams.log.topic_settings import FIXED, IGNORED, KEPT, SETTINGS, settings_of
 
 SETTINGS_MAX = 100
-OURS = {  # by Kafka's name: the key that says the same
+OURS = {  # setting → the equivalent topic key
     "cleanup.policy": "compact", "retention.ms": "retention", "retention.bytes": "retention",
     "durability": "durability", "record.schema": "schema",
 }  # fmt: skip
@@ -29,40 +29,40 @@ _UNITS = ((".ms", duration, 1000, "milliseconds"), (".bytes", size, 1, "bytes"))
 
 
 def build_settings(declared: Declared, name: str, topic: Topic, *, external: bool) -> dict[str, Any]:
-    """Fields of the topic's value: `settings`, and those that some of them stand for."""
-    at = ("topics", name, "settings")
+    """Return fields for the topic's spec: `settings`, and those that individual settings map to."""
+    path = ("topics", name, "settings")
     fields: dict[str, Any] = {}
     settings: dict[str, str] = {}
     if len(topic.settings) > SETTINGS_MAX:
         declared.refuse(
-            at,
+            path,
             f"too many settings (maximum {SETTINGS_MAX})",
             "list only Kafka topic settings, of which there are about 40",
             key=True,
         )
     for key, text in topic.settings.items():
         if problem := _problem(key, text, topic, external):
-            declared.refuse((*at, key), *problem)
+            declared.refuse((*path, key), *problem)
         elif key in OURS:
             fields |= _as_fields(key, text)
         else:
             settings[key] = text
             if key not in KNOWN:
                 hint = f"{did_you_mean(key, KNOWN).splitlines()[0]}\nthe Kafka cluster decides whether to accept it"
-                declared.warn((*at, key), f"unknown topic setting `{key}`", hint)
-    _check_copies(declared, name, topic, external)
+                declared.warn((*path, key), f"unknown topic setting `{key}`", hint)
+    _check_replicas(declared, name, topic, external)
     return {**fields, "settings": settings}
 
 
 def _problem(key: str, text: str, topic: Topic, external: bool) -> tuple[str, str] | None:
-    """What is wrong with one setting, and a hint."""
-    ours = OURS.get(key, "")
-    if ours in ("durability", "schema"):
-        return f"`{key}` is not a Kafka setting", f"set `{ours}:` on the topic, outside `settings:`"
-    if ours and ours in topic.model_fields_set:
-        return f"`{key}` duplicates the topic's `{ours}` key", "keep one of them"
-    for end, parse, factor, unit in _UNITS:
-        if key.endswith(end) and not text.lstrip("-").isdecimal():
+    """The message and hint for an invalid setting, or None."""
+    topic_key = OURS.get(key, "")
+    if topic_key in ("durability", "schema"):
+        return f"`{key}` is not a Kafka setting", f"set `{topic_key}:` on the topic, outside `settings:`"
+    if topic_key and topic_key in topic.model_fields_set:
+        return f"`{key}` duplicates the topic's `{topic_key}` key", "keep one of them"
+    for suffix, parse, factor, unit in _UNITS:
+        if key.endswith(suffix) and not text.lstrip("-").isdecimal():
             try:
                 return f"Kafka expects a number, got `{text}`", f"write {round(parse(text) * factor)}"
             except ValueError:
@@ -71,9 +71,9 @@ def _problem(key: str, text: str, topic: Topic, external: bool) -> tuple[str, st
         try:
             settings_of({key: text})
         except Refused as error:
-            if not external or (key in SETTINGS and ours):
-                told = error.message.partition(": ")[2]
-                return f"`{key}`: {told}", "" if key in KNOWN else did_you_mean(key, KNOWN).splitlines()[0]
+            if not external or (key in SETTINGS and topic_key):
+                reason = error.message.partition(": ")[2]
+                return f"`{key}`: {reason}", "" if key in KNOWN else did_you_mean(key, KNOWN).splitlines()[0]
     return None
 
 
@@ -85,15 +85,19 @@ def _as_fields(key: str, text: str) -> dict[str, Any]:
     return {"retention_bytes": number} if key == "retention.bytes" else {"retention_s": number and number / 1000}
 
 
-def _check_copies(declared: Declared, name: str, topic: Topic, external: bool) -> None:
+def _check_replicas(declared: Declared, name: str, topic: Topic, external: bool) -> None:
     if topic.replicas is None:
         return
-    least = topic.settings.get("min.insync.replicas", "1")
+    min_insync = topic.settings.get("min.insync.replicas", "1")
     if not external and topic.replicas > 1:
-        told = "the embedded broker stores a single replica on the local disk"
+        message = "the embedded broker stores a single replica on the local disk"
         declared.warn(
-            ("topics", name, "replicas"), told, "for replication, configure a Kafka cluster in `engines: {streams: …}`"
+            ("topics", name, "replicas"),
+            message,
+            "for replication, configure a Kafka cluster in `engines: {streams: …}`",
         )
-    elif least.isdecimal() and int(least) > topic.replicas:
-        told = f"a write requires {least} replicas (`min.insync.replicas`), and `replicas` is {topic.replicas}"
-        declared.refuse(("topics", name, "replicas"), told, f"use {int(least) + 1} to tolerate one unavailable broker")
+    elif min_insync.isdecimal() and int(min_insync) > topic.replicas:
+        message = f"a write requires {min_insync} replicas (`min.insync.replicas`), and `replicas` is {topic.replicas}"
+        declared.refuse(
+            ("topics", name, "replicas"), message, f"use {int(min_insync) + 1} to tolerate one unavailable broker"
+        )

@@ -1,11 +1,10 @@
-"""Builds the topics of a file, and checks their schemas.
+"""Builds the topics of a file, and validates their schemas.
 
-The text of a topic's schema becomes part of the configuration, so that it is applied, compared and rolled back with the
-rest. Each version that was ever applied stays in `<home>/metadata/schemas/<topic>/<version>.json`; a new one must go
-together with the last one of its major version, or readers and writers of different age would not understand each
-other.
+A schema's text becomes part of the configuration, so it is applied, compared and rolled back with the rest. Every
+version that was ever applied is kept in `<home>/metadata/schemas/<topic>/<version>.json`. A new version must be
+compatible with the latest one of the same major version, so that old and new clients can interoperate.
 
-Read next: `schema_evolution.py`, for what goes together.
+Read next: `schema_evolution.py`, which defines compatibility.
 """
 
 from __future__ import annotations
@@ -33,28 +32,28 @@ from headworks.model.stages import SHARED
 from headworks.streams.log.topic_settings import SCHEMA_BYTES_MAX
 
 NAME = re.compile(r"[A-Za-z0-9._-]{1,200}", re.ASCII)
-_PATTERN = re.compile(r"(?:[A-Za-z0-9._*?-]|\[[^\]]+\])+", re.ASCII)  # of `fnmatch`, for such names
+_PATTERN = re.compile(r"(?:[A-Za-z0-9._*?-]|\[[^\]]+\])+", re.ASCII)  # an `fnmatch` pattern for topic names
 RESERVED = ("events", "logs", "store.changes")
-_WITH_CONVERTERS: dict[str, Literal["backward", "forward", "full", "none"]] = {  # what is left of `compatibility`
+_WITH_CONVERTERS: dict[str, Literal["backward", "forward", "full", "none"]] = {  # what remains to be checked
     "backward": "none", "forward": "forward", "full": "forward", "none": "none",
 }  # fmt: skip
-UNKNOWN_WORDS = (  # of later drafts: to pass over them in silence would let wrong records in
+UNKNOWN_WORDS = (  # keywords of later drafts; ignoring them silently would admit invalid records
     "prefixItems", "unevaluatedProperties", "unevaluatedItems", "dependentRequired", "dependentSchemas", "minContains",
     "maxContains", "$dynamicRef", "$recursiveRef",
 )  # fmt: skip
 _BY_NAME = ("properties", "patternProperties", "dependencies", "definitions", "$defs")  # keywords with {name: schema}
-_DATA = ("const", "enum", "default", "examples")  # keywords with values of records
+_DATA = ("const", "enum", "default", "examples")  # keywords that hold record values, not schemas
 
 
 def is_reserved(name: str) -> bool:
-    """Whether the platform has a topic of this name itself, or may have one."""
+    """Whether this name is reserved for built-in topics."""
     return name in RESERVED or name.startswith(("runtime.", "__"))
 
 
 def build_topics(
     declared: Declared, sections: Mapping[str, Topic], known: dict[str, TopicSpec], home: str | None, *, external: bool
 ) -> Iterator[TopicSpec]:
-    """The values of an app's topics; `known` are those of the apps before it. `external`: they are in a cluster."""
+    """Build an app's topics. `known` holds those of earlier apps; `external` means that the broker is external."""
     for name, settings in sections.items():
         if _check_name(declared, name, known):
             topic = _topic(declared, name, settings, home)
@@ -103,25 +102,25 @@ def _topic(declared: Declared, name: str, settings: Topic, home: str | None) -> 
 
 
 def check_shared_topics(declared: Declared, patterns: Sequence[str]) -> None:
-    """Warn of entries of `shared_topics:` that can match no topic: other users would be kept out without a word."""
-    for at, pattern in enumerate(patterns):
+    """Warn about `shared_topics:` entries that cannot match any topic, which would silently lock other users out."""
+    for index, pattern in enumerate(patterns):
         if not _PATTERN.fullmatch(pattern):
             hint = 'write names or patterns as a list, without spaces or variables: [sensor, "alarms.*"]'
             if pattern.lower().startswith(f"{SHARED}:"):
                 hint = f"remove `{SHARED}:`, which is for stages; this list controls access by other local users"
-            declared.warn(("shared_topics", at), f"`{pattern}` cannot match any topic name", hint)
+            declared.warn(("shared_topics", index), f"`{pattern}` cannot match any topic name", hint)
 
 
 def check_partitions(declared: Declared, sections: Mapping[str, Topic], home: str) -> None:
-    """Note topics of the embedded broker that have more partitions than declared."""
+    """Reject a partition count below the one that a topic already has in the embedded broker."""
     for name, settings in sections.items():
         try:
-            there = int(json.loads(Path(home, Layout.TOPIC_SETTINGS, f"{name}.json").read_bytes())["partitions"])
+            existing = int(json.loads(Path(home, Layout.TOPIC_SETTINGS, f"{name}.json").read_bytes())["partitions"])
         except (OSError, ValueError, KeyError, TypeError):
             continue
-        if there > settings.partitions:
-            what = f"`{name}` has {there} partitions, and the count cannot be reduced"
-            declared.refuse(("topics", name, "partitions"), what, f"use {there} or more")
+        if existing > settings.partitions:
+            message = f"`{name}` has {existing} partitions, and the count cannot be reduced"
+            declared.refuse(("topics", name, "partitions"), message, f"use {existing} or more")
 
 
 def _schema(declared: Declared, name: str, settings: RecordSchema, home: str | None) -> TopicSchema | None:
@@ -140,20 +139,20 @@ def _schema(declared: Declared, name: str, settings: RecordSchema, home: str | N
     if fault:
         declared.refuse(path, f"invalid schema `{settings.file}`: {fault}", "provide a JSON Schema (draft 7)")
         return None
-    if names_old_draft(schema) and (word := next(_ignored_words(schema), "")):
+    if names_old_draft(schema) and (keyword := next(_ignored_words(schema), "")):
         hint = 'the declared draft ignores keywords next to `$ref`; remove `$schema`, or write "allOf": [{"$ref": …}]'
-        declared.warn(path, f"`{word}` in `{settings.file}` is ignored because it is next to a `$ref`", hint)
+        declared.warn(path, f"`{keyword}` in `{settings.file}` is ignored because it is next to a `$ref`", hint)
     text = json.dumps(schema, separators=(",", ":"), ensure_ascii=False)
-    made = TopicSchema(text, str(schema.get("version", "1.0")), settings.compatibility, settings.violation)
+    spec = TopicSchema(text, str(schema.get("version", "1.0")), settings.compatibility, settings.violation)
     history = None if home is None else Path(home, Layout.TOPIC_SCHEMAS, name)
-    made = replace(made, convert=build_converters(declared, name, settings.convert, made, history))
+    spec = replace(spec, convert=build_converters(declared, name, settings.convert, spec, history))
     if history is not None and settings.compatibility != "none":
-        _check_history(declared, path, made, schema, history)
-    return made
+        _check_history(declared, path, spec, schema, history)
+    return spec
 
 
 def _read(data: bytes) -> tuple[str, dict[str, Any]]:
-    """What is wrong with a schema, and the schema."""
+    """Parse and validate a schema. Return an error message, empty if it is valid, and the schema."""
     if len(data) > SCHEMA_BYTES_MAX:
         return f"the file is larger than {SCHEMA_BYTES_MAX} bytes", {}
     try:
@@ -161,8 +160,8 @@ def _read(data: bytes) -> tuple[str, dict[str, Any]]:
     except json.JSONDecodeError as error:
         if not text.strip():
             return "the file is empty", {}
-        at = _fault_at(text, error)
-        return f"line {text.count(chr(10), 0, at) + 1}: {_json_fault(text, at, error.msg)}", {}
+        offset = _fault_at(text, error)
+        return f"line {text.count(chr(10), 0, offset) + 1}: {_json_fault(text, offset, error.msg)}", {}
     except UnicodeDecodeError:
         return "the file is not valid UTF-8", {}
     except ValueError:  # Python's limit for the digits of an integer
@@ -177,15 +176,15 @@ def _read(data: bytes) -> tuple[str, dict[str, Any]]:
 
 
 def _fault_at(text: str, error: json.JSONDecodeError) -> int:
-    """Where the fault is. Python 3.13 and newer name a comma that is too many, older ones what stands behind it."""
+    """The offset of a JSON error. For a trailing comma, return the next token, as Python did before 3.13."""
     if text[error.pos : error.pos + 1] == "," and error.msg.startswith("Illegal trailing comma"):
         return error.pos + 1 + len(text[error.pos + 1 :]) - len(text[error.pos + 1 :].lstrip())
     return error.pos
 
 
-def _json_fault(text: str, at: int, message: str) -> str:
-    """Why a text is no JSON, with the usual causes."""
-    before, rest = text[:at].rstrip(), text[at:].lstrip()
+def _json_fault(text: str, offset: int, message: str) -> str:
+    """Explain a JSON syntax error by its likely cause."""
+    before, rest = text[:offset].rstrip(), text[offset:].lstrip()
     causes = (
         (rest.startswith("```"), "remove the Markdown code fence"),
         (rest.startswith(("//", "/*", "#")), "JSON does not allow comments"),
@@ -197,14 +196,14 @@ def _json_fault(text: str, at: int, message: str) -> str:
 
 
 def _ignored_words(schema: dict[str, Any]) -> Iterator[str]:
-    """What stands beside a reference, and would refuse records elsewhere."""
+    """Yield the constraint keywords next to a `$ref`, which older drafts ignore."""
     for part in _parts(schema):
         if isinstance(part.get("$ref"), str):
-            yield from (word for word in part if word in CONSTRAINTS)
+            yield from (keyword for keyword in part if keyword in CONSTRAINTS)
 
 
 def _parts(value: Any) -> Iterator[dict[str, Any]]:
-    """A schema and all schemas in it. Their keys are keywords, unlike names of properties and keys of examples."""
+    """Yield a schema and all its subschemas, skipping property-name maps and example values."""
     if isinstance(value, list):
         for inner in value:
             yield from _parts(inner)
@@ -215,10 +214,12 @@ def _parts(value: Any) -> Iterator[dict[str, Any]]:
                 yield from _parts(list(inner.values()) if word in _BY_NAME and isinstance(inner, dict) else inner)
 
 
-def _applied_schemas(declared: Declared, path: tuple[str, ...], folder: Path) -> dict[tuple[int, int], dict[str, Any]]:
+def _applied_schemas(
+    declared: Declared, path: tuple[str, ...], directory: Path
+) -> dict[tuple[int, int], dict[str, Any]]:
     """The stored schemas of a topic by version. Damaged files are skipped with a warning."""
     schemas = {}
-    for file in sorted(folder.glob("*.json")):
+    for file in sorted(directory.glob("*.json")):
         if version := ordered(file.stem):
             try:
                 schemas[version] = dict(json.loads(file.read_bytes()))
@@ -229,38 +230,38 @@ def _applied_schemas(declared: Declared, path: tuple[str, ...], folder: Path) ->
 
 
 def _check_history(
-    declared: Declared, path: tuple[str, ...], made: TopicSchema, schema: dict[str, Any], folder: Path
+    declared: Declared, path: tuple[str, ...], spec: TopicSchema, schema: dict[str, Any], directory: Path
 ) -> None:
-    """The same version must be the same schema; a new one must go with the newest of its major version."""
-    versions = _applied_schemas(declared, path, folder)
-    own = ordered(made.version) or (0, 0)
+    """Check that an applied version is unchanged, and that a new one is compatible within its major version."""
+    versions = _applied_schemas(declared, path, directory)
+    own = ordered(spec.version) or (0, 0)
     if own in versions:
         if versions[own] != schema:
             hint = f'increase the version: "version": "{own[0]}.{max(versions)[1] + 1}"'
-            declared.refuse(path, f"the schema has changed, but its version is still {made.version}", hint)
+            declared.refuse(path, f"the schema has changed, but its version is still {spec.version}", hint)
         elif (newest := max(versions)) > own:
             _warn_of_downgrade(declared, path, schema, own=own, newest=newest, newest_schema=versions[newest])
         return
-    before = max((version for version in versions if version[0] == own[0]), default=None)
-    if before is None:
+    previous = max((version for version in versions if version[0] == own[0]), default=None)
+    if previous is None:
         return
-    if before > own:
+    if previous > own:
         declared.refuse(
             path,
-            f"schema version {made.version} is lower than the applied version {before[0]}.{before[1]}",
+            f"schema version {spec.version} is lower than the applied version {previous[0]}.{previous[1]}",
             "use a higher version",
         )
         return
-    name, kind = f"{before[0]}.{before[1]}", made.compatibility
-    if converters_for(name, made.convert):  # new readers can read old records
+    name, kind = f"{previous[0]}.{previous[1]}", spec.compatibility
+    if converters_for(name, spec.convert):  # new readers can read old records
         kind = _WITH_CONVERTERS[kind]
-    found = incompatible_changes(kind, versions[before], schema)
-    if found:
-        ways = f'revert the change, or start a new major version: "version": "{own[0] + 1}.0"'
+    problems = incompatible_changes(kind, versions[previous], schema)
+    if problems:
+        remedies = f'revert the change, or start a new major version: "version": "{own[0] + 1}.0"'
         if kind == "backward":
-            ways += f'\nor convert old records: `convert: {{{name}: "select *, … from records"}}`'
-        hint = "\n".join([*found[1:], ways])
-        declared.refuse(path, f"the schema is incompatible with version {name}: {found[0]}", hint)
+            remedies += f'\nor convert old records: `convert: {{{name}: "select *, … from records"}}`'
+        hint = "\n".join([*problems[1:], remedies])
+        declared.refuse(path, f"the schema is incompatible with version {name}: {problems[0]}", hint)
 
 
 def _warn_of_downgrade(
@@ -275,10 +276,10 @@ def _warn_of_downgrade(
     """Warn that the schema version is older than the newest applied one, and how that affects newer records."""
     name = f"{newest[0]}.{newest[1]}"
     if newest[0] != own[0]:
-        told = f"records of version {name} are kept; their compatibility is not checked"
-    elif found := unreadable_records(schema, newest_schema):
-        told = f"records of version {name} are kept, but consumers dead-letter those that are invalid: {found[0]}"
+        effect = f"records of version {name} are kept; their compatibility is not checked"
+    elif problems := unreadable_records(schema, newest_schema):
+        effect = f"records of version {name} are kept, but consumers dead-letter those that are invalid: {problems[0]}"
     else:
-        told = f"records of version {name} are kept and remain valid"
-    what_is = f"schema version {own[0]}.{own[1]} is older than the previously applied version {name}"
-    declared.warn(path, what_is, f"{told}\nif the downgrade is unintended, give the schema a new version")
+        effect = f"records of version {name} are kept and remain valid"
+    message = f"schema version {own[0]}.{own[1]} is older than the previously applied version {name}"
+    declared.warn(path, message, f"{effect}\nif the downgrade is unintended, give the schema a new version")

@@ -1,9 +1,9 @@
-"""Builds a unit's triggers, as values of `model/triggers.py`.
+"""Builds a unit's triggers (`model/triggers.py`).
 
-Each kind of trigger has keys of its own; a key that would do nothing is refused, because the user who wrote it expects
-something. Where a unit names calendars, it gets their days: a trigger is complete in itself.
+Each kind of trigger has its own keys, and a key that would have no effect is rejected. Calendar names are replaced with
+their days, so each trigger is self-contained.
 
-Read next: `calendars.py`, for the names; `core/scheduling/fire_times.py`, for what such a trigger does.
+Read next: `calendars.py`, which resolves the names; `core/scheduling/fire_times.py`, which evaluates schedules.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ DAY_S = 86_400
 
 _TIMED = ("spread", "missed", "missed_within", "overlap", "start_within")
 _DAYS = ("except_", "roll", "offset", "nth", "blackouts")
-_KEYS: dict[str, tuple[str, ...]] = {  # what each kind has beside its own key
+_KEYS: dict[str, tuple[str, ...]] = {  # the options of each kind
     "on_start": (),
     "on_apply": (),
     "manual": (),
@@ -47,73 +47,73 @@ _KEYS: dict[str, tuple[str, ...]] = {  # what each kind has beside its own key
     "data": (),
     "file": (),
 }
-_CHOSEN = re.compile(r"~|(?<![A-Za-z])H(?![A-Za-z])", re.IGNORECASE)  # a cron expression that leaves a choice to us
+_CHOSEN = re.compile(r"~|(?<![A-Za-z])H(?![A-Za-z])", re.IGNORECASE)  # cron's hashed values, which need a seed
 
 
 def build_triggers(declared: Declared, zone: str) -> tuple[triggers.Trigger, ...]:
-    """What starts the unit; without `trigger:` services start with the platform and tasks by hand."""
+    """Build the triggers. By default, a service starts with the platform and a task is manual."""
     settings = declared.settings
     hours = settings.calendar if isinstance(settings, Service) else None
-    made: list[triggers.Trigger] = []
-    more: list[triggers.Trigger] = []  # at the end, so that the others keep the places that they have in the file
-    for at, trigger in enumerate(settings.trigger or ()):
-        first, *others = _made(declared, trigger, zone, at) or (triggers.Manual(),)
-        made.append(first)
-        more += others
+    built: list[triggers.Trigger] = []
+    extra: list[triggers.Trigger] = []  # appended last, so that the others keep their indexes in the file
+    for index, trigger in enumerate(settings.trigger or ()):
+        first, *others = _made(declared, trigger, zone, index) or (triggers.Manual(),)
+        built.append(first)
+        extra += others
     if hours is not None:
-        more.append(triggers.Hours(_window(declared, hours, zone, ("calendar",))))
-    if any(isinstance(one, triggers.Hours) for one in made + more) and triggers.OnStart() in made:
+        extra.append(triggers.Hours(_window(declared, hours, zone, ("calendar",))))
+    if any(isinstance(item, triggers.Hours) for item in built + extra) and triggers.OnStart() in built:
         message = "`on-start` cannot be combined with a calendar"
         declared.refuse(
             ("trigger",), message, "remove `on-start`; the unit starts when its service hours begin", key=True
         )
-    if not made and not more:
+    if not built and not extra:
         return (triggers.OnStart() if declared.kind == "service" else triggers.Manual(),)
-    return (*made, *more)
+    return (*built, *extra)
 
 
-def _made(declared: Declared, settings: Trigger, zone: str, at: int) -> Sequence[triggers.Trigger]:
-    """The trigger, or several for a calendar with several times; none when it is wrong."""
-    path = ("trigger", at)
+def _made(declared: Declared, settings: Trigger, zone: str, index: int) -> Sequence[triggers.Trigger]:
+    """Build one trigger, or several for a calendar with several times. Empty if it is invalid."""
+    path = ("trigger", index)
     kind = one_kind(declared, settings, tuple(_KEYS), path)
     if kind is None:
         return ()
-    _refuse_idle(declared, settings, kind, path)
-    if settings.overlap == "allow_all" and (declared.kind == "service" or not _many(declared)):
+    _reject_unused_keys(declared, settings, kind, path)
+    if settings.overlap == "allow_all" and (declared.kind == "service" or not _allows_concurrency(declared)):
         hint = "write `concurrency: 4` for up to 4 runs at once" if declared.kind == "task" else "use a task"
         declared.refuse((*path, "overlap"), "`allow_all` requires a task that allows concurrent runs", hint)
     return _KINDS[kind](declared, settings, zone, path)
 
 
-def _many(declared: Declared) -> bool:
+def _allows_concurrency(declared: Declared) -> bool:
     return isinstance(declared.settings, Task) and (declared.settings.concurrency or 1) > 1
 
 
-def _refuse_idle(declared: Declared, settings: Trigger, kind: str, path: Path) -> None:
-    """Refuse keys that belong to another kind, or that this unit's case leaves nothing to do."""
-    allowed, why = _KEYS[kind], ""
+def _reject_unused_keys(declared: Declared, settings: Trigger, kind: str, path: Path) -> None:
+    """Reject keys that belong to another kind of trigger, or that have no effect in this combination."""
+    allowed, reason = _KEYS[kind], ""
     if kind == "every" and settings.from_ == "end":
-        allowed, why = (
+        allowed, reason = (
             ("from_",),
             "an interval measured from the end of the previous run is never missed and never overlaps",
         )
     elif kind == "calendar" and declared.kind == "service":
-        allowed, why = (), "set the days in the service hours: `calendar: {days: …}`"
-    idle = settings.model_fields_set.difference(_KEYS, allowed)
-    for name in type(settings).model_fields if idle else ():
-        if name not in idle:
+        allowed, reason = (), "set the days in the service hours: `calendar: {days: …}`"
+    unused = settings.model_fields_set.difference(_KEYS, allowed)
+    for name in type(settings).model_fields if unused else ():
+        if name not in unused:
             continue
         key = name.rstrip("_")
-        homes = [f"`{other.replace('_', '-')}`" for other, keys in _KEYS.items() if name in keys]
-        hint = why if name in _KEYS[kind] else f"it applies only to {', '.join(homes)}"
+        kinds = [f"`{other.replace('_', '-')}`" for other, keys in _KEYS.items() if name in keys]
+        hint = reason if name in _KEYS[kind] else f"it applies only to {', '.join(kinds)}"
         declared.refuse((*path, key), f"`{key}` does not apply to `{kind.replace('_', '-')}`", hint, key=True)
 
 
-# --- each kind
+# --- builders by kind
 
 
 def _timed(declared: Declared, settings: Trigger, unit_s: float) -> dict[str, Any]:
-    """What all repeating triggers share. The offset is a whole number of `unit_s`, the same on every machine."""
+    """The fields common to repeating triggers. The offset is a multiple of `unit_s`, and equal on every machine."""
     choices = round(settings.spread / unit_s)
     digest = blake2b(f"{declared.full_name}:spread".encode(), digest_size=8).digest()
     return {
@@ -152,14 +152,14 @@ def _cron(declared: Declared, settings: Trigger, zone: str, path: Path) -> Seque
         declared.refuse((*path, "cron"), str(error), example)
         return ()
     if quartz := quartz_weekdays(settings.cron):
-        written, here, there = quartz
-        message = f"`{written}` means {here} here, but {there} in Quartz and other schedulers that use `?`"
-        declared.warn((*path, "cron"), message, f"write `{there}` or `{here}`; weekday names are unambiguous")
+        written, here, in_quartz = quartz
+        message = f"`{written}` means {here} here, but {in_quartz} in Quartz and other schedulers that use `?`"
+        declared.warn((*path, "cron"), message, f"write `{in_quartz}` or `{here}`; weekday names are unambiguous")
     fields = settings.cron.split()
     if len(fields) > 5 and fields[0] == "*" and any(field not in ("*", "?") for field in fields[1:]):
         hint = "the first of six fields is seconds; write `0` for once a minute, or `*/1` to confirm every second"
         declared.warn((*path, "cron"), "this schedule fires 60 times in each matching minute", hint)
-    made = triggers.Cron(
+    trigger = triggers.Cron(
         expression=settings.cron,
         zone=zone,
         seed=declared.full_name if _CHOSEN.search(settings.cron) else "",
@@ -168,14 +168,14 @@ def _cron(declared: Declared, settings: Trigger, zone: str, path: Path) -> Seque
         blackouts=_blackouts(declared, settings, path),
         **_timed(declared, settings, 1.0),
     )
-    return (made,)
+    return (trigger,)
 
 
 def _blackouts(declared: Declared, settings: Trigger, path: Path) -> tuple[Blackout, ...]:
     return tuple(
-        one
-        for at, word in enumerate(settings.blackouts)
-        for one in _understood(declared, (*path, "blackouts", at), declared.calendars.times, word) or ()
+        blackout
+        for index, word in enumerate(settings.blackouts)
+        for blackout in _parse_or_report(declared, (*path, "blackouts", index), declared.calendars.times, word) or ()
     )
 
 
@@ -198,22 +198,25 @@ def _day_rule(declared: Declared, settings: Trigger, path: Path, days: Calendar 
 
 
 def _days(declared: Declared, words: Sequence[str] | None, path: Path) -> Calendar | None:
-    """All days that any of the words means; None without words."""
-    found = [_understood(declared, (*path, at), declared.calendars.days, word) for at, word in enumerate(words or ())]
-    return combined(or_, (days for days in found if days is not None))
+    """The union of the days that the words denote; None if there are no words."""
+    calendars = [
+        _parse_or_report(declared, (*path, index), declared.calendars.days, word)
+        for index, word in enumerate(words or ())
+    ]
+    return combined(or_, (days for days in calendars if days is not None))
 
 
-def _days_ahead(declared: Declared, words: Sequence[str] | None, path: Path, does: str = "starts") -> Calendar | None:
-    """As `_days`, for a key that needs days to come: a list of last year's holidays would silently end a schedule."""
+def _days_ahead(declared: Declared, words: Sequence[str] | None, path: Path, verb: str = "starts") -> Calendar | None:
+    """Like `_days`, but warn if all days are past: last year's list of dates would silently end a schedule."""
     days = _days(declared, words, path)
     if days is not None and is_over(days):
-        message = f"none of these days is in the future, so this schedule never {does} `{declared.name}`"
+        message = f"none of these days is in the future, so this schedule never {verb} `{declared.name}`"
         declared.warn(path, message, "add upcoming dates, or use a recurring pattern such as `Mo-Fr`")
     return days
 
 
-def _understood(declared: Declared, path: Path, read: Any, word: str) -> Any:
-    """What `read` makes of a word; None, with a mistake noted, when it makes nothing of it."""
+def _parse_or_report(declared: Declared, path: Path, read: Any, word: str) -> Any:
+    """Parse a word with `read`. On failure, report the error and return None."""
     try:
         return read(word)
     except ValueError as error:
@@ -227,23 +230,23 @@ def _every(declared: Declared, settings: Trigger, zone: str, path: Path) -> Sequ
         allowed = f"allowed: at least {int(EVERY_S_MIN * 1000)}ms"
         declared.refuse((*path, "every"), "the interval is too short", allowed)
         return ()
-    made = triggers.Every(every_s=settings.every, **_timed(declared, settings, 0.001))
-    return (msgspec.structs.replace(made, pause=settings.from_ == "end"),)
+    trigger = triggers.Every(every_s=settings.every, **_timed(declared, settings, 0.001))
+    return (msgspec.structs.replace(trigger, pause=settings.from_ == "end"),)
 
 
 def _after(declared: Declared, settings: Trigger, zone: str, path: Path) -> Sequence[triggers.Trigger]:
     assert settings.after is not None
     if not settings.after and "trigger" in declared.wrong:
-        return ()  # what it named is a mistake that is reported already
+        return ()  # the invalid value was already reported
     if not settings.after:
         declared.refuse((*path, "after"), "`after` lists no units", "write `after: {other: succeeded}`")
-    made = triggers.After(
+    trigger = triggers.After(
         units={declared.full(name): condition for name, condition in settings.after.items()},
         overlap=settings.overlap or "buffer_one",
         any=settings.any_,
         within_s=settings.within,
     )
-    return (made,)
+    return (trigger,)
 
 
 def _change(declared: Declared, settings: Trigger, zone: str, path: Path) -> Sequence[triggers.Trigger]:
@@ -259,9 +262,9 @@ def _change(declared: Declared, settings: Trigger, zone: str, path: Path) -> Seq
 
 
 def _calendar(declared: Declared, settings: Trigger, zone: str, path: Path) -> Sequence[triggers.Trigger]:
-    """The hours of a service; for a task a cron trigger for each of its times."""
+    """Build service hours for a service, or one cron trigger per start time for a task."""
     assert settings.calendar is not None
-    hours, above, path = settings.calendar, path, (*path, "calendar")
+    hours, trigger_path, path = settings.calendar, path, (*path, "calendar")
     if declared.kind == "service":
         return (triggers.Hours(_window(declared, hours, zone, path)),)
     for key in ("stop", "restart"):
@@ -270,33 +273,33 @@ def _calendar(declared: Declared, settings: Trigger, zone: str, path: Path) -> S
             declared.refuse((*path, key), f"tasks cannot have `{key}` times", hint, key=True)
     if not hours.start:
         declared.refuse(path, "no start time is specified", 'write `start: ["06:30"]`', key=True)
-    made = triggers.Cron(
+    template = triggers.Cron(
         expression="",
         zone=time_zone(declared, hours.zone, *path, "zone") if hours.zone is not None else zone,
-        days=_day_rule(declared, settings, above, _days_ahead(declared, hours.days, (*path, "days"))),
-        blackouts=_blackouts(declared, settings, above),
+        days=_day_rule(declared, settings, trigger_path, _days_ahead(declared, hours.days, (*path, "days"))),
+        blackouts=_blackouts(declared, settings, trigger_path),
         **_timed(declared, settings, 1.0),
     )
     return [
-        msgspec.structs.replace(made, expression=_daily_at(time))
+        msgspec.structs.replace(template, expression=_daily_at(time))
         for time in sorted(set(_times(declared, hours.start, (*path, "start"), DAY_S - 1)))
     ]
 
 
 def build_finish_by(declared: Declared, zone: str) -> FinishBy | None:
-    """The times by which a task must have finished, as those of a daily schedule."""
+    """Build a task's deadline, represented as a daily schedule."""
     settings = declared.settings.finish_by if isinstance(declared.settings, Task) else None
     if settings is None:
         return None
     path: Path = ("finish_by",)
     days = _days_ahead(declared, settings.days, (*path, "days"), "checks")
     for time in _times(declared, [settings.time], (*path, "time"), DAY_S - 1):
-        at = triggers.Cron(
+        schedule = triggers.Cron(
             expression=_daily_at(time),
             zone=time_zone(declared, settings.zone, *path, "zone") if settings.zone is not None else zone,
             days=None if days is None else DayRule(run=days),
         )
-        return FinishBy(at, settings.stop)
+        return FinishBy(schedule, settings.stop)
     return None
 
 
@@ -317,10 +320,10 @@ def _window(declared: Declared, hours: Hours, zone: str, path: Path) -> Window:
 
 
 def _times(declared: Declared, words: Sequence[str], path: Path, last: int) -> Iterator[int]:
-    for at, word in enumerate(words):
-        time = _understood(declared, (*path, at), time_of_day, word)
+    for index, word in enumerate(words):
+        time = _parse_or_report(declared, (*path, index), time_of_day, word)
         if time is not None and time > last:
-            declared.refuse((*path, at), f"{word} is not a valid start time", "use 00:00 on the following day")
+            declared.refuse((*path, index), f"{word} is not a valid start time", "use 00:00 on the following day")
         elif time is not None:
             yield time
 

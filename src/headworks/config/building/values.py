@@ -1,4 +1,4 @@
-"""Builds the place of the latest readings from `engines: {values: …}`: the platform itself, or also a Redis."""
+"""Builds the engine for the latest readings from `engines: {values: …}`: embedded, optionally with Redis."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _PASSWORD = re.compile(r"^rediss?://[^@/:]*:([^@/]+)@|[?&]password=([^&]+)")
 
 
 def build_values(declared: Declared, written: str) -> str:
-    """As the applied configuration has it, with `${…}` for passwords. Notes what is wrong."""
+    """Validate the address and return it with its password references unexpanded."""
     address = declared.text(written, *KEY_PATH, secrets=True)
     if address == "embedded":
         return address
