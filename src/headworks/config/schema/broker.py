@@ -1,4 +1,4 @@
-"""Clients of the embedded broker that log in: the keys of `broker:`."""
+"""The keys of `broker:`, which configures authenticated clients of the embedded broker."""
 
 from __future__ import annotations
 

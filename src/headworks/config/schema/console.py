@@ -1,4 +1,4 @@
-"""The web page of the platform: the keys of `console:`."""
+"""The keys of `console:`, which configures the web console."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class Console(Section):
 def _as_console(value: Any) -> Any:
     if not isinstance(value, TypedText):
         return value
-    if value.value is False or str(value) == "off":  # as `health: off`
+    if value.value is False or str(value) == "off":  # like `health: off`
         return None
     return {} if value.value is True or str(value) == "on" else {"listen": value}
 

@@ -1,6 +1,6 @@
-"""Schema of the triggers that wait for records of a topic or files of a folder.
+"""The schema of data and file triggers.
 
-Read next: `config/building/data_triggers.py`, for what becomes of them. How to use them: docs/guides/dependencies.md.
+Read next: `config/building/data_triggers.py`, which builds them. User guide: docs/guides/dependencies.md.
 """
 
 from __future__ import annotations

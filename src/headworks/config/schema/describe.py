@@ -1,8 +1,7 @@
-"""Descriptions made from the schema: `hw explain`, the reference page, the JSON Schema for editors, `hw config
---origin`.
+"""Derives `hw explain`, the reference page, the JSON Schema and `hw config --origin` from the schema models.
 
-The models in `platform.py` are the only list of keys. `python -m headworks.config.schema.describe DIRECTORY` writes the
-generated files into a checkout: `schemas/*.schema.json` and `docs/reference/configuration.md`. A test compares them.
+The models in `platform.py` are the only list of keys. `python -m headworks.config.schema.describe DIRECTORY` writes
+`schemas/*.schema.json` and `docs/reference/configuration.md` into a checkout. A test checks that they are current.
 
 Read next: `platform.py`.
 """
@@ -65,7 +64,7 @@ from headworks.durations import duration_text
 from headworks.errors import NotFound
 
 PAGE_FILE = "docs/reference/configuration.md"
-_OWN_TYPE = BeforeValidator(str).json_schema_input_type  # what pydantic has there when nothing is said
+_OWN_TYPE = BeforeValidator(str).json_schema_input_type  # pydantic's sentinel for an unset input type
 _DURATION, _SIZE, _LIFETIME, _PERCENTAGE = (get_args(kind)[1] for kind in (Duration, Size, Lifetime, Percentage))
 
 
@@ -76,12 +75,12 @@ _STARTS: tuple[type[Section], ...] = (
     Stage,
     Trigger,
     Application,
-)  # where the path of a field may begin
+)  # the models at which a key path may start
 
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """One effective value: its path, its text, and the `file:line` that says so, or `default`."""
+    """An effective value. `origin` is the `file:line` that sets it, or `default`."""
 
     path: str
     value: str
@@ -89,7 +88,7 @@ class Setting:
 
 
 class _NestedSections(GenerateJsonSchema):
-    """Describes a section also where another one only calls its validator."""
+    """Includes the schemas of nested sections, which a parent's core schema holds only as validator calls."""
 
     def generate_inner(self, schema: Any) -> JsonSchemaValue:
         section: type[Section] | None = schema.get("metadata", {}).get(NESTED)
@@ -106,50 +105,51 @@ class _NestedSections(GenerateJsonSchema):
 def json_schema(file: str = "platform") -> dict[str, Any]:
     """JSON Schema (draft 2020-12) of `platform` or `app` files."""
     model: type[Section] = Application if file == "app" else Platform
-    made = model.model_json_schema(by_alias=True, mode="validation", schema_generator=_NestedSections)
-    for one in made["$defs"].values() if file != "app" else ():
-        if "command" in one["properties"]:  # a unit
-            one["properties"] = {name: inner for name, inner in one["properties"].items() if name not in ONLY_DEPLOYED}
-    return {"$schema": "https://json-schema.org/draft/2020-12/schema", **made, "title": f"Headworks {file}.yaml"}
+    schema = model.model_json_schema(by_alias=True, mode="validation", schema_generator=_NestedSections)
+    for definition in schema["$defs"].values() if file != "app" else ():
+        if "command" in definition["properties"]:  # a unit
+            definition["properties"] = {
+                name: inner for name, inner in definition["properties"].items() if name not in ONLY_DEPLOYED
+            }
+    return {"$schema": "https://json-schema.org/draft/2020-12/schema", **schema, "title": f"Headworks {file}.yaml"}
 
 
 def explain(path: str = "") -> str:
-    """What a field means, what it takes and what stands below it. The path is as in the file:
-    `services.web.restart.policy`.
+    """Document a key: its meaning, type and nested keys. The path is as in the file: `services.web.restart.policy`.
 
-    Names of units, classes and variables may be `*`. A path that begins inside of a unit (`restart.policy`) or
-    of a trigger (`cron`) is found as well.
+    Names of units, classes and variables may be `*`. The path may also start inside a unit (`restart.policy`) or a
+    trigger (`cron`).
     """
     keys = [key for key in path.strip(".").split(".") if key]
     for start in _STARTS:
-        found = _walk(start, keys)
-        if found is not None:
-            return _explained(".".join(keys) or "platform.yaml", *found)
+        target = _walk(start, keys)
+        if target is not None:
+            return _explained(".".join(keys) or "platform.yaml", *target)
     raise NotFound(f"cannot explain `{path}`: unknown key", hint=_nearest(keys))
 
 
 def fields_below(path: str) -> list[str]:
-    """The keys that may stand below a path as `explain` takes it; without one, also those of a unit."""
+    """The keys that are valid under an `explain` path. For an empty path, this includes the keys of units."""
     keys = [key for key in path.strip(".").split(".") if key]
-    found: dict[str, None] = {}
+    names: dict[str, None] = {}
     for start in _STARTS:
-        above = _walk(start, keys)
-        section = _shape_in(above[0]) if above is not None else None
+        parent = _walk(start, keys)
+        section = _shape_in(parent[0]) if parent is not None else None
         if section is not None:
-            found |= dict.fromkeys(fields_of(section))
+            names |= dict.fromkeys(fields_of(section))
             if keys:
                 break
-    return list(found)
+    return list(names)
 
 
 def _nearest(keys: list[str]) -> str:
-    """A hint for the first key that leads nowhere: what stands beside it, wherever the keys before it lead furthest."""
-    depths = [next(at for at in range(len(keys)) if _walk(start, keys[: at + 1]) is None) for start in _STARTS]
+    """A hint for the first unknown key, listing its valid siblings in the models that match the longest prefix."""
+    depths = [next(index for index in range(len(keys)) if _walk(start, keys[: index + 1]) is None) for start in _STARTS]
     depth = max(depths)
     known: set[str] = set()
     for start, reached in zip(_STARTS, depths, strict=True):
-        above = _walk(start, keys[:depth]) if reached == depth else None
-        section = _shape_in(above[0]) if above is not None else None
+        parent = _walk(start, keys[:depth]) if reached == depth else None
+        section = _shape_in(parent[0]) if parent is not None else None
         known |= set(fields_of(section)) if section is not None else set()
     if known:
         return did_you_mean(keys[depth], known) or "run `hw explain` to list the top-level keys"
@@ -157,19 +157,19 @@ def _nearest(keys: list[str]) -> str:
 
 
 def settings(loaded: Loaded) -> Iterator[Setting]:
-    """Every effective value of a configuration with its origin; for units and topics also the defaults that hold."""
-    given = dict(loaded.leaves())
-    for path, node in given.items():
+    """Yield every effective value with its origin, including the defaults of units and topics."""
+    explicit = dict(loaded.leaves())
+    for path, node in explicit.items():
         yield Setting(path, _written(node), str(node.location))
     for app, tree in loaded.trees.items():
         for key, model in (("services", Service), ("tasks", Task), ("stages", Stage), ("topics", Topic)):
             units = tree.get(key)
             for name in getattr(units, "entries", {}):
                 prefix = f"{'' if app == 'main' else f'apps.{app}.'}{key}.{name}"
-                for below, field in fields_of(model).items():
+                for field_name, field in fields_of(model).items():
                     for inner, default in _defaults(field):
-                        full = ".".join((prefix, below, *inner))
-                        if full not in given and f"{prefix}.{below}" not in given:
+                        full = ".".join((prefix, field_name, *inner))
+                        if full not in explicit and f"{prefix}.{field_name}" not in explicit:
                             yield Setting(full, default, "default")
 
 
@@ -180,7 +180,7 @@ def _written(node: ScalarNode | SequenceNode) -> str:
 
 
 def _defaults(field: FieldInfo) -> Iterator[tuple[tuple[str, ...], str]]:
-    """The defaults of a field that say something, with the path below it."""
+    """Yield the non-empty defaults of a field, each with its relative path."""
     value = field.get_default()
     if isinstance(value, Section):
         for name, inner in fields_of(type(value)).items():
@@ -192,7 +192,7 @@ def _defaults(field: FieldInfo) -> Iterator[tuple[tuple[str, ...], str]]:
 
 
 def default_text(field: FieldInfo) -> str:
-    """A default as it would be written in the file; empty when there is none to speak of."""
+    """A default as it would be written in the file; empty if there is none worth showing."""
     value = field.get_default()
     if field.is_required() or value is None or value in ({}, [], ()) or isinstance(value, Section):
         return ""
@@ -214,7 +214,7 @@ def default_text(field: FieldInfo) -> str:
 
 
 def _walk(start: type[Section], keys: list[str]) -> tuple[Any, FieldInfo | None] | None:
-    """The type under a path, and the field itself when the last key names one."""
+    """The type at a key path, and its field if the last key is one. None if the path is invalid."""
     annotation: Any = start
     field: FieldInfo | None = None
     for key in keys:
@@ -227,7 +227,7 @@ def _walk(start: type[Section], keys: list[str]) -> tuple[Any, FieldInfo | None]
 
 
 def _shape_in(annotation: Any) -> type[Section] | None:
-    """The model of a field that is one, or a list of them, beside other forms."""
+    """The section model in a type, which may be a union or a list."""
     return section_of(annotation) or next(
         (section_of(arm) for arm in map(_item, union_members(annotation)) if section_of(arm)), None
     )
@@ -242,9 +242,9 @@ def _item(arm: Any) -> Any:
 
 
 def kind_text(annotation: Any, kinds: Iterable[Any] = ()) -> str:
-    """What a field takes, in words, short forms included. `kinds`: what pydantic took out of its annotation."""
+    """Describe a type, including short forms. `kinds` is the metadata that pydantic split off the annotation."""
     kinds = [*getattr(annotation, "__metadata__", ()), *kinds]
-    if short := next((one for one in map(_short_form, kinds) if one is not None), None):
+    if short := next((form for form in map(_short_form, kinds) if form is not None), None):
         annotation = short
     words = choices(annotation)
     texts = [words[0] if len(words) == 1 else f"one of {', '.join(words)}"] if words else []
@@ -256,7 +256,7 @@ def kind_text(annotation: Any, kinds: Iterable[Any] = ()) -> str:
 
 
 def _any_of(texts: Iterable[str]) -> str:
-    """Alternatives in a row; one that has commas itself is set apart."""
+    """Join alternatives with "or", using semicolons if they contain commas."""
     *others, last = [*dict.fromkeys(texts)] or [""]
     if not others:
         return last
@@ -264,7 +264,7 @@ def _any_of(texts: Iterable[str]) -> str:
 
 
 def _short_form(kind: Any) -> Any:
-    """What a person may write for a field; None when that is its own type."""
+    """The input type that a validator declares, or None if it declares none."""
     written = getattr(kind, "json_schema_input_type", _OWN_TYPE)
     return None if written is _OWN_TYPE else written
 
@@ -281,10 +281,10 @@ def _arm_text(arm: Any) -> str:
 
 
 def takes(field: FieldInfo) -> str:
-    """`duration`, `size` …, or the plain kind of a field."""
+    """Describe a field's type, using names such as `duration` and `size` where they apply."""
     inner = [extra for arm in get_args(field.annotation) for extra in getattr(arm, "__metadata__", ())]
     kinds = [*field.metadata, *inner]
-    own = field.metadata if get_origin(field.annotation) is dict else kinds  # those within are of its values
+    own = field.metadata if get_origin(field.annotation) is dict else kinds  # inner metadata describes the values
     if _LIFETIME in kinds:
         return "duration or forever"
     if _PERCENTAGE in kinds:
@@ -295,8 +295,13 @@ def takes(field: FieldInfo) -> str:
 
 
 def _range(field: FieldInfo) -> str:
-    """Which numbers a field takes: ` from 1 to 500`."""
-    limits = {name: getattr(one, name) for one in field.metadata for name in ("ge", "le") if hasattr(one, name)}
+    """Describe a field's numeric range, as in ` from 1 to 500`."""
+    limits = {
+        name: getattr(constraint, name)
+        for constraint in field.metadata
+        for name in ("ge", "le")
+        if hasattr(constraint, name)
+    }
     words = {"ge": "from" if "le" in limits else "at least", "le": "to" if "ge" in limits else "at most"}
     return "".join(f" {words[name]} {limits[name]:,}" for name in words if name in limits)
 
@@ -314,9 +319,9 @@ def _explained(path: str, annotation: Any, field: FieldInfo | None) -> str:
     if section is not None:
         if field is None or inner is not annotation:
             rows.append(f"  {cleandoc(section.__doc__ or '')}")
-        below = fields_of(section)
-        width = max(len(name) for name in below)
-        rows += ["", *(f"  {name:<{width}}  {one.description}" for name, one in below.items())]
+        fields = fields_of(section)
+        width = max(len(name) for name in fields)
+        rows += ["", *(f"  {name:<{width}}  {child.description}" for name, child in fields.items())]
     return "\n".join(rows)
 
 
@@ -446,9 +451,9 @@ where each value is set. An included file with `app: NAME` declares a separate a
 
 
 def generated() -> dict[str, str]:
-    """The generated files of a checkout by their paths."""
+    """The content of each generated file, by its path in a checkout."""
     schemas = {f"schemas/{file}.schema.json": json_schema(file) for file in ("platform", "app")}
-    return {name: json.dumps(made, indent=1, ensure_ascii=False) + "\n" for name, made in schemas.items()} | {
+    return {name: json.dumps(schema, indent=1, ensure_ascii=False) + "\n" for name, schema in schemas.items()} | {
         PAGE_FILE: page()
     }
 

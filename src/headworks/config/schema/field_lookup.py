@@ -1,8 +1,6 @@
-"""Field lookup: from a model to the type of the field that a path names. Pure.
+"""Looks up the types and fields of schema models by key. Pure.
 
-The messages about mistakes use it to list what is allowed, and `hw explain` to find a field.
-
-Read next: `validate.py` and `describe.py`, which use it.
+Read next: `validate.py`, which uses it to list valid keys in errors, and `describe.py`, which uses it for `hw explain`.
 """
 
 from __future__ import annotations
@@ -19,7 +17,7 @@ from headworks.config.schema.units import Class, Service, Task
 
 
 def union_members(annotation: Any) -> Iterator[Any]:
-    """The alternatives of a type, without None and without the wrapping of Annotated."""
+    """The members of a union, without None and without `Annotated` wrappers."""
     if get_origin(annotation) is Annotated:
         yield from union_members(get_args(annotation)[0])
     elif get_origin(annotation) in (Union, types.UnionType):
@@ -30,22 +28,22 @@ def union_members(annotation: Any) -> Iterator[Any]:
 
 
 def section_of(annotation: Any) -> type[Section] | None:
-    """The model that a value of this type is described by."""
+    """The section model among the members of a type, or None."""
     return next((arm for arm in union_members(annotation) if isinstance(arm, type) and issubclass(arm, Section)), None)
 
 
 def choices(annotation: Any) -> tuple[str, ...]:
-    """The words that a field allows, when it allows only certain ones."""
+    """The `Literal` values that a type allows."""
     return tuple(str(word) for arm in union_members(annotation) if get_origin(arm) is Literal for word in get_args(arm))
 
 
 def fields_of(section: type[Section]) -> dict[str, FieldInfo]:
-    """Its fields by the names that they have in the file."""
+    """A section's fields by configuration key."""
     return {field.alias or name: field for name, field in section.model_fields.items()}
 
 
 def type_below(annotation: Any, key: str | int) -> Any:
-    """The type of what stands under `key` of a value of type `annotation`; None when there is no such key."""
+    """The type under `key` in a value of type `annotation`; None if there is no such key."""
     for arm in union_members(annotation):
         origin, inner = get_origin(arm), get_args(arm)
         if isinstance(arm, type) and issubclass(arm, Section):
@@ -60,17 +58,17 @@ def type_below(annotation: Any, key: str | int) -> Any:
 
 
 def is_later(section: type[Section], key: str) -> bool:
-    """Whether a coming release will know this key."""
+    """Whether this key is planned for a future release."""
     return any(key in LATER.get(model.__name__, ()) for model in section.__mro__)
 
 
 def right_file(section: type[Section], key: str) -> str:
-    """A sentence for a key that other files have."""
+    """A hint for a key that belongs in another file; otherwise empty."""
     return MISPLACED_KEYS.get(key, "") if section.__name__ == "Platform" else ""
 
 
 def other_kind(section: type[Section], key: str) -> str:
-    """`tasks` for a key that only tasks have when `section` is a service, and the other way round; else empty."""
+    """`tasks` or `services`, if only that other kind of unit has this key; otherwise empty."""
     if not issubclass(section, (Service, Task)) or key not in fields_of(Class):
         return ""
     return "tasks" if key in fields_of(Task) else "services"

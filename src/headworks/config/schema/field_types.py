@@ -1,12 +1,10 @@
-"""Types of the fields in `platform.py`: how one scalar of the file becomes text, number, duration, size …
+"""The field types of the schema, which convert scalars to strings, numbers, durations, sizes and so on.
 
-Two families. *Text* keeps what was written, with its `${…}`, because it is expanded when a run starts. *Typed*
-values and constants are needed before that, so a `${variable}` in them is resolved here, by the `Constants` that
-validation passes as its context. Errors are raised as ValueError with a sentence; `validate.py` gives them their
-place.
+*Text* keeps its `${…}`, because it is expanded when a run starts. *Typed* values and constants are needed earlier, so
+their variables are resolved here, by the `Constants` in the validation context. Validators raise ValueError with a
+message, and `validate.py` adds the location.
 
-Read next: `config/reading/value_parsers.py`, the small words themselves; `config/reading/variables.py`, what `${…}` may
-hold.
+Read next: `config/reading/value_parsers.py` for the parsers; `config/reading/variables.py` for the syntax of `${…}`.
 """
 
 from __future__ import annotations
@@ -25,14 +23,14 @@ from headworks.model.limits import NAME
 
 
 class Constants(Protocol):
-    """Resolves text that must be known before anything runs."""
+    """Resolves strings that must be known at load time."""
 
     def constant(self, text: str) -> str:
-        """The text without any `${…}`, or ValueError."""
+        """Expand every `${…}`, or raise ValueError."""
 
 
 def _resolved(value: Any, info: ValidationInfo) -> Any:
-    """The scalar with its variables replaced; anything else as it is."""
+    """Resolve the variables in a scalar. Other values pass through."""
     if isinstance(value, TypedText) and "$" in value and info.context is not None:
         text = info.context.constant(str(value))
         return typed_text(text, text if value.quoted else core_value(text), value.quoted)
@@ -61,7 +59,7 @@ def _real(value: Any, info: ValidationInfo) -> Any:
 
 
 def _parsed(parse: Callable[[str], Any]) -> BeforeValidator:
-    """A validator that hands the text to a function of `reading/value_parsers.py`."""
+    """Wrap a parser from `reading/value_parsers.py` as a validator."""
 
     def convert(value: Any, info: ValidationInfo) -> Any:
         value = _resolved(value, info)
@@ -71,7 +69,7 @@ def _parsed(parse: Callable[[str], Any]) -> BeforeValidator:
 
 
 def _cpus(value: Any, info: ValidationInfo) -> Any:
-    if isinstance(value, list) and all(isinstance(one, str) for one in value):
+    if isinstance(value, list) and all(isinstance(item, str) for item in value):
         value = typed_text(",".join(value), None)
     value = _resolved(value, info)
     return value_parsers.cpus(str(value)) if isinstance(value, str) else value
@@ -82,7 +80,7 @@ def _limit(value: Any, info: ValidationInfo) -> Any:
     pair = value if isinstance(value, list) else [value, value]
     if len(pair) != 2:
         raise ValueError("expected one value or a pair: write [soft, hard]")
-    soft, hard = (_one_limit(_resolved(one, info)) for one in pair)
+    soft, hard = (_one_limit(_resolved(item, info)) for item in pair)
     if hard != -1 and (soft == -1 or soft > hard):
         raise ValueError(f"the soft limit exceeds the hard limit: write [{pair[1]}, {pair[0]}]")
     return soft, hard
@@ -132,8 +130,8 @@ def _commands(value: Any) -> Any:
     return [value] if is_flat and len(value[0].split()) == 1 else value
 
 
-def _schema(**facts: Any) -> WithJsonSchema:
-    return WithJsonSchema(facts)
+def _schema(**keywords: Any) -> WithJsonSchema:
+    return WithJsonSchema(keywords)
 
 
 _VARIABLE = {"type": "string", "pattern": r"\$\{.+\}"}
@@ -171,4 +169,4 @@ Command = Annotated[
 ]
 Commands = Annotated[list[Command], BeforeValidator(_commands, json_schema_input_type=list[Command] | Command)]
 typed = BeforeValidator(_typed)
-one_of = BeforeValidator(constant)  # before a Literal: the word itself, variables resolved
+one_of = BeforeValidator(constant)  # for a Literal: the scalar's text, with variables resolved

@@ -1,10 +1,9 @@
-"""Settings of other tools: what docker compose, systemd, supervisord, PM2, cron and Kubernetes call a thing, and how it
-is written here. Pure.
+"""Maps the keys of docker compose, systemd, supervisord, PM2, cron and Kubernetes to their equivalents. Pure.
 
-`translated` answers the question of a user who brought a key along: "a task has no key `cwd`: write `directory: /srv`".
-The answer holds the value as well, in the form that it needs here. A key without an equivalent has a sentence instead.
+`translated` builds the hint for such a key, including its converted value: `cwd: /srv` gets "write `directory: /srv`".
+A key without an equivalent gets an explanation instead.
 
-Read next: `validate.py`, which asks. Whole files are translated by `config/importers/`.
+Read next: `validate.py`, the caller. `config/importers/` translates whole files.
 """
 
 from __future__ import annotations
@@ -20,9 +19,9 @@ from headworks.config.schema.yaml_snippets import as_list, as_text, as_written, 
 from headworks.durations import duration
 from headworks.schedules.cron_expression import parse as parse_cron
 
-SHOWN_MAX = 160  # characters of a correction; a longer value is left out
+SHOWN_MAX = 160  # characters in a suggestion; a longer value is omitted
 
-# Words for a choice, such as `restart: unless-stopped`.
+# Other tools' enum values, as in `restart: unless-stopped`.
 WORDS = {
     "no": "never", "false": "never", "off": "never", "none": "never", "unless-stopped": "always", "true": "always",
     "yes": "always", "unexpected": "on-failure", "onfailure": "on-failure",
@@ -34,38 +33,34 @@ WORDS = {
 
 
 class _Key(Struct, frozen=True):
-    """A key of ours, such as `stop.signal`, and what writes its value."""
+    """A Headworks key, such as `stop.signal`, and the function that converts a value for it."""
 
     path: str
     value: Callable[[Node], str] = as_written
 
 
-_Table = Mapping[str, _Key | str]  # folded names → our key, or a sentence
+_Table = Mapping[str, _Key | str]  # normalized name → the equivalent key, or a hint
 
 
 def translated(section: str, known: Iterable[str], key: str, node: Node) -> str:
-    """The hint for a key that a section does not have; empty when no other tool is known to use it. `known`: the keys
-    that the section has.
-    """
-    found = _TABLES.get(section, {}).get(_folded(key))
-    if isinstance(found, str):
-        return found
-    if found is None or found.path.partition(".")[0] not in known:
+    """The hint for an unknown key; empty unless another tool uses it. `known` lists the section's valid keys."""
+    equivalent = _TABLES.get(section, {}).get(_folded(key))
+    if isinstance(equivalent, str):
+        return equivalent
+    if equivalent is None or equivalent.path.partition(".")[0] not in known:
         return ""
-    text = _entry(found, node)
-    return f"write `{text if len(text) <= SHOWN_MAX else found.path.replace('.', ': ') + ': …'}`"
+    text = _entry(equivalent, node)
+    return f"write `{text if len(text) <= SHOWN_MAX else equivalent.path.replace('.', ': ') + ': …'}`"
 
 
 def stands_for(section: str, key: str, ours: str) -> bool:
-    """Whether other tools write `key` for this key of ours."""
-    found = _TABLES.get(section, {}).get(_folded(key))
-    return isinstance(found, _Key) and found.path == ours
+    """Whether `key` is another tool's name for the key `ours`."""
+    equivalent = _TABLES.get(section, {}).get(_folded(key))
+    return isinstance(equivalent, _Key) and equivalent.path == ours
 
 
 def translate_choice(value: Node, known: Iterable[str]) -> str:
-    """The allowed word that a value of another tool means; empty when there is none. `{condition: service_healthy}`
-    means `ready`.
-    """
+    """Map another tool's value to one in `known`, as in `{condition: service_healthy}` → `ready`; otherwise empty."""
     while isinstance(value, MappingNode) and value.entries:
         value = value.get("condition") or next(iter(value.entries.values()))
     if not isinstance(value, ScalarNode):
@@ -80,10 +75,10 @@ def _folded(key: str) -> str:
 
 
 def _entry(key: _Key, node: Node) -> str:
-    *above, last = key.path.split(".")
+    *parents, last = key.path.split(".")
     value = key.value(node)
     text = f"{last}: {value}" if value else f"{last}:"
-    for name in reversed(above):
+    for name in reversed(parents):
         text = f"{name}: {{{text}}}"
     return text
 
@@ -97,7 +92,7 @@ def _texts(node: Node) -> list[str]:
 
 
 def _command(node: Node) -> str:
-    """A list, without the words that compose puts before it."""
+    """Convert a command to a list, dropping compose's `CMD` or `CMD-SHELL` prefix."""
     words = _texts(node)
     if isinstance(node, ScalarNode):
         return as_list(command_words(node.text))
@@ -107,7 +102,7 @@ def _command(node: Node) -> str:
 
 
 def _env(node: Node) -> str:
-    """A map, also for a list of `NAME=value`."""
+    """Convert a map or a list of `NAME=value` to a map."""
     if isinstance(node, MappingNode):
         return as_written(node)
     pairs = [text.partition("=") for text in _texts(node)]
@@ -115,12 +110,12 @@ def _env(node: Node) -> str:
 
 
 def _names(node: Node) -> str:
-    """Names of units; systemd writes them in one text."""
+    """Convert unit names to a list. systemd writes them in one string."""
     return as_list(" ".join(_texts(node)).replace(",", " ").split()) if not isinstance(node, MappingNode) else "…"
 
 
 def _seconds(node: Node) -> str:
-    """A duration; a number alone means seconds."""
+    """Convert a duration in which a bare number means seconds."""
     text = as_written(node)
     return f"{text.strip(chr(34))}s" if text.strip('"').isdigit() else text
 
@@ -139,7 +134,7 @@ def _attempts(node: Node) -> str:
 
 
 def _first_number(node: Node) -> str:
-    """The port in `8080:80`."""
+    """The container port in `8080:80`."""
     return "".join(_texts(node)[:1]).rpartition(":")[2].partition("/")[0]
 
 
@@ -148,7 +143,7 @@ def _cpus(node: Node) -> str:
 
 
 def _schedule(node: Node) -> str:
-    """A trigger: a cron expression or an interval."""
+    """Convert a cron expression or an interval to a trigger."""
     text = "".join(_texts(node)[:1])
     for key, parse in (("every", duration), ("cron", parse_cron)):
         words = text.removeprefix("@").removeprefix("every ") if key == "every" else text
@@ -168,7 +163,7 @@ def _url(text: str) -> None:
         raise ValueError(text)
 
 
-# What a single value means where a map is expected: its key, and what reads it. The first that can is meant.
+# For a scalar in place of a map: the keys that it may be meant for, each with a parser. The first that parses wins.
 _SINGLE: dict[str, tuple[tuple[str, _Reader], ...]] = {
     "stop": (("grace", duration), ("signal", signal_name)),
     "ready": (("tcp", int), ("alive", duration), ("http", _url)),
@@ -180,9 +175,7 @@ _SINGLE: dict[str, tuple[tuple[str, _Reader], ...]] = {
 
 
 def as_map(key: str, node: Node) -> str:
-    """The entry with the map that a single value or a list was meant for: `stop: 10s` is `stop: {grace: 10s}`. Empty
-    when that is not certain.
-    """
+    """Suggest the map that a scalar or list was meant as: `stop: 10s` → `stop: {grace: 10s}`. Empty if uncertain."""
     texts = _texts(node)
     if key == "env" and texts and all("=" in text for text in texts):
         return f"env: {_env(node)}"
@@ -207,27 +200,27 @@ def _disabled(node: Node) -> str:
 
 
 def _inner(section: str) -> Callable[[Node], str]:
-    """A map whose keys are translated as well; those without an equivalent are left out."""
+    """Return a converter for a nested map, which translates its keys and drops those without an equivalent."""
 
     def write(node: Node) -> str:
         if not isinstance(node, MappingNode):
             return as_written(node)
         entries = []
         for name, value in node.entries.items():
-            found = _TABLES[section].get(_folded(name), _Key(name))
-            if isinstance(found, _Key):
-                entries.append(_entry(found, value))
+            equivalent = _TABLES[section].get(_folded(name), _Key(name))
+            if isinstance(equivalent, _Key):
+                entries.append(_entry(equivalent, value))
         return f"{{{', '.join(entries)}}}"
 
     return write
 
 
 def _login_module(node: Node) -> str:
-    """What a Java client says in `sasl.jaas.config`, without its password."""
+    """Convert a Java client's `sasl.jaas.config`, omitting its password."""
     text = "".join(_texts(node))
     mechanism = "PLAIN" if "PlainLoginModule" in text else "SCRAM-SHA-512"
-    found = re.search(r"""username=["']?([^"';\s]+)""", text)
-    user = as_text(found[1] if found else "NAME")
+    match = re.search(r"""username=["']?([^"';\s]+)""", text)
+    user = as_text(match[1] if match else "NAME")
     return f'{{mechanism: {mechanism}, username: {user}, password: "${{file:kafka.password}}"}}'
 
 
@@ -235,7 +228,7 @@ def _login_module(node: Node) -> str:
 
 
 def _table(words: Mapping[str, _Key | str]) -> _Table:
-    return {_folded(word): found for names, found in words.items() for word in names.split()}
+    return {_folded(word): equivalent for names, equivalent in words.items() for word in names.split()}
 
 
 _NO_CONTAINERS = "use a prebuilt `image` with `mounts`; containers are rootless and share the host's network"

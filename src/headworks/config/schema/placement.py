@@ -1,6 +1,6 @@
-"""The schema of placement: on which nodes a unit of a deployed app may run, and how much room it needs there.
+"""The schema of placement: the nodes on which a deployed unit may run, and the resources that it reserves.
 
-What becomes of it: `config/building/placement.py`, `core/cluster/placement.py`.
+Read next: `config/building/placement.py`, `core/cluster/placement.py`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from headworks.config.schema.field_types import Constant, Number, Size, Text, co
 from headworks.config.schema.section import Section, one_or_many
 from headworks.model.limits import CPUS_MAX
 
-ONLY_DEPLOYED = ("node", "needs", "exclusive", "lease", "access")  # keys of units that platform.yaml cannot have
+ONLY_DEPLOYED = ("node", "needs", "exclusive", "lease", "access")  # unit keys that are invalid in platform.yaml
 
 
 class Needs(Section):
@@ -44,9 +44,9 @@ def _as_nodes(value: Any, info: ValidationInfo) -> Any:
             raise ValueError("expected all labels inside `every`: write `{every: {role: edge}}`")
         return {"every": _as_nodes(labels, info)}
     words = value if isinstance(value, dict) else dict(enumerate(value if isinstance(value, list) else [value]))
-    if not all(isinstance(one, TypedText) for one in words.values()):
+    if not all(isinstance(item, TypedText) for item in words.values()):
         raise ValueError("expected a node name or labels: write `any`, `every`, a name, or `{site: north}`")
-    texts = {name: constant(one, info) for name, one in words.items()}
+    texts = {name: constant(item, info) for name, item in words.items()}
     return texts if isinstance(value, dict) else list(texts.values())
 
 

@@ -1,15 +1,14 @@
-"""The schema: which keys a configuration has, what each takes, and what it means.
+"""The schema of configuration files: their keys, types and descriptions.
 
-These models are the one source of five things: validation, `hw explain`, the JSON Schema for editors, the reference
-page of the documentation, and the defaults. So every field has a description in a whole sentence or phrase, and a
-test fails when one has none or when `examples/reference/platform.yaml` does not show it. What belongs to coming
-releases is not here: its keys are unknown, and `LATER` only makes the message about them kinder.
+These models are the single source for validation, defaults, `hw explain`, the JSON Schema and the reference page. A
+test fails if a field has no description or is missing from `examples/reference/platform.yaml`. Keys planned for future
+releases are not defined here; `LATER` only improves the error message for them.
 
-Values arrive as `TypedText`s, which are text and typed value at once. Text fields take any scalar as it was written;
-typed fields take its value, and may be given as `${variable}`, which is resolved while the file is read.
+Values arrive as `TypedText`s, which carry both the source text and the typed value. Text fields accept any scalar as
+written. Typed fields use its value, and may be a `${variable}`, which is resolved at load time.
 
-Read next: `units.py` for services and tasks, `field_types.py` for the types of the fields, `building/build.py` for what
-becomes of the models.
+Read next: `units.py` for services and tasks, `field_types.py` for the field types, `building/build.py` for the specs
+that are built from the models.
 """
 
 from __future__ import annotations
@@ -45,14 +44,14 @@ from headworks.config.schema.upgrade import ReleaseSettings
 from headworks.config.schema.volumes import Volume
 from headworks.model.limits import POOL_SLOTS_MAX
 
-MISPLACED_KEYS = {  # known keys in a wrong file
+MISPLACED_KEYS = {  # hints for valid keys in the wrong file
     "app": "to declare a separate app, move this key to a file listed in `include:`",
     **dict.fromkeys(
         ReleaseSettings.model_fields, "move this key to the `app.yaml` of an app deployed with `hw deploy`"
     ),
 }
 
-# Keys that coming releases will know, by the model that will have them.
+# Keys planned for future releases, by model.
 LATER: dict[str, tuple[str, ...]] = {
     "Platform": ("nodes", "logs"),
     "Unit": ("schema",),

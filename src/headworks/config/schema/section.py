@@ -1,6 +1,6 @@
-"""Section: the base class of the schema's models, and the short forms that users may write instead of a map.
+"""The base class of the schema's models, and validators for the short forms of maps.
 
-Read next: `platform.py` and `triggers.py`, the models themselves.
+Read next: `platform.py` and `triggers.py`, which define the models.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Section(BaseModel):
 
     @classmethod
     def __get_pydantic_core_schema__(cls, source: Any, handler: GetCoreSchemaHandler, /) -> Any:
-        """As a field of another section, this one is only a call of its own validator."""
+        """As a field of another section, compile to just a call of this section's own validator."""
         if handler.field_name is None:
             return handler(source)
         call = PlainValidator(lambda value, info: cls.model_validate(value, context=info.context))
@@ -36,17 +36,15 @@ class Section(BaseModel):
 
     @classmethod
     def defaults(cls) -> Self:
-        """This section without any key. Unlike `cls()`, this compiles nothing."""
+        """An instance with all defaults. Unlike `cls()`, this does not compile the model."""
         return cls.model_construct()
 
     def __deepcopy__(self, memo: dict[int, Any] | None = None) -> Self:
-        """Itself: nothing changes a frozen model. pydantic copies defaults for each unit that uses them."""
+        """Share the frozen instance. pydantic would otherwise copy a default for each unit that uses it."""
         return self
 
     def to_spec(self, spec: type[Spec], /, **built: Any) -> Spec:
-        """A value of `model/`: its fields are those in `built`, and the keys of this section with the same names. A
-        duration `backoff` is the field `backoff_s`.
-        """
+        """Build a `model/` struct from `built` and the keys of the same name. `backoff` fills the field `backoff_s`."""
         keys = {field: field.removesuffix("_s") for field in spec.__struct_fields__ if field not in built}
         same = {field: getattr(self, key) for field, key in keys.items() if key in type(self).model_fields}
         return spec(**same, **built)
@@ -57,7 +55,7 @@ class Section(BaseModel):
         if not isinstance(value, dict) or None not in value.values():
             return value
         known = {field.alias or name for name, field in cls.model_fields.items()}
-        return {key: one for key, one in value.items() if one is not None or key not in known}
+        return {key: item for key, item in value.items() if item is not None or key not in known}
 
 
 def scalar_as(key: str) -> Callable[[Any], Any]:

@@ -1,6 +1,6 @@
-"""The schema of stages: services that move records from one place to others, and may change them on the way.
+"""The schema of stages: services that move records from a source to targets, optionally transforming them.
 
-What becomes of them: `config/building/stages.py`, then `headworks/stage/`.
+Read next: `config/building/stages.py`, then `headworks/stage/`.
 """
 
 from __future__ import annotations

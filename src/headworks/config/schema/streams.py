@@ -1,6 +1,6 @@
-"""Where topics are kept: the keys of `engines: {streams: …}`.
+"""The keys of `engines: {streams: …}`, which selects the broker that stores topics.
 
-Read next: `config/building/cluster.py`, for what becomes of them.
+Read next: `config/building/cluster.py`.
 """
 
 from __future__ import annotations

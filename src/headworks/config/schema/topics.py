@@ -1,7 +1,6 @@
-"""Topics, as a file declares them: which keys they have and what each means.
+"""The keys of `topics:`.
 
-Read next: `config/building/topics.py`, for what becomes of them; `config/building/schema_evolution.py`, for how the
-schema of records may change.
+Read next: `config/building/topics.py`; `config/building/schema_evolution.py` for the compatibility of record schemas.
 """
 
 from __future__ import annotations

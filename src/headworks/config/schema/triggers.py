@@ -1,9 +1,9 @@
-"""Schema of triggers, the hours of services, named calendars and blackouts.
+"""The schema of triggers, service hours, named calendars and blackouts.
 
-Times of day, dates and weekdays are kept in these models as text; `config/building/calendars.py` and
-`config/building/triggers.py` read them, because a trigger may name a calendar that another file declares.
+Times, dates and weekdays remain strings in these models, because a trigger may refer to a calendar in another file.
+`config/building/calendars.py` and `config/building/triggers.py` parse them.
 
-Read next: `config/building/triggers.py`, for what becomes of them. What they do: docs/reference/time.md.
+Read next: `config/building/triggers.py`. Their behaviour is documented in docs/reference/time.md.
 """
 
 from __future__ import annotations
@@ -165,7 +165,7 @@ class Trigger(Section):
 
 def as_triggers(value: Any) -> Any:
     """`trigger: manual` is short for `trigger: [{manual: true}]`."""
-    return [scalar_as_flag(one) for one in (value if isinstance(value, list) else [value])]
+    return [scalar_as_flag(item) for item in (value if isinstance(value, list) else [value])]
 
 
 class Calendar(Section):
@@ -192,7 +192,7 @@ class Blackout(Section):
 
 
 def as_calendar(value: Any) -> Any:
-    """A list is one of dates, a word one of weekdays or a date."""
+    """A list or a single date is short for `dates`, and any other string for `weekdays`."""
     if isinstance(value, dict):
         return value
     return {"dates" if isinstance(value, list) or begins_with_date(str(value)) else "weekdays": value}

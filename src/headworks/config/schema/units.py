@@ -1,7 +1,7 @@
-"""The schema of units: what `services:`, `tasks:` and `classes:` take.
+"""The schema of units: the keys of `services:`, `tasks:` and `classes:`.
 
-Read next: `platform.py`, the files that have them; `triggers.py` for triggers and calendars; `config/building/build.py`
-for what becomes of the models.
+Read next: `platform.py` for the top-level keys; `triggers.py` for triggers and calendars; `config/building/build.py`,
+which builds specs from the models.
 """
 
 from __future__ import annotations
@@ -194,7 +194,7 @@ class EnvFile(Section):
 def _as_env_files(value: Any) -> Any:
     """`env_file: .env` is short for `env_file: [{path: .env}]`."""
     files = value if isinstance(value, list) else [value]
-    return [{"path": one} if isinstance(one, TypedText) else one for one in files]
+    return [{"path": item} if isinstance(item, TypedText) else item for item in files]
 
 
 EnvFiles = Annotated[

@@ -1,7 +1,8 @@
-"""The schema of releases: `upgrade:`, how a new release of an app reaches a unit, and the keys of `app.yaml` that only
-`hw deploy` uses. An included `app.yaml` may have these keys, too.
+"""The schema of releases: a unit's `upgrade:`, and the keys of `app.yaml` that only `hw deploy` uses.
 
-What becomes of them: `core/releases/upgrades.py`, `operations/releases/preparation.py`.
+An included `app.yaml` may also have these keys.
+
+Read next: `core/releases/upgrades.py`, `operations/releases/preparation.py`.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Validates a tree of nodes against a model, and turns pydantic's errors into mistakes with a location and a hint.
+"""Validates a node tree against a model, and converts pydantic's errors to diagnostics with a location and a hint.
 
-`validate_section` does not stop at a mistake: it reports it, removes the wrong key and validates the rest, so that all
-further checks still run and one report has every mistake.
+`validate_section` reports each error, removes the invalid key and validates the rest, so that later checks still run
+and one report contains every error.
 
-Read next: `config/building/build.py`, which takes the models from here.
+Read next: `config/building/build.py`, which consumes the models.
 """
 
 from __future__ import annotations
@@ -56,10 +56,10 @@ _CALLED = {
 
 
 def find_node(node: Node, path: Sequence[str | int]) -> tuple[Node, Location, int]:
-    """The node under a path, as deep as it exists; with the place and width of the key that leads to it.
+    """The deepest node that exists along a path, with the location and width of its key.
 
-    Short forms (`trigger: manual` for `trigger: [{manual: true}]`) make paths that are longer than the tree: such
-    steps are skipped.
+    Short forms (`trigger: manual` for `trigger: [{manual: true}]`) make a path longer than the tree; the missing steps
+    are skipped.
     """
     location, width = node.location, _width(node)
     for key in path:
@@ -67,14 +67,14 @@ def find_node(node: Node, path: Sequence[str | int]) -> tuple[Node, Location, in
             location, width = node.keys[key], len(key)
             node = node.entries[key]
         elif isinstance(node, SequenceNode):
-            # By number, or by its text: `depends_on: [db]` is short for `depends_on: {db: ready}`.
-            named = [
+            # Match by index or by text: `depends_on: [db]` is short for `depends_on: {db: ready}`.
+            matches = [
                 item
-                for at, item in enumerate(node.items)
-                if at == key or (isinstance(item, ScalarNode) and item.text == key)
+                for index, item in enumerate(node.items)
+                if index == key or (isinstance(item, ScalarNode) and item.text == key)
             ]
-            if named:
-                node = named[0]
+            if matches:
+                node = matches[0]
                 location, width = node.location, _width(node)
     return node, location, width
 
@@ -84,7 +84,7 @@ def _width(node: Node) -> int:
 
 
 class ValidationContext(Struct, frozen=True):
-    """What validating a value needs: the variables that it may use, their nodes, and the report for mistakes."""
+    """The variables that are visible to a value, their nodes, and the report that collects errors."""
 
     scope: Scope
     vars: Mapping[str, Node]
@@ -92,39 +92,39 @@ class ValidationContext(Struct, frozen=True):
 
 
 def validate_section(model: type[Model], node: MappingNode, context: ValidationContext) -> tuple[Model, set[str]]:
-    """The model with everything that is right, and the keys that had to be left out. Mistakes go to the report."""
+    """Return the model built from the valid keys, and the top-level keys that had errors, which go to the report."""
     data = plain(node)
     dropped: set[str] = set()
     while True:
         try:
             return model.model_validate(data, context=context.scope), dropped
         except ValidationError as error:
-            for one in error.errors(include_url=False):
-                _note(model, node, one, context)
-                dropped.add(str(one["loc"][0]))
-                _take_out(data, one["loc"])
+            for detail in error.errors(include_url=False):
+                _note(model, node, detail, context)
+                dropped.add(str(detail["loc"][0]))
+                _remove_entry(data, detail["loc"])
 
 
-def _take_out(data: dict[str, Any], loc: Sequence[str | int]) -> None:
-    """Remove the entry that a path leads to: the innermost map's key, so that its neighbours are still looked at."""
-    within, last = data, str(loc[0])
-    here: Any = data
+def _remove_entry(data: dict[str, Any], loc: Sequence[str | int]) -> None:
+    """Remove the innermost map entry on a path, so that its siblings are still validated."""
+    parent, last = data, str(loc[0])
+    current: Any = data
     for key in loc:
-        if isinstance(here, dict) and key in here:
-            within, last = here, str(key)
-            here = here[key]
-        elif isinstance(here, list) and isinstance(key, int) and key < len(here):
-            here = here[key]
-    within.pop(last, None)
+        if isinstance(current, dict) and key in current:
+            parent, last = current, str(key)
+            current = current[key]
+        elif isinstance(current, list) and isinstance(key, int) and key < len(current):
+            current = current[key]
+    parent.pop(last, None)
 
 
 def _note(model: type[Section], root: MappingNode, error: Any, context: ValidationContext) -> None:
     report = context.report
     loc = tuple(part for part in error["loc"] if part != "[key]")
-    node, key_place, key_width = find_node(root, loc)
-    holder = find_node(root, loc[:-1])[0]
-    if error["type"] == "missing" and isinstance(holder, MappingNode) and str(loc[-1]) in holder.entries:
-        return  # it was wrong, and is left out since then
+    node, key_location, key_width = find_node(root, loc)
+    parent = find_node(root, loc[:-1])[0]
+    if error["type"] == "missing" and isinstance(parent, MappingNode) and str(loc[-1]) in parent.entries:
+        return  # it was invalid and has been removed
     cause = error.get("ctx", {}).get("error")
     if isinstance(cause, VariableError):
         report_variable(cause, node, context)
@@ -135,12 +135,12 @@ def _note(model: type[Section], root: MappingNode, error: Any, context: Validati
     if error["type"] == "extra_forbidden":
         section = section_of(annotation)
         assert section is not None
-        above = next((str(part) for part in reversed(loc[:-1]) if isinstance(part, str)), "")
-        if isinstance(node, ScalarNode) and node.text == loc[-1] and (meant := as_map(above, node)):
-            report.add(node.location, f"`{node.text}` needs a key", f"write `{meant}`", width=_width(node))
+        parent_key = next((str(part) for part in reversed(loc[:-1]) if isinstance(part, str)), "")
+        if isinstance(node, ScalarNode) and node.text == loc[-1] and (suggestion := as_map(parent_key, node)):
+            report.add(node.location, f"`{node.text}` needs a key", f"write `{suggestion}`", width=_width(node))
             return
         message, hint = _unknown_key(section, loc, node)
-        report.add(key_place, message, hint, width=key_width)
+        report.add(key_location, message, hint, width=key_width)
         return
     message, hint = _wrong_value(error, node, type_below(annotation, loc[-1]) if loc else model)
     if isinstance(node, ScalarNode) and not node.text and not node.quoted:
@@ -151,37 +151,37 @@ def _note(model: type[Section], root: MappingNode, error: Any, context: Validati
 
 
 def _unknown_key(section: type[Section], loc: Sequence[str | int], node: Node) -> tuple[str, str]:
-    key, above = str(loc[-1]), [name for name in loc[:-1] if isinstance(name, str)]
-    where = _CALLED.get(section.__name__) or f"`{above[-1]}`"
-    known = did_you_mean(key, fields_of(section))
+    key, parents = str(loc[-1]), [name for name in loc[:-1] if isinstance(name, str)]
+    where = _CALLED.get(section.__name__) or f"`{parents[-1]}`"
+    suggestion = did_you_mean(key, fields_of(section))
     if is_later(section, key):
-        return f"`{key}` is not available in this version", known.splitlines()[-1]
+        return f"`{key}` is not available in this version", suggestion.splitlines()[-1]
     if hint := right_file(section, key):
         return f"`{key}` is not allowed in this file", hint
     if "upgrade" in fields_of(section) and key in fields_of(Upgrade):
-        known = f"did you mean `upgrade.{key}`? Write `upgrade: {{{key}: …}}`"
-    hint = translated(section.__name__, fields_of(section), key, node) or known
+        suggestion = f"did you mean `upgrade.{key}`? Write `upgrade: {{{key}: …}}`"
+    hint = translated(section.__name__, fields_of(section), key, node) or suggestion
     if other := other_kind(section, key):
         return f"`{key}` is valid only for {other}", hint
     return f"unknown key `{key}` in {where}", hint
 
 
 def _wrong_value(error: Any, node: Node, annotation: Any) -> tuple[str, str]:
-    kind, facts = error["type"], error.get("ctx", {})
+    kind, details = error["type"], error.get("ctx", {})
     text = node.text if isinstance(node, ScalarNode) else ""
     if kind == "value_error":
-        message, colon, hint = str(facts["error"]).partition(": ")
+        message, colon, hint = str(details["error"]).partition(": ")
         return (message, hint) if colon else (message, "")
     if kind == "literal_error":
         words = choices(annotation)
         if isinstance(node, ScalarNode) and node.quoted and text in words:
             return f"expected a number, got the string `{text}`", "remove the quotes"
-        meant = translate_choice(node, words)
+        suggestion = translate_choice(node, words)
         if not isinstance(node, ScalarNode):
-            likely = f"write `{as_text(str(error['loc'][-1]))}: {meant}`\n" if meant else ""
+            likely = f"write `{as_text(str(error['loc'][-1]))}: {suggestion}`\n" if suggestion else ""
             return f"expected a single value, got {_found(node, error)}", likely + did_you_mean("", words)
-        likely = f"did you mean `{meant}`?\n" if meant else ""
-        return f"invalid value `{text}`", likely + did_you_mean("" if meant else text, words)
+        likely = f"did you mean `{suggestion}`?\n" if suggestion else ""
+        return f"invalid value `{text}`", likely + did_you_mean("" if suggestion else text, words)
     if kind == "string_type" and isinstance(node, MappingNode) and len(node.entries) == 1:
         (key, value), *_ = node.entries.items()
         if isinstance(value, ScalarNode):
@@ -189,15 +189,17 @@ def _wrong_value(error: Any, node: Node, annotation: Any) -> tuple[str, str]:
                 "expected a string, got a map",
                 f"quote strings that contain `: `, as in {quoted(f'{key}: {value.text}')}",
             )
-    if kind in ("dict_type", "model_type", "model_attributes_type") and (meant := as_map(str(error["loc"][-1]), node)):
-        return f"expected {_WANTED[kind]}, got {_found(node, error)}", f"write `{meant}`"
+    if kind in ("dict_type", "model_type", "model_attributes_type") and (
+        suggestion := as_map(str(error["loc"][-1]), node)
+    ):
+        return f"expected {_WANTED[kind]}, got {_found(node, error)}", f"write `{suggestion}`"
     if kind in _WANTED:
         typed = core_value(text) if isinstance(node, ScalarNode) and node.quoted else text
         if isinstance(typed, (bool, int, float)) and kind in ("bool_type", "int_type", "float_type"):
             return f"expected {_WANTED[kind]}, got the string `{text}`", "remove the quotes"
         return f"expected {_WANTED[kind]}, got {_found(node, error)}", ""
     if kind in ("greater_than_equal", "less_than_equal"):
-        bound = f"at least {facts['ge']}" if "ge" in facts else f"at most {facts['le']}"
+        bound = f"at least {details['ge']}" if "ge" in details else f"at most {details['le']}"
         return f"`{text}` is out of range", f"allowed: {bound}"
     if kind == "missing":
         return f"missing required key `{error['loc'][-1]}`", ""
@@ -213,7 +215,7 @@ def _found(node: Node, error: Any) -> str:
 
 
 def warn_of_passwords(node: Node, report: Report) -> None:
-    """`${env:X}` becomes part of the stored configuration, where a password must not be."""
+    """Warn about passwords in `${env:X}`, whose value becomes part of the stored configuration."""
     if not isinstance(node, ScalarNode) or "${env:" not in node.text:
         return
     for name in _PASSWORD.findall(node.text):
@@ -227,9 +229,7 @@ def warn_of_passwords(node: Node, report: Report) -> None:
 
 
 def report_variable(error: VariableError, node: Node, context: ValidationContext) -> None:
-    """Note a `${…}` that cannot be replaced: where it stands, be it in the value itself or in a variable that the
-    value uses.
-    """
+    """Report an invalid `${…}` at its location, either in the value itself or in a variable that it uses."""
     if error.owner is not None:
         owner = context.vars.get(error.owner)
         node = owner if isinstance(owner, ScalarNode) else node

@@ -1,6 +1,6 @@
-"""YAML snippets: parts of a configuration as they have to be written. Messages about mistakes show them. Pure.
+"""Formats the YAML snippets that appear in hints. Pure.
 
-What is shown here is meant to be copied into the file, so it must be valid and do what the user meant.
+Users copy these into their files, so each must be valid and do what the user intended.
 
 Read next: `other_tools.py`, which translates whole settings.
 """
@@ -14,47 +14,47 @@ from collections.abc import Iterable
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, core_value
 from headworks.regexes import regex
 
-_PLAIN = regex(r"[\w./=+-][\w./=+:@%-]*(?<!:)")  # words that need no quotes inside of `[…]` and `{…}`
-_OURS = regex(r"\$\{[\w:./-]+\}")  # a variable of the file, not of a shell
+_PLAIN = regex(r"[\w./=+-][\w./=+:@%-]*(?<!:)")  # needs no quotes inside `[…]` and `{…}`
+_OURS = regex(r"\$\{[\w:./-]+\}")  # a configuration variable, not a shell variable
 _FOR_A_SHELL = regex(
-    r"[|&;<>()$`*?~\\\n]|\{.*,.*\}|(?:^|\s)#"  # signs
+    r"[|&;<>()$`*?~\\\n]|\{.*,.*\}|(?:^|\s)#"  # metacharacters
     r"|^\w+=|^(?:cd|source|\.|export|exit|ulimit|umask|set|unset|eval|exec|trap|if|for|while|until|case|!|:)(?:\s|$)"
 )
-_PLAIN_QUOTES = regex(r"""'[^']*'|"[^"$`\\]*\"""")  # what a shell finds in these is only text
+_PLAIN_QUOTES = regex(r"""'[^']*'|"[^"$`\\]*\"""")  # quoted text that a shell takes literally
 
 
 def needs_shell(line: str) -> bool:
-    """Whether a line holds more than a program and its arguments."""
+    """Whether a command line uses shell syntax beyond a program and its arguments."""
     return bool(_FOR_A_SHELL.search(_PLAIN_QUOTES.sub("_", line)))
 
 
 def command_words(line: str) -> list[str]:
-    """The command that does what a shell does with this line: its words, or a shell if it holds more than words."""
+    """Convert a shell command line to an argument list, wrapping it in `sh -c` if it needs a shell."""
     line = line.strip()
     if not line:
         return []
     try:
         words = shlex.split(line)
-    except ValueError:  # a quote is not closed
+    except ValueError:  # unterminated quote
         words = []
     if words and all(len(word) > 1 and word[0] == "-" for word in words[:2]):
-        return [word.removeprefix("-") for word in words]  # a list whose dashes have no space behind them
+        return [word.removeprefix("-") for word in words]  # a YAML list with no space after its dashes
     return words if words and not needs_shell(_OURS.sub("", line)) else ["sh", "-c", line]
 
 
 def as_text(text: str) -> str:
-    """A text inside of `[…]` or `{…}`."""
+    """Format a string for use inside `[…]` or `{…}`, quoting it if necessary."""
     is_plain = _PLAIN.fullmatch(text) and text != "-" and core_value(text) is not None
     return text if is_plain else json.dumps(text, ensure_ascii=False)
 
 
 def as_list(words: Iterable[str]) -> str:
-    """A list of texts."""
+    """Format strings as a flow-style list."""
     return f"[{', '.join(map(as_text, words))}]"
 
 
 def as_written(node: Node) -> str:
-    """A part of a file, in one line."""
+    """Format a node on one line."""
     if isinstance(node, ScalarNode):
         return json.dumps(node.text, ensure_ascii=False) if node.quoted else as_text(node.text) if node.text else ""
     if isinstance(node, MappingNode):
