@@ -67,5 +67,5 @@ def __getattr__(name: str) -> Any:
     if module is None:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     value = getattr(importlib.import_module(f"{__name__}.{module}"), name)
-    globals()[name] = value  # so that the next access finds it directly
+    globals()[name] = value  # later accesses bypass this function
     return value

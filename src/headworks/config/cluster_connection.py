@@ -1,10 +1,10 @@
-"""Where the platform's topics are, with everything that a client needs to connect.
+"""Resolves the broker of a platform, with everything that a client needs to connect.
 
     broker_endpoint(home, "embedded")                              # "127.0.0.1:20417"
     broker_endpoint(home, platform.engines["streams"])             # a ClusterConnection, for `kafka://…`
 
-Passwords are read here, for each new connection, so a new one is used from then on. They go to clients and
-into the environment of units, and nowhere else.
+Passwords are read for each new connection, so a rotation takes effect at the next one. They are passed only to clients
+and to the environment of units.
 
 Read next: `streams/kafka/connection.py`.
 """
@@ -22,9 +22,7 @@ from headworks.streams.kafka.connection import SCHEME, SECRET, ClusterConnection
 
 
 def broker_endpoint(home: str | os.PathLike[str], engine: str) -> str | ClusterConnection:
-    """What a client connects to. `engine`: the applied `engines: {streams: …}`. Raises Refused when a password cannot
-    be read.
-    """
+    """The endpoint for `engine`, the applied `engines: {streams: …}`. Raises Refused if a password is unreadable."""
     return connection_of(home, engine) or bootstrap_of(os.fspath(home), engine)
 
 
@@ -32,18 +30,18 @@ def connection_of(home: str | os.PathLike[str], engine: str) -> ClusterConnectio
     """The connection to an external cluster; None with the embedded broker."""
     if not engine.startswith(SCHEME):
         return None
-    found = ClusterConnection.from_url(engine)
-    secrets = {name: _read(home, text) for name in SECRET if (text := getattr(found, name))}
-    return msgspec.structs.replace(found, **secrets) if secrets else found
+    connection = ClusterConnection.from_url(engine)
+    secrets = {name: _read(home, text) for name in SECRET if (text := getattr(connection, name))}
+    return msgspec.structs.replace(connection, **secrets) if secrets else connection
 
 
 def files_of(home: str | os.PathLike[str], engine: str) -> list[str]:
-    """The files that a connection is read from: those with secrets, and certificates."""
+    """The secret and certificate files that the connection depends on."""
     if not engine.startswith(SCHEME):
         return []
-    found = ClusterConnection.from_url(engine)
-    secrets = [str(secret_path(home, text)) for name in SECRET if (text := getattr(found, name))]
-    return [*secrets, *filter(None, (found.ca, found.certificate, found.key))]
+    connection = ClusterConnection.from_url(engine)
+    secrets = [str(secret_path(home, text)) for name in SECRET if (text := getattr(connection, name))]
+    return [*secrets, *filter(None, (connection.ca, connection.certificate, connection.key))]
 
 
 def _read(home: str | os.PathLike[str], text: str) -> str:

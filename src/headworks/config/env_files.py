@@ -1,7 +1,7 @@
-"""Reads what `env_file:` of a unit names: when a run starts, and before, to check it or to hide its values.
+"""Reads the `env_file:` of a unit, both when a run starts and in advance, for validation and redaction.
 
-The syntax: `reading/env_file_syntax.py`. Who calls this: `run_environment.py`, `building/host_checks.py`, `hw bundle`,
-and `cli/drift.py`, which tells when a file was changed.
+The syntax is in `reading/env_file_syntax.py`. Called by `run_environment.py`, `building/host_checks.py`, `hw bundle`,
+and `cli/drift.py`, which reports changed files.
 """
 
 from __future__ import annotations
@@ -23,38 +23,37 @@ BEFOREHAND_S_MAX = 2.0
 
 
 def read_env_files(files: Iterable[EnvFile], known: Mapping[str, str]) -> dict[str, str]:
-    """The variables of these files; `known`: others that they may refer to. Raises EnvFileError, or another Refused
-    when one cannot be read.
+    """Return the variables of these files, which may also refer to those in `known`.
+
+    Raises EnvFileError, or another Refused if a file is unreadable.
     """
-    found: dict[str, str] = {}
+    variables: dict[str, str] = {}
     for file in files:
         text = read_text(Path(file.path), f"file `{file.path}`")
         if text is not None:
-            found |= parse_env(text, file.path, {**known, **found})
+            variables |= parse_env(text, file.path, {**known, **variables})
         elif file.required:
             hint = "create it, or write `{path: FILE, required: false}` to start without it"
             raise EnvFileError(f"file {file.path} does not exist", hint=hint)
-    return found
+    return variables
 
 
 def read_beforehand(each: Sequence[tuple[EnvFile, ...]]) -> Iterator[dict[str, str] | Error]:
-    """The variables of the files of each unit, or why it could not start with them: Unavailable when they do not
-    respond.
-    """
+    """Yield each unit's variables, or the error that would prevent its start: Unavailable if a read times out."""
     return each_in_time(_read_now, each, BEFOREHAND_S_MAX)
 
 
 def _read_now(files: tuple[EnvFile, ...]) -> dict[str, str]:
     if any(Path(file.path).is_fifo() for file in files):
-        return {}  # its writer serves the unit, and perhaps only once
+        return {}  # the content is meant for the unit, and may be written only once
     return read_env_files(files, dict.fromkeys(DEFAULT_NAMES, "x"))
 
 
 def env_files_of(spec: UnitSpec, home: str) -> set[tuple[EnvFile, ...]]:
-    """The files of each instance, with their final names. Nothing when only a run knows these."""
-    found = set()
-    several = any("${instance}" in file.path for file in spec.env_file)
-    for name in spec.instance_names()[: None if several else 1] if spec.env_file else ():
+    """The env files of each instance, with expanded paths. Empty if a path is known only when a run starts."""
+    file_sets = set()
+    per_instance = any("${instance}" in file.path for file in spec.env_file)
+    for name in spec.instance_names()[: None if per_instance else 1] if spec.env_file else ():
         known = {"home": home, "instance": str(number_of(name) or 0), "version": spec.version}
 
         def answer(ref: Reference, known: Mapping[str, str] = known) -> str | None:
@@ -63,8 +62,8 @@ def env_files_of(spec: UnitSpec, home: str) -> set[tuple[EnvFile, ...]]:
             return node_name(home) if ref.name == "node" else known.get(ref.name)
 
         try:
-            found.add(tuple(EnvFile(expand(file.path, answer), file.required) for file in spec.env_file))
+            file_sets.add(tuple(EnvFile(expand(file.path, answer), file.required) for file in spec.env_file))
         except VariableError:
             return set()
     # A path that starts with a variable, such as `${node}.env`, is resolved against the app's directory at start.
-    return {files for files in found if all(file.path.startswith("/") for file in files)}
+    return {files for files in file_sets if all(file.path.startswith("/") for file in files)}

@@ -1,12 +1,11 @@
-"""Loads a configuration: files → `PlatformSpec`, or all mistakes at once.
+"""Loads configuration files into a `PlatformSpec`, or reports all their errors at once.
 
-    reading/     text → nodes with locations; files and classes on top of each other; variables
-    schema/      nodes → models of the keys that users write
-    building/    models → values of model/specs.py; units seen together; what only this machine knows
-    importers/   files of other programs
+    reading/     text → nodes with locations; merging of files and classes; variables
+    schema/      nodes → models of the configuration keys
+    building/    models → values of model/specs.py; checks across units; checks against this machine
+    importers/   configuration files of other tools
 
-No step stops at the first mistake: it reports what it finds and continues with what is right. Only
-`Report.raise_errors` raises.
+No step stops at the first error: each reports it and continues with the valid parts. Only `Report.raise_errors` raises.
 
 Read next: `reading/yaml_nodes.py`.
 """
@@ -86,21 +85,22 @@ _NOTHING = MappingNode(_NOWHERE)
 
 @dataclass(frozen=True)
 class Loaded:
-    """A valid configuration: what to run, the origin of each value, and the files."""
+    """A valid configuration: its spec, its files and the origin of each value."""
 
     spec: PlatformSpec
     files: tuple[str, ...]
     warnings: tuple[Diagnostic, ...] = ()
     # By app, with classes merged into the units.
     trees: dict[str, MappingNode] = field(default_factory=dict, repr=False)
-    layers: tuple[str, ...] = ()  # those of `files` that were named; the others are included by them
-    folders: tuple[str, ...] = ()  # in which patterns of `include:` look for files
+    layers: tuple[str, ...] = ()  # the `files` that the user named; the rest are included
+    folders: tuple[str, ...] = ()  # directories searched by `include:` patterns
     provisioning: Provisioning = field(default_factory=Provisioning, repr=False)
 
     @cached_property
     def origins(self) -> dict[str, str]:
-        """`services.web.restart.policy` → `platform.yaml:12`, for each value that a file sets. Other apps:
-        `apps.<app>.services.…`.
+        """The location of each explicit value, as in `services.web.restart.policy` → `platform.yaml:12`.
+
+        The keys of other apps start with `apps.<app>.`.
         """
         return {path: str(node.location) for path, node in self.leaves()}
 
@@ -111,26 +111,25 @@ class Loaded:
 
 
 def load(paths: str | os.PathLike[str] | Sequence[str | os.PathLike[str]], *, checks: Checks | None = None) -> Loaded:
-    """Read, merge and check. Raises ConfigError with all errors, or NotFound when a named file is not
-    there.
+    """Read, merge and validate. Raises ConfigError with all errors, or NotFound if a named file is missing.
 
-    A folder means its `platform.yaml`. Several files are layers: later ones win.
+    A directory stands for its `platform.yaml`. Several files are layers, and later ones take precedence.
     """
     named = [paths] if isinstance(paths, (str, os.PathLike)) else list(paths)
     report = Report()
     checks = checks or Checks()
-    known = applied_from(checks.home) if checks.home is not None else AppliedFrom()
-    sources = read_layers(named, report, known)
+    applied = applied_from(checks.home) if checks.home is not None else AppliedFrom()
+    sources = read_layers(named, report, applied)
     if MAIN not in sources.apps:
         report.raise_errors()
-    sources.release = known.release_in(str(sources.root))
+    sources.release = applied.release_in(str(sources.root))
     return Loading(sources, report, checks).run()
 
 
 def validate(
     paths: str | os.PathLike[str] | Sequence[str | os.PathLike[str]], *, checks: Checks | None = None
 ) -> tuple[Diagnostic, ...]:
-    """All mistakes of a configuration, in the order of its text; none when it can be applied."""
+    """Return all errors in source order; empty if the configuration is valid."""
     try:
         load(paths, checks=checks)
     except ConfigError as error:
@@ -147,26 +146,27 @@ class LoadingApp:
     folder: str
     vars: VisibleVariables
     classes: MappingNode
-    below_units: MappingNode  # settings of the file that its units have, too
+    below_units: MappingNode  # file-level settings that all units inherit
     volumes: dict[str, str]  # the value of each `${volume:…}`
 
     @cached_property
     def inner(self) -> dict[str, str]:
         """All variables that units and classes declare."""
-        holders = [
+        sections = [
             *self.classes.entries.values(),
             *(unit for key, _, _ in _UNITS for unit in _mapping(self.tree.get(key)).entries.values()),
         ]
-        tables = [_mapping(_mapping(holder).get("vars")) for holder in holders]
+        tables = [_mapping(_mapping(section).get("vars")) for section in sections]
         return {name: text_of(node) for mapping in tables for name, node in mapping.entries.items()}
 
 
 class Loading:
-    """One pass over all apps; `units` grows by those that can be read, `names` by all that are declared.
-    `deployed_app.py` loads a single app with it.
+    """One pass over all apps. `deployed_app.py` subclasses it to load a single app.
+
+    `units` collects the units that can be parsed, and `names` all that are declared.
     """
 
-    may_move = False  # whether its units can run on other nodes: the folders of files are on this machine only
+    may_move = False  # whether units can run on other nodes; those of platform.yaml depend on local files
     generates_secrets = True
 
     def __init__(self, sources: Sources, report: Report, checks: Checks) -> None:
@@ -179,18 +179,18 @@ class Loading:
         self.shared_topics: tuple[str, ...] = ()
         self.console: ConsoleSpec | None = None
         self.broker: BrokerSpec | None = None
-        self.streams = self.store = self.values = "embedded"  # known once the main file was read
+        self.streams = self.store = self.values = "embedded"  # set when the main file is read
         self.health = HealthSettings()
         self.alerts = AlertSettings()
         self.disk_limit: int | None = None
         self.commit_interval_s: float | None = None
         self.apps_directory = ""
         self.pools: dict[str, int] = {}
-        self.pool_names: set[str] = set()  # also those with a mistake
+        self.pool_names: set[str] = set()  # including invalid pools
         self.platform = text_of(self.main.get("platform"))
         self.trees: dict[str, MappingNode] = {}
         self.calendars: dict[str, NamedCalendars] = {}  # calendars and blackouts, by app
-        self.constants: dict[str, str] = {}  # built-in variables beside the usual ones
+        self.constants: dict[str, str] = {}  # additional built-in variables
         self.binder = Binder({})
         self.expansions: dict[str, Expansion] = {}  # by the name of the unit with `use:`
         self.replicated: dict[str, Definition] = {}
@@ -211,20 +211,22 @@ class Loading:
             if isinstance(settings, Platform):
                 engines = {"streams": self.streams, "store": self.store, "values": self.values}
                 self.shared_topics = tuple(settings.shared_topics)
-                folders = tuple(os.path.join(app.folder, os.path.expanduser(one)) for one in settings.health.folders)
-                self.health = settings.health.to_spec(HealthSettings, folders=folders)
+                health_directories = tuple(
+                    os.path.join(app.folder, os.path.expanduser(path)) for path in settings.health.folders
+                )
+                self.health = settings.health.to_spec(HealthSettings, folders=health_directories)
                 self.disk_limit, self.commit_interval_s = settings.disk_limit, settings.commit_interval
                 if settings.apps_directory:
-                    folder = os.path.join(app.folder, os.path.expanduser(settings.apps_directory))
-                    self.apps_directory = os.path.normpath(folder)
+                    directory = os.path.join(app.folder, os.path.expanduser(settings.apps_directory))
+                    self.apps_directory = os.path.normpath(directory)
             self._units_of(app, zone)
             self._check_rest(app)
         for name, (declared, spec) in self.units.items():
             streams = self.streams if spec.uses_topics else spec.streams
-            made = msgspec.structs.replace(spec, streams=streams, release=self.sources.release)
+            updated = msgspec.structs.replace(spec, streams=streams, release=self.sources.release)
             if not self.may_move:
-                made = msgspec.structs.replace(made, node=None, needs=None, exclusive=False, lease_s=0.0)
-            self.units[name] = (declared, made)
+                updated = msgspec.structs.replace(updated, node=None, needs=None, exclusive=False, lease_s=0.0)
+            self.units[name] = (declared, updated)
         self._provide()
         attach_volumes(self.units, self.volumes)
         more_bytes = len(msgspec.json.encode((self.topics, self._variables())))
@@ -271,33 +273,41 @@ class Loading:
         return {name: text_of(node) for name, node in _mapping(self.main.get("vars")).entries.items()}
 
     def _app(self, name: str, tree: MappingNode) -> LoadingApp:
-        above = MappingNode(_NOWHERE) if name == MAIN else self.main
-        parts = [merge(_mapping(above.get(key)), _mapping(tree.get(key))) for key in ("vars", "classes")]
-        folder = self.report.folder_of(tree.location.file)
-        below_units = _mapping(merge(above.only(_OF_ALL_UNITS), tree.only(_OF_ALL_UNITS)))
+        parent = MappingNode(_NOWHERE) if name == MAIN else self.main
+        parts = [merge(_mapping(parent.get(key)), _mapping(tree.get(key))) for key in ("vars", "classes")]
+        directory = self.report.folder_of(tree.location.file)
+        below_units = _mapping(merge(parent.only(_OF_ALL_UNITS), tree.only(_OF_ALL_UNITS)))
         volumes = {
             volume: volume_reference(f"{app}/{volume}")
-            for app, file in ((MAIN, above), (name, tree))
+            for app, file in ((MAIN, parent), (name, tree))
             for volume in _mapping(file.get("volumes")).entries
         }
         return LoadingApp(
-            name, tree, folder, variables_of(_mapping(parts[0]), self.report), _mapping(parts[1]), below_units, volumes
+            name,
+            tree,
+            directory,
+            variables_of(_mapping(parts[0]), self.report),
+            _mapping(parts[1]),
+            below_units,
+            volumes,
         )
 
-    # -- the file itself
+    # -- file-level settings
 
     def head(self, app: LoadingApp) -> tuple[ConfigFile, str]:
-        """Check everything but the units and classes, which are validated one by one."""
+        """Validate everything except units and classes, which are validated individually."""
         context = self.context(app, _NOTHING, "")
         rest = MappingNode(app.tree.location, dict(app.tree.entries), app.tree.keys)
         for key in ("services", "tasks", "stages", "classes"):
             if isinstance(rest.get(key), MappingNode) or text_of(rest.get(key)) == "":
                 rest.entries.pop(key, None)
         model: type[ConfigFile] = Platform if app.name == MAIN else Application
-        settings, wrong = validate_section(model, rest, context)
-        declared = Declared(app.name, "", "service", app.tree.location, rest, Service.defaults(), wrong, "UTC", context)
+        settings, invalid = validate_section(model, rest, context)
+        declared = Declared(
+            app.name, "", "service", app.tree.location, rest, Service.defaults(), invalid, "UTC", context
+        )
         if isinstance(settings, Platform):
-            if settings.platform is None and "platform" not in wrong:
+            if settings.platform is None and "platform" not in invalid:
                 self.report.add(app.tree.location, "the platform has no name", "add a line such as `platform: plant-7`")
             if settings.disk_limit is not None and settings.disk_limit < DISK_LIMIT_MIN:
                 hint = f"allow at least {size_text(DISK_LIMIT_MIN)}, plus space for your topics and apps"
@@ -318,8 +328,8 @@ class Loading:
         if self.checks.home is not None and not external:
             check_partitions(declared, settings.topics, self.checks.home)
         zone = time_zone(declared, settings.zone, "zone")
-        above = self.calendars.get(MAIN, NamedCalendars())
-        self.calendars[app.name] = build_calendars(declared, settings.calendars, settings.blackouts, above)
+        inherited = self.calendars.get(MAIN, NamedCalendars())
+        self.calendars[app.name] = build_calendars(declared, settings.calendars, settings.blackouts, inherited)
         return settings, zone
 
     def _check_rest(self, app: LoadingApp) -> None:
@@ -329,7 +339,7 @@ class Loading:
             for key, _, _ in _UNITS
             for unit in _mapping(app.tree.get(key)).entries.values()
         }
-        used |= {text_of(_mapping(one).get("class")) for one in app.classes.entries.values()}
+        used |= {text_of(_mapping(class_node).get("class")) for class_node in app.classes.entries.values()}
         for name, node in _mapping(app.tree.get("classes")).entries.items():
             if isinstance(node, MappingNode):
                 if name not in used:
@@ -352,8 +362,8 @@ class Loading:
     def context(
         self, app: LoadingApp, own: MappingNode, unit: str, *, lenient: bool = False, data_dir: str = ""
     ) -> ValidationContext:
-        """What validating a part of an app needs. `lenient`: also names that only units or classes declare."""
-        seen = overlay(own, app.vars, self.report)
+        """Build the validation context for part of an app. `lenient` also allows the variables of units and classes."""
+        visible = overlay(own, app.vars, self.report)
         constants = {
             "platform": self.platform,
             "app": app.name,
@@ -362,14 +372,16 @@ class Loading:
             "app_dir": app.folder,
             **self.constants,
         }
-        texts = Overlay(seen.texts, app.inner) if lenient else seen.texts
+        texts = Overlay(visible.texts, app.inner) if lenient else visible.texts
         if data_dir or lenient:  # in a deployed app, the constant takes precedence
             texts = Overlay(texts, {"data_dir": data_dir or DEFAULT_DATA_DIR})
         return ValidationContext(
-            Scope(texts, constants, self.checks.environment, seen.folders, volumes=app.volumes), seen.nodes, self.report
+            Scope(texts, constants, self.checks.environment, visible.folders, volumes=app.volumes),
+            visible.nodes,
+            self.report,
         )
 
-    # -- its units
+    # -- units
 
     def _units_of(self, app: LoadingApp, zone: str) -> None:
         tree = MappingNode(app.tree.location, dict(app.tree.entries), app.tree.keys)
@@ -387,7 +399,7 @@ class Loading:
                         message = "`use` is only for the services and tasks of platform.yaml"
                         self.report.add(unit.keys["use"], message, "declare the service there, and `bind:` it here")
                 else:
-                    self.report.add(location, *_no_map(kind, name, node), width=len(name))
+                    self.report.add(location, *_not_a_map_error(kind, name, node), width=len(name))
             if merged.entries:
                 tree.entries[key] = merged
         for service, expansion in self.expansions.items() if app.name == MAIN else ():
@@ -491,7 +503,7 @@ class Loading:
         return True
 
     def built(self, declared: Declared) -> UnitSpec:
-        """The spec of a unit."""
+        """Build the spec of a unit."""
         if declared.app == MAIN and declared.settings.test:
             hint = "move this key to the `app.yaml` of an app deployed with `hw deploy`"
             declared.warn(("test",), "`test` has no effect in platform.yaml", hint)
@@ -509,8 +521,8 @@ class Loading:
         self.names.add(f"{app.name}/{name}")
 
 
-def _no_map(kind: Kind, name: str, node: Node) -> tuple[str, str]:
-    """The message and hint for a unit that is not a map: usually its command was meant."""
+def _not_a_map_error(kind: Kind, name: str, node: Node) -> tuple[str, str]:
+    """The message and hint for a unit that is not a map. The value is usually meant as its command."""
     words = [text_of(item) for item in node.items] if isinstance(node, SequenceNode) else command_words(text_of(node))
     if not words:
         return f"the {kind} `{name}` is empty", "add `command: [program, argument]`"
@@ -519,7 +531,7 @@ def _no_map(kind: Kind, name: str, node: Node) -> tuple[str, str]:
 
 
 def _mapping(node: Node | None) -> MappingNode:
-    """The map, or an empty one where there is none: the models say what is wrong with anything else."""
+    """Return the node if it is a map, otherwise an empty map. Schema validation reports the wrong type."""
     return node if isinstance(node, MappingNode) else MappingNode(_NOWHERE)
 
 

@@ -1,19 +1,18 @@
-"""What applying a configuration would do to each unit, and why. Pure.
+"""Plans a configuration change: the step that each unit takes, and why. Pure.
 
-    none      nothing about it changed
-    create    it is new
-    reload    its settings change while its processes run on: triggers, restart rules, probes, more or fewer instances;
-              and whatever changes about a task, which its next run sees
-    restart   a running service was given something that changed (`model/specs.RUN_FIELDS`), or follows one that
-              restarts: it starts again
-    recreate  it becomes another kind of unit: a task instead of a service, numbered instances instead of one
-    remove    the new file does not have it
+    none      the unit is unchanged
+    create    the unit is new
+    reload    settings change while its processes keep running: triggers, restart policy, probes, instance count,
+              and any change to a task, which takes effect at its next run
+    restart   a run setting of a service changed (`model/specs.RUN_FIELDS`), or it follows a unit that restarts
+    recreate  the unit changes kind, between service and task or between a single and numbered instances
+    remove    the unit is no longer declared
     run       a release task, or a changed task with `trigger: on-apply`
 
-The first rule that fits wins. A plan has a token that names both sides; applying it later gives a conflict
-when either changed.
+The first matching rule applies. A plan's token identifies both configurations, so applying the plan after either has
+changed is a conflict.
 
-Read next: `reading/variables.py`, for why a changed variable shows here as a changed command.
+Read next: `reading/variables.py`, which explains why a changed variable appears here as a changed command.
 """
 
 from __future__ import annotations
@@ -51,8 +50,8 @@ from headworks.schedules.calendar import Calendar, DayRule
 from headworks.streams.kafka.connection import ClusterConnection
 
 Step = Literal["none", "create", "reload", "restart", "recreate", "remove", "run"]
-_NOT_COMPARED = {"origin", "here", "leased", "awaited"}  # a moved line changes nothing; the others follow from nodes
-_WORDS = {  # model fields by the names that they have in the file
+_NOT_COMPARED = {"origin", "here", "leased", "awaited"}  # moving a line is no change; the rest is set by the cluster
+_WORDS = {  # spec field → configuration key
     "triggers": "trigger",
     "follows": "depends_on.follow",
     "timeout_s": "timeout",
@@ -62,7 +61,7 @@ _WORDS = {  # model fields by the names that they have in the file
     "resources": "limits",
     "container": "image",
 }
-_PARTS = {  # parts of fields by their names in the file
+_PARTS = {  # nested spec field → configuration key
     "finish_by.at.expression": "finish_by.time",
     "finish_by.at": "finish_by",
     "trigger.expression": "trigger.cron",
@@ -74,8 +73,8 @@ _PARTS = {  # parts of fields by their names in the file
 _DAILY = re.compile(r"(?:(\d+) )?(\d+) (\d+) \* \* \*")  # the cron expression of a time of day
 _TOPIC_WORDS = {"retention_s": "retention", "retention_bytes": "retention.size", "backoff_s": "backoff"}
 _STAGE_WORDS = {"source": "from", "targets": "to", "program": "command"}
-_BYPASSED = ("sql", "program", "plugin", "window_s")  # what `bypass: true` takes out of a stage
-_FIRST_FIELDS = frozenset({  # those that units had in the 0.1.0 preview
+_BYPASSED = ("sql", "program", "plugin", "window_s")  # the settings that `bypass: true` removes from a stage
+_FIRST_FIELDS = frozenset({  # the unit fields of the 0.1.0 preview
     "app", "name", "kind", "command", "directory", "env", "vars", "instances", "depends_on", "triggers", "ready",
     "health", "restart", "stop", "user", "group", "umask", "limits", "nice", "cpus", "stdin", "stderr", "success_exit",
     "timeout_s", "retries", "rerun_safe", "listen", "watchdog_s", "reload_signal", "labels", "logs", "version",
@@ -87,7 +86,7 @@ CONTEXT_CHARS = 20  # shown before the first difference of two long values
 
 
 class Change(msgspec.Struct, frozen=True):
-    """What happens to one unit. `fields` are the keys that differ, `why` a sentence for each."""
+    """The change to one unit. `fields` lists the keys that differ, and `why` describes each difference."""
 
     unit: str
     step: Step
@@ -96,7 +95,7 @@ class Change(msgspec.Struct, frozen=True):
 
 
 class TopicChange(msgspec.Struct, frozen=True):
-    """What happens to one topic. `why` also says which records would go."""
+    """The change to one topic. `why` also reports which records would be deleted."""
 
     topic: str
     step: Literal["create", "change", "release"]
@@ -104,7 +103,7 @@ class TopicChange(msgspec.Struct, frozen=True):
 
 
 class PoolChange(msgspec.Struct, frozen=True):
-    """What happens to one pool."""
+    """The change to one pool."""
 
     pool: str
     step: Literal["create", "change", "remove"]
@@ -112,8 +111,9 @@ class PoolChange(msgspec.Struct, frozen=True):
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """All units of both sides, in the order of the new file, removed ones last, and topics that change. `token` names
-    this plan; `changed`: there is something to do. `store`: where the shared store is and where it goes, if it moves.
+    """The changes to all units, in the order of the new file with removed units last, and to topics and pools.
+
+    `token` identifies the plan. `store` holds the old and the new address if the cluster store moves.
     """
 
     changes: tuple[Change, ...]
@@ -131,13 +131,15 @@ class Plan(msgspec.Struct, frozen=True):
 
     @property
     def restarted(self) -> set[str]:
-        """Units whose processes do not continue."""
+        """The units that start with new processes."""
         return {change.unit for change in self.changes if change.step in ("restart", "recreate", "create")}
 
 
 def digest(spec: PlatformSpec) -> str:
-    """Names the content of a configuration: what runs, not where it is written. A version that adds settings gives the
-    same name to a configuration without them, or each update would count as a changed file.
+    """Hash the content of a configuration, ignoring source locations.
+
+    Settings that a later version adds must not affect the digest while they are unset. Otherwise every update of
+    Headworks would look like a changed file.
     """
     units = {name: _as_first_stored(unit) for name, unit in spec.units.items()}
     topics = [_topic_as_first_stored(topic) for _, topic in sorted(spec.topics.items())]
@@ -161,7 +163,7 @@ def _as_first_stored(unit: UnitSpec) -> dict[str, Any]:
     fields = {name: value for name, value in fields.items() if value or name in _FIRST_FIELDS}
     if not fields.pop("uses_topics", False):  # true by default
         fields["uses_topics"] = False
-    if unit.here is not None:  # also when it is empty
+    if unit.here is not None:  # even if it is empty
         fields["here"] = unit.here
     if unit.upgrade is not None:
         del fields["upgrade"]["first"]
@@ -188,7 +190,7 @@ def _alerts_as_first_stored(alerts: AlertSettings) -> object:
 
 
 def _topic_as_first_stored(topic: TopicSpec) -> dict[str, Any]:
-    """The same for a topic."""
+    """Like `_as_first_stored`, for a topic."""
     fields: dict[str, Any] = msgspec.to_builtins(msgspec.structs.replace(topic, origin=""), order="deterministic")
     if topic.schema is not None and not topic.schema.convert:
         del fields["schema"]["convert"]
@@ -210,12 +212,12 @@ def plan(old: PlatformSpec | None, new: PlatformSpec) -> Plan:
         for name in before
         if name not in new.units
     ]
-    # The old digest is the stored one: computed again it differs once a later version knows more fields of a unit.
+    # Prefer the stored digest: a recomputed one may differ once a later version adds unit fields.
     digests = ((old.digest or digest(old)) if old is not None else "", digest(new))
     token = hashlib.blake2b("/".join(digests).encode(), digest_size=8).hexdigest()
     topics = tuple(_topics(old.topics if old is not None else {}, new.topics))
-    places = [spec.engines.get("store", "embedded") for spec in (old, new) if spec is not None]
-    store = (places[0], places[-1]) if places[0] != places[-1] else None
+    addresses = [spec.engines.get("store", "embedded") for spec in (old, new) if spec is not None]
+    store = (addresses[0], addresses[-1]) if addresses[0] != addresses[-1] else None
     pools = tuple(_pools(old.pools if old is not None else {}, new.pools))
     is_equivalent = current is not None and current is not old and digest(current) == digests[1]
     return Plan(tuple(changes), token, *digests, topics, store, pools, is_equivalent)
@@ -243,21 +245,21 @@ def _pools(old: Mapping[str, int], new: Mapping[str, int]) -> Iterator[PoolChang
 
 
 def _with_followers(changes: list[Change], new: PlatformSpec) -> list[Change]:
-    """A service that follows a restarted one restarts, too, and so do those that follow it."""
-    found = {change.unit: change for change in changes}
+    """Propagate restarts transitively to the services that follow a restarted unit."""
+    by_unit = {change.unit: change for change in changes}
     followers: dict[str, list[str]] = {}
     for name, unit in new.units.items():
         for other in unit.follows:
             followers.setdefault(other, []).append(name)
-    left = [change.unit for change in changes if change.step in ("restart", "recreate")]
-    while left:
-        restarted = left.pop()
+    pending = [change.unit for change in changes if change.step in ("restart", "recreate")]
+    while pending:
+        restarted = pending.pop()
         for name in followers.get(restarted, ()):
-            if found[name].step in ("none", "reload"):
-                why = (*found[name].why, f"follows the restart of {restarted}")
-                found[name] = msgspec.structs.replace(found[name], step="restart", why=why)
-                left.append(name)
-    return list(found.values())
+            if by_unit[name].step in ("none", "reload"):
+                why = (*by_unit[name].why, f"follows the restart of {restarted}")
+                by_unit[name] = msgspec.structs.replace(by_unit[name], step="restart", why=why)
+                pending.append(name)
+    return list(by_unit.values())
 
 
 def _topics(old: Mapping[str, TopicSpec], new: Mapping[str, TopicSpec]) -> Iterator[TopicChange]:
@@ -265,18 +267,18 @@ def _topics(old: Mapping[str, TopicSpec], new: Mapping[str, TopicSpec]) -> Itera
         if name not in old:
             yield TopicChange(name, "create", ("newly declared",))
             continue
-        before, now = (_by_key(one) for one in (old[name], topic))
-        words = {word: (before.get(word), now.get(word)) for word in {**before, **now}}
-        why = tuple(f"{word}: {_transition(_shown(a), _shown(b))}" for word, (a, b) in words.items() if a != b)
+        before, after = (_by_key(spec) for spec in (old[name], topic))
+        pairs = {key: (before.get(key), after.get(key)) for key in {**before, **after}}
+        why = tuple(f"{key}: {_transition(_shown(a), _shown(b))}" for key, (a, b) in pairs.items() if a != b)
         if why:
-            yield TopicChange(name, "change", (*why, *_goes(old[name], topic)))
+            yield TopicChange(name, "change", (*why, *_deletions(old[name], topic)))
     for name in old:
         if name not in new:
             yield TopicChange(name, "release", ("no longer in the configuration; its records are kept",))
 
 
-def _goes(old: TopicSpec, new: TopicSpec) -> Iterator[str]:
-    """Which existing records the change deletes."""
+def _deletions(old: TopicSpec, new: TopicSpec) -> Iterator[str]:
+    """Describe the existing records that the change deletes."""
     if new.compact and not old.compact:
         yield "deletes records without a key and all but the newest record of each key"
     if new.retention_s is not None and new.retention_s < (old.retention_s or math.inf):
@@ -286,36 +288,41 @@ def _goes(old: TopicSpec, new: TopicSpec) -> Iterator[str]:
 
 
 def _by_key(topic: TopicSpec) -> dict[str, Any]:
-    """A topic's settings by their keys in the file. The version stands for the text of its schema."""
+    """A topic's settings by configuration key. A schema is represented by its version."""
     fields = msgspec.structs.asdict(topic)
     schema = topic.schema
     settings = {f"settings.{name}": value for name, value in topic.settings.items()}
     del fields["origin"], fields["schema"], fields["settings"], fields["fixed_retention"]
-    more = {} if schema is None else {"schema": schema.version, "compatibility": schema.compatibility}
+    schema_keys = {} if schema is None else {"schema": schema.version, "compatibility": schema.compatibility}
     if schema is not None:
-        more |= {"violation": schema.violation, **{f"convert.{name}": sql for name, sql in schema.convert.items()}}
+        schema_keys |= {
+            "violation": schema.violation,
+            **{f"convert.{name}": sql for name, sql in schema.convert.items()},
+        }
     fields["retention_s"] = "forever" if topic.retention_s is None else duration_text(topic.retention_s)
     if topic.fixed_retention:
         fields["retention_s"] += " (explicit)"
     fields["retention_bytes"] = None if topic.retention_bytes is None else size_text(topic.retention_bytes)
     fields["backoff_s"] = duration_text(topic.backoff_s)
     named = {_TOPIC_WORDS.get(name, name): value for name, value in fields.items()}
-    return {**named, "schema": "", "compatibility": "", "violation": "", **more, **settings}
+    return {**named, "schema": "", "compatibility": "", "violation": "", **schema_keys, **settings}
 
 
 def _change(old: UnitSpec | None, new: UnitSpec) -> Change:
     if old is None:
         return Change(new.full_name, "create", (), ("newly declared",))
-    same = _NOT_COMPARED | ({"version"} if old.content and new.content else set())  # releases have names of their own
-    fields = [name for name in new.__struct_fields__ if name not in same and getattr(old, name) != getattr(new, name)]
+    ignored = _NOT_COMPARED | ({"version"} if old.content and new.content else set())  # only the content counts
+    fields = [
+        name for name in new.__struct_fields__ if name not in ignored and getattr(old, name) != getattr(new, name)
+    ]
     why = tuple(dict.fromkeys(_explain_unit(old, new, fields)))
-    given = {name for name in fields if name != "stage" or not _only_chain_differs(old.stage, new.stage)}
+    effective = {name for name in fields if name != "stage" or not _only_chain_differs(old.stage, new.stage)}
     step: Step = "none"
     if "kind" in fields or _is_numbered(old) != _is_numbered(new):
         step = "recreate"
-    elif new.kind == "service" and any(name in RUN_FIELDS for name in given):
+    elif new.kind == "service" and any(name in RUN_FIELDS for name in effective):
         step = "restart"
-    elif new.on_apply and any(name in RUN_FIELDS for name in given):
+    elif new.on_apply and any(name in RUN_FIELDS for name in effective):
         step = "run"
     elif fields:
         step = "reload"
@@ -323,7 +330,7 @@ def _change(old: UnitSpec | None, new: UnitSpec) -> Change:
 
 
 def _only_chain_differs(old: StageSpec | None, new: StageSpec | None) -> bool:
-    """A running stage asks for the wiring of its chain, so it needs no restart for that."""
+    """A running stage fetches the wiring of its chain, so a change to it needs no restart."""
     return old is not None and new is not None and msgspec.structs.replace(old, wiring=new.wiring) == new
 
 
@@ -358,19 +365,21 @@ def _is_in_recipe(unit: UnitSpec) -> bool:
     return unit.directory.startswith(f"${{home}}/{Layout.RECIPES}/")
 
 
-def _explain_stage(old: StageSpec, new: StageSpec, left_out: tuple[str, ...]) -> Iterator[str]:
-    """By the keys of the file, without what only follows from them."""
+def _explain_stage(old: StageSpec, new: StageSpec, omitted: tuple[str, ...]) -> Iterator[str]:
+    """Describe the changes by configuration key, omitting derived fields."""
     if _only_chain_differs(old, new):
         yield "other stages in its chain changed"
     for name in new.__struct_fields__:
-        word, before, now = _STAGE_WORDS.get(name, name), getattr(old, name), getattr(new, name)
-        if before == now or name in ("wiring", "instances", *left_out):
+        key, before, after = _STAGE_WORDS.get(name, name), getattr(old, name), getattr(new, name)
+        if before == after or name in ("wiring", "instances", *omitted):
             continue
-        if word in ("from", "to"):
-            before, now = (" ".join(map(shown_address, one if word == "to" else [one])) for one in (before, now))
-            yield f"{word}: settings changed for {now}" if before == now else f"{word}: {before} → {now}"
+        if key in ("from", "to"):
+            before, after = (
+                " ".join(map(shown_address, value if key == "to" else [value])) for value in (before, after)
+            )
+            yield f"{key}: settings changed for {after}" if before == after else f"{key}: {before} → {after}"
         else:
-            yield from _explain_change(word, before, now)
+            yield from _explain_change(key, before, after)
 
 
 def _is_numbered(unit: UnitSpec) -> bool:
@@ -378,42 +387,44 @@ def _is_numbered(unit: UnitSpec) -> bool:
 
 
 def _explain_change(name: str, old: Any, new: Any) -> list[str]:
-    """`env.LOG: info → debug` for a map, one sentence an entry; `nice: 0 → 5` for all others."""
-    word = _WORDS.get(name, name)
+    """Describe a changed value as `nice: 0 → 5`, and each changed entry of a map as `env.LOG: info → debug`."""
+    label = _WORDS.get(name, name)
     if name == "content":
         return ["files changed"]
     if name == "streams" and "?" in old + new:  # only the settings that differ
-        before, now = (ClusterConnection.from_url(text) for text in (old, new))
-        return _explain_change("engines.streams", before, now)
+        before, after = (ClusterConnection.from_url(text) for text in (old, new))
+        return _explain_change("engines.streams", before, after)
     if name.endswith(".blackouts"):
-        gone, come = ([str(one) for one in these if one not in those] for these, those in ((old, new), (new, old)))
-        return [f"{word}: {_transition(_shown(', '.join(gone)), _shown(', '.join(come)))}"]
-    if _are_alike(old, new) and not isinstance(new, NodeChoice):  # only what differs within them
+        removed, added = (
+            [str(item) for item in items if item not in others] for items, others in ((old, new), (new, old))
+        )
+        return [f"{label}: {_transition(_shown(', '.join(removed)), _shown(', '.join(added)))}"]
+    if _are_alike(old, new) and not isinstance(new, NodeChoice):  # recurse into the fields
         parts = ((field, getattr(old, field), getattr(new, field)) for field in old.__struct_fields__)
-        return [reason for field, a, b in parts if a != b for reason in _explain_change(f"{word}.{field}", a, b)]
+        return [reason for field, a, b in parts if a != b for reason in _explain_change(f"{label}.{field}", a, b)]
     if isinstance(old, tuple) and isinstance(new, tuple) and len(old) == len(new) and all(map(_are_alike, old, new)):
         return [reason for a, b in zip(old, new, strict=True) if a != b for reason in _explain_change(name, a, b)]
     if isinstance(old, frozenset) and isinstance(new, frozenset):  # dates: a calendar may have very many
-        return [f"{word}: removed {_truncate(_shown(old - new))}, added {_truncate(_shown(new - old))}"]
-    if word.endswith((".window.start", ".window.stop", ".window.restart")):
+        return [f"{label}: removed {_truncate(_shown(old - new))}, added {_truncate(_shown(new - old))}"]
+    if label.endswith((".window.start", ".window.stop", ".window.restart")):
         old, new = _times(old), _times(new)
-    elif word.endswith(".weekdays"):
+    elif label.endswith(".weekdays"):
         old, new = _weekdays(old), _weekdays(new)
     if isinstance(old, dict) and isinstance(new, dict):
         keys = [key for key in {**old, **new} if old.get(key) != new.get(key)]
-        return [f"{word}.{key}: {_transition(_shown(old.get(key)), _shown(new.get(key)))}" for key in keys]
-    return [f"{_key(word)}: {_transition(_value(name, old), _value(name, new))}"]
+        return [f"{label}.{key}: {_transition(_shown(old.get(key)), _shown(new.get(key)))}" for key in keys]
+    return [f"{_key(label)}: {_transition(_value(name, old), _value(name, new))}"]
 
 
 def _key(field: str) -> str:
-    """`stop.grace_s` is `stop.grace` in the file."""
+    """Translate a spec field to its configuration key: `stop.grace_s` → `stop.grace`."""
     for part, name in _PARTS.items():
         field = field.replace(part, name)
     return field.replace("offset_s", "spread").removesuffix("_s").removesuffix("_bytes")
 
 
 def _value(field: str, value: Any) -> str:
-    """The value of a field as the file has it: durations, sizes and paths are known by the field's name."""
+    """Format a value as in the file. The field's name identifies durations, sizes and paths."""
     if isinstance(value, int | float) and math.isfinite(value):
         if field.endswith("_s"):
             return duration_text(value)
@@ -422,7 +433,7 @@ def _value(field: str, value: Any) -> str:
     if field.rpartition(".")[2] == "files" and value and isinstance(value[0], tuple):  # of `watch`
         return _shown([folder + pattern for folder, pattern in value])
     if field.startswith("finish_by") and isinstance(value, str) and (daily := _DAILY.fullmatch(value)):
-        second, minute, hour = (int(one or 0) for one in daily.groups())
+        second, minute, hour = (int(group or 0) for group in daily.groups())
         return f"{hour:02}:{minute:02}" + (f":{second:02}" if second else "")
     if isinstance(value, FinishBy):
         return _finish_by(value)
@@ -430,14 +441,14 @@ def _value(field: str, value: Any) -> str:
 
 
 def _finish_by(due: FinishBy) -> str:
-    """`06:00`, with what else the file says."""
+    """Format a deadline as `06:00`, followed by its options."""
     days = due.at.days.run if due.at.days is not None else None
-    more = [f"days {_shown(days)}"] if days is not None else []
-    return ", ".join([_value("finish_by.time", due.at.expression), *more, *(["stop true"] if due.stop else [])])
+    options = [f"days {_shown(days)}"] if days is not None else []
+    return ", ".join([_value("finish_by.time", due.at.expression), *options, *(["stop true"] if due.stop else [])])
 
 
 def _times(seconds: tuple[int, ...]) -> list[str]:
-    return [f"{each // 3600:02}:{each % 3600 // 60:02}" for each in seconds]
+    return [f"{second // 3600:02}:{second % 3600 // 60:02}" for second in seconds]
 
 
 def _weekdays(mask: int) -> str:
@@ -448,30 +459,30 @@ def _are_alike(old: Any, new: Any) -> bool:
     return isinstance(old, msgspec.Struct) and type(old) is type(new)
 
 
-def _trigger(one: Trigger) -> str:
-    """A trigger as the file words it."""
-    match one:
+def _trigger(trigger: Trigger) -> str:
+    """Format a trigger as in the file."""
+    match trigger:
         case Cron():
-            return f"cron {one.expression}"
+            return f"cron {trigger.expression}"
         case Every():
-            return f"every {duration_text(one.every_s)}"
+            return f"every {duration_text(trigger.every_s)}"
         case Hours():
-            hours = "-".join(",".join(_times(times)) for times in (one.window.start, one.window.stop))
-            return f"calendar {_weekdays(one.window.days.weekdays)} {hours}"
+            hours = "-".join(",".join(_times(times)) for times in (trigger.window.start, trigger.window.stop))
+            return f"calendar {_weekdays(trigger.window.days.weekdays)} {hours}"
         case After():
-            return "after " + (" or " if one.any else " and ").join(map(" ".join, one.units.items()))
+            return "after " + (" or " if trigger.any else " and ").join(map(" ".join, trigger.units.items()))
         case StoreChange():
-            return f"change {one.prefix}"
+            return f"change {trigger.prefix}"
         case Data():
-            return f"data {one.topic}"
+            return f"data {trigger.topic}"
         case File():
-            return f"file {one.pattern} in {one.folder}"
+            return f"file {trigger.pattern} in {trigger.folder}"
         case _:
-            return str(one.__struct_config__.tag)
+            return str(trigger.__struct_config__.tag)
 
 
 def _shown(value: Any) -> str:
-    """A value as text. Specs hold secrets only by name, so there is nothing to hide here."""
+    """Format a value for display. Specs refer to secrets only by name, so nothing needs redaction."""
     if value is None or value in ((), {}, "", frozenset()):
         return "(none)"
     if isinstance(value, Trigger):
@@ -482,12 +493,12 @@ def _shown(value: Any) -> str:
         text = value.path if value.required else f"{value.path} (optional)"
     elif isinstance(value, msgspec.Struct):
         parts = {key: getattr(value, key) for key in value.__struct_fields__}
-        if isinstance(value, DayRule):  # a part that is not set wants nothing else
-            parts = {key: one for key, one in parts.items() if one != getattr(DayRule(), key)}
+        if isinstance(value, DayRule):  # omit the parts that have their default
+            parts = {key: part for key, part in parts.items() if part != getattr(DayRule(), key)}
             if list(parts) == ["run"] and value.run == Calendar(weekdays=value.run.weekdays):
                 return _weekdays(value.run.weekdays)
-        told = (f"{_key(key)} {_value(key, one)}" for key, one in parts.items() if one)
-        text = ", ".join(told) or type(value).__name__
+        described = (f"{_key(key)} {_value(key, part)}" for key, part in parts.items() if part)
+        text = ", ".join(described) or type(value).__name__
     elif isinstance(value, frozenset):
         text = " ".join(sorted(map(str, value)))
     elif isinstance(value, (list, tuple)):
@@ -503,7 +514,9 @@ def _shown(value: Any) -> str:
 
 def _transition(old: str, new: str) -> str:
     """`old → new`. Long values are shortened around their first difference."""
-    common = next((at for at, (a, b) in enumerate(zip(old, new, strict=False)) if a != b), min(len(old), len(new)))
+    common = next(
+        (index for index, (a, b) in enumerate(zip(old, new, strict=False)) if a != b), min(len(old), len(new))
+    )
     if max(len(old), len(new)) > TEXT_MAX and common > TEXT_MAX - CONTEXT_CHARS:
         old, new = (f"…{text[common - CONTEXT_CHARS :]}" for text in (old, new))
     return f"{_truncate(old)} → {_truncate(new)}"

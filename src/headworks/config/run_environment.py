@@ -1,13 +1,13 @@
-"""Run environment: the arguments, the whole environment and the folder of a run, with every `${…}` replaced.
+"""Builds the arguments, environment and working directory of a run, with every `${…}` expanded.
 
-Every start of a unit gets the same environment: PATH (first the folder whose `python` has the platform's
-packages, then the PATH with which the platform was started), HOME, USER, LANG, TZ, PYTHONPATH for `headworks`, the
-unit's `env_file:` and `env:`, and HEADWORKS_*. Nothing else.
+The environment is the same at every start. It contains only PATH (the directory of the platform's `python`, then the
+PATH that the platform was started with), HOME, USER, LANG, TZ, a PYTHONPATH for `headworks`, the unit's `env_file:` and
+`env:`, and HEADWORKS_*.
 
-Secrets are read here, go into the environment, and nowhere else: `Launch` does not show its environment when
-printed, and `secrets` lists the values for code that must keep them out of a text.
+Secrets are read here and passed only in the environment. The repr of `Launch` omits the environment, and `secrets`
+lists the values for redaction.
 
-This module does not import pydantic or YAML: the system process uses it at every start.
+The system process uses this module at every start, so it must not import pydantic or YAML.
 """
 
 from __future__ import annotations
@@ -42,10 +42,10 @@ from headworks.streams.kafka.connection import SERVERS, SHARED_PREFIX, ClusterCo
 SHELLS = frozenset({"sh", "bash", "dash", "ash", "ksh", "mksh", "zsh"})
 _READS_ARGUMENTS = re.compile(
     r"\$\{?[1-9@*#]|\b(?:shift|getopts|eval|source)\b|(?:^|[\s;&|(])\.\s|\bfor\s+\w+\s*(?:;|\n|do\b)"
-    r"|(?<!\$)\$\{[A-Za-z]"  # replaced before the start, by whatever it is then
+    r"|(?<!\$)\$\{[A-Za-z]"  # expanded before the start, to an unknown value
 )
 _LOOPBACK_URL = r"http://(?:127\.0\.0\.1|localhost|\[::1\])"
-OWN_PROGRAMS = (".venv/bin", "venv/bin", "node_modules/.bin")  # of a release: first in the PATH of its units
+OWN_PROGRAMS = (".venv/bin", "venv/bin", "node_modules/.bin")  # relative to a release; prepended to its units' PATH
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
@@ -57,9 +57,9 @@ class Account(Struct, frozen=True):
 
 
 class RunFacts(Struct, frozen=True):
-    """What is known only when a run starts."""
+    """The values that are known only when a run starts."""
 
-    home: str  # the platform's home folder
+    home: str  # the platform's home directory
     run: str  # `app/unit.instance#n`
     now: float  # seconds since the epoch
     platform: str = ""
@@ -70,32 +70,30 @@ class RunFacts(Struct, frozen=True):
     socket: str = ""  # HEADWORKS_SOCKET
     bootstrap: str = ""  # HEADWORKS_BOOTSTRAP
     shared_cluster: ClusterConnection | None = None  # the connection for `shared_topics`, once they are migrated
-    shared_topics: tuple[str, str] | None = None  # on a node with its own: where those of all nodes are, and its name
-    cluster: ClusterConnection | None = None  # how to connect to a cluster; None: the embedded broker
+    shared_topics: tuple[str, str] | None = None  # on a node with local topics: the shared broker, and the node's name
+    cluster: ClusterConnection | None = None  # the external Kafka cluster; None for the embedded broker
     token: str = ""  # HEADWORKS_TOKEN
-    interpreter_dir: str = ""  # the folder of the platform's python: first in PATH
+    interpreter_dir: str = ""  # the directory of the platform's python; first in PATH
     path: str = SYSTEM_PATH  # the rest of PATH
-    modules_dir: str = ""  # the folder with the package `headworks` for any Python
-    stage_dir: str = ""  # the folder of the python for stages, if the other one may have an older Headworks
+    modules_dir: str = ""  # makes the package `headworks` importable from any Python
+    stage_dir: str = ""  # the directory of the python for stages, if `interpreter_dir` may have an older Headworks
     account: Account = Account("root", "/root")
     port: int = 0  # the private port of a run behind the proxy
-    arguments: tuple[str, ...] = ()  # that a person gave to this run
-    nominal_at: float | None = None  # the time that a schedule or a person named for this run, however late it starts
+    arguments: tuple[str, ...] = ()  # extra arguments from the user
+    nominal_at: float | None = None  # the scheduled or requested time of the run, however late it starts
 
     def __repr__(self) -> str:
-        """Without the token."""
+        """Omit the token."""
         return f"RunFacts({self.run!r})"
 
     @property
     def instance(self) -> str:
-        """The instance's number, `0` for a unit without `instances:`, as in the names of folders."""
+        """The instance number as used in directory names: `0` for a unit without `instances:`."""
         return str(number_of(self.run) or 0)
 
 
 class Launch(Struct, frozen=True):
-    """A run's settings with all variables replaced. `executable` is argv[0] as an absolute path, or empty when PATH has
-    no such program.
-    """
+    """The expanded settings of a run. `executable` is the absolute path of argv[0], or empty if it was not found."""
 
     argv: tuple[str, ...]
     env: dict[str, str]
@@ -112,7 +110,7 @@ class Launch(Struct, frozen=True):
     declared_env: dict[str, str] = {}  # the part of `env` from `env_file:` and `env:`
 
     def __repr__(self) -> str:
-        """Without the environment, which may hold secrets."""
+        """Omit the environment, which may hold secrets."""
         return f"Launch({self.executable!r})"
 
 
@@ -120,8 +118,9 @@ Finder = Callable[[str, str, str], str]  # as `find_program`
 
 
 def expand_unit(spec: UnitSpec, facts: RunFacts, find: Finder | None = None) -> Launch:
-    """The launch of one run. Raises Refused when a secret, a file or a variable is not there. `find`: for many units
-    at once, a `ProgramFinder`.
+    """Expand the settings of one run. Raises Refused if a secret, file or variable is missing.
+
+    Pass a `ProgramFinder` as `find` when expanding many units at once.
     """
     expander = _Expander(spec, facts)
     from_files = expander.env_files(spec) if spec.env_file else {}
@@ -132,7 +131,7 @@ def expand_unit(spec: UnitSpec, facts: RunFacts, find: Finder | None = None) -> 
     expander.has_read_secret = False
     directory = os.path.normpath(os.path.join(expander.app_dir or "/", expander.text(spec.directory)))
     argv = with_arguments(tuple(expander.text(part) for part in spec.command), facts.arguments)
-    if spec.stage is not None:  # with the packages of Headworks, whatever else is called `python`
+    if spec.stage is not None:  # use the interpreter that has Headworks, not any `python` in PATH
         argv = (f"{facts.stage_dir or facts.interpreter_dir}/{argv[0]}", *argv[1:])
     stop_command = tuple(expander.text(part) for part in spec.stop.command)
     container = spec.container and expander.container(spec.container)
@@ -169,38 +168,37 @@ def expand_unit(spec: UnitSpec, facts: RunFacts, find: Finder | None = None) -> 
 
 
 def with_arguments(argv: tuple[str, ...], arguments: tuple[str, ...]) -> tuple[str, ...]:
-    """The command with more arguments. For `sh -c SCRIPT` they are `$1`, `$2` …, so the shell's name goes before them
-    as `$0`.
-    """
+    """Append arguments to a command. For `sh -c SCRIPT`, pass the shell's name as `$0`, so that they start at `$1`."""
     shell = _shell_of_script(argv)
     return (*argv, *([shell] if shell else []), *arguments) if arguments else argv
 
 
 def reads_arguments(argv: Sequence[str]) -> bool:
-    """Whether further arguments can have an effect: a script may read none. `argv`: with its `${…}`."""
+    """Whether extra arguments can affect this unexpanded command. A shell script may ignore them."""
     return not _shell_of_script(argv) or _READS_ARGUMENTS.search(argv[-1]) is not None
 
 
 def _shell_of_script(argv: Sequence[str]) -> str:
-    """The shell that reads the last word as its script; empty when there is none."""
-    shells = [at for at, word in enumerate(argv) if os.path.basename(word) in SHELLS]
-    is_script = any(_ends_with_script(argv[at + 1 :]) for at in shells)
+    """The shell that runs the last argument as a script; empty if there is none."""
+    shells = [index for index, word in enumerate(argv) if os.path.basename(word) in SHELLS]
+    is_script = any(_ends_with_script(argv[index + 1 :]) for index in shells)
     return os.path.basename(argv[shells[-1]]) if is_script else ""
 
 
 def _ends_with_script(words: Sequence[str]) -> bool:
-    """Whether these are options of a shell with `-c`, and then the script alone."""
-    at, has_script = 0, False
-    while at < len(words) and words[at][:1] in ("-", "+") and len(words[at]) > 1:
-        is_cluster = not words[at].startswith("--")
-        has_script = has_script or (is_cluster and "c" in words[at])
-        at += 2 if is_cluster and words[at].endswith(("o", "O")) else 1  # `-o pipefail`
-    return has_script and at == len(words) - 1
+    """Whether the words are shell options that include `-c`, followed by just the script."""
+    index, has_script = 0, False
+    while index < len(words) and words[index][:1] in ("-", "+") and len(words[index]) > 1:
+        is_cluster = not words[index].startswith("--")
+        has_script = has_script or (is_cluster and "c" in words[index])
+        index += 2 if is_cluster and words[index].endswith(("o", "O")) else 1  # `-o pipefail`
+    return has_script and index == len(words) - 1
 
 
 def environment(spec: UnitSpec, facts: RunFacts, own: Mapping[str, str]) -> dict[str, str]:
-    """The complete environment of a run; `own` is what its files and `env:` say. Pure: nothing of the caller's shell
-    gets in.
+    """Build the complete environment of a run. Pure: nothing is inherited from the caller.
+
+    `own` holds the variables from `env_file:` and `env:`.
     """
     platform = {
         "HEADWORKS_HOME": facts.home,
@@ -223,10 +221,10 @@ def environment(spec: UnitSpec, facts: RunFacts, own: Mapping[str, str]) -> dict
     if spec.resources is not None and spec.resources.memory_bytes is not None:
         platform["HEADWORKS_MEMORY_LIMIT"] = str(spec.resources.memory_bytes)
     if spec.exclusive:
-        platform["FENCE_TOKEN"] = "1"  # where several nodes could run it, its lease has a greater one
+        platform["FENCE_TOKEN"] = "1"  # in a cluster, the lease supplies a higher token
     if facts.nominal_at is not None:
         platform["HEADWORKS_NOMINAL_AT"] = f"{datetime.fromtimestamp(facts.nominal_at, UTC):%Y-%m-%dT%H:%M:%SZ}"
-    if facts.modules_dir:  # after the unit's own: it holds nothing but `headworks`
+    if facts.modules_dir:  # last, because it contains only `headworks`
         platform["PYTHONPATH"] = ":".join(filter(None, (own.get("PYTHONPATH"), facts.modules_dir)))
     env = {**_defaults(spec, facts), **own, **platform}
     env["PATH"] = search_path(":".join(spec.program_dirs).replace("${home}", facts.home), env["PATH"])
@@ -234,7 +232,7 @@ def environment(spec: UnitSpec, facts: RunFacts, own: Mapping[str, str]) -> dict
 
 
 def _defaults(spec: UnitSpec, facts: RunFacts) -> dict[str, str]:
-    """Variables that every run has; a unit may set them otherwise."""
+    """The variables that every run has, unless the unit overrides them."""
     path = search_path(facts.interpreter_dir, facts.path)
     if spec.content:
         path = search_path(own_programs(release_folders(facts.home, spec)["version_dir"]), path)
@@ -243,42 +241,45 @@ def _defaults(spec: UnitSpec, facts: RunFacts) -> dict[str, str]:
 
 
 def release_folders(home: str, spec: UnitSpec) -> dict[str, str]:
-    """`${version_dir}` and `${data_dir}` of a unit that comes from a release; nothing for units of a file."""
+    """The values of `${version_dir}` and `${data_dir}` for a deployed unit; empty for other units."""
     app = f"{apps_folder(home)}/{spec.app}"
     return {"version_dir": f"{app}/version/{spec.version}", "data_dir": f"{app}/data"} if spec.content else {}
 
 
 def own_programs(release: str) -> str:
-    """The folders in a release that may have programs of its own, as they stand in PATH."""
-    return ":".join(f"{release}/{folder}" for folder in OWN_PROGRAMS)
+    """The program directories of a release, in PATH format."""
+    return ":".join(f"{release}/{directory}" for directory in OWN_PROGRAMS)
 
 
 def search_path(interpreter_dir: str, path: str = SYSTEM_PATH) -> str:
-    """Where a unit's programs are looked for, unless its `env:` says otherwise."""
+    """The PATH of a unit, unless its `env:` overrides it."""
     return f"{interpreter_dir}:{path}" if interpreter_dir else path
 
 
 def user_path(path: str, *but: str) -> str:
-    """The PATH of a shell as units get it: absolute folders, each once, including the system's. `but`: folders to
-    leave out, which belong to Headworks.
+    """Convert a shell's PATH for units: keep absolute directories, add the system's and drop duplicates.
+
+    `but` lists directories to exclude because they belong to Headworks.
     """
-    folders = [folder for folder in path.split(":") if folder.startswith("/") and folder.rstrip("/") not in but]
-    return ":".join(dict.fromkeys([*folders, *SYSTEM_PATH.split(":")]))
+    directories = [
+        directory for directory in path.split(":") if directory.startswith("/") and directory.rstrip("/") not in but
+    ]
+    return ":".join(dict.fromkeys([*directories, *SYSTEM_PATH.split(":")]))
 
 
 def find_program(name: str, directory: str, path: str) -> str:
-    """The absolute path of a program, looked for as the kernel and a shell would: with a `/` in the unit's folder,
-    else in PATH.
-    """
+    """Resolve a program as a shell would: relative to `directory` if its name contains `/`, otherwise in `path`."""
     if "/" in name:
-        places = [os.path.join(directory, name)]
+        candidates = [os.path.join(directory, name)]
     else:
-        places = [f"{folder}/{name}" for folder in path.split(":") if folder]
-    return next((full for full in places if os.access(full, os.X_OK) and os.path.isfile(full)), "")
+        candidates = [f"{entry}/{name}" for entry in path.split(":") if entry]
+    return next(
+        (candidate for candidate in candidates if os.access(candidate, os.X_OK) and os.path.isfile(candidate)), ""
+    )
 
 
 class ProgramFinder:
-    """`find_program` for many units at one moment: it searches a PATH once for each program."""
+    """A caching `find_program` for a batch of units: it searches each PATH once per program."""
 
     def __init__(self) -> None:
         self._found: dict[tuple[str, str], str] = {}
@@ -298,7 +299,7 @@ def _date_and_time(at: int, zone: str) -> tuple[str, str]:
 
 
 class _Expander:
-    """Replaces the `${…}` of one run."""
+    """Expands the `${…}` references of one run."""
 
     def __init__(self, spec: UnitSpec, facts: RunFacts) -> None:
         self.facts = facts
@@ -306,10 +307,10 @@ class _Expander:
         self.secrets: list[str] = []
         self.has_read_secret = False
         self._file_contents: list[str] = []
-        folders = release_folders(facts.home, spec)
-        self.app_dir = folders.get("version_dir") or facts.app_dir or facts.root_dir
-        at = facts.now if facts.nominal_at is None else facts.nominal_at
-        run_date, run_time = _date_and_time(int(at), spec.zone)
+        directories = release_folders(facts.home, spec)
+        self.app_dir = directories.get("version_dir") or facts.app_dir or facts.root_dir
+        timestamp = facts.now if facts.nominal_at is None else facts.nominal_at
+        run_date, run_time = _date_and_time(int(timestamp), spec.zone)
         self.names: dict[str, str] = {
             **spec.vars,
             "platform": facts.platform,
@@ -324,7 +325,7 @@ class _Expander:
             "instance": facts.instance,
             "home": facts.home,
             "run": facts.run,
-            **folders,
+            **directories,
         }
 
     def text(self, text: str, *, is_address: bool = False) -> str:
@@ -343,8 +344,8 @@ class _Expander:
         return expanded
 
     def env_files(self, spec: UnitSpec) -> dict[str, str]:
-        """The variables of all `env_file:`."""
-        files = [EnvFile(os.path.join(self.app_dir, self.text(one.path)), one.required) for one in spec.env_file]
+        """Read the variables from all files in `env_file:`."""
+        files = [EnvFile(os.path.join(self.app_dir, self.text(file.path)), file.required) for file in spec.env_file]
         try:
             return read_env_files(files, _defaults(spec, self.facts))
         except EnvFileError as error:
@@ -357,7 +358,7 @@ class _Expander:
         return replace(container, mounts=mounts, entrypoint=entrypoint, directory=self.text(container.directory))
 
     def stage(self, stage: StageSpec) -> str:
-        """What a stage does, as JSON. Secrets in its addresses are quoted as in any URL."""
+        """Encode the expanded stage as JSON. Secrets in its addresses are percent-encoded."""
         addresses = [self.confidential(text, is_address=True) for text in (stage.source, *stage.targets)]
         program = tuple(map(self.text, stage.program))
         sql = stage.sql and (self.text(stage.sql) or " ")  # an empty file must not mean "without a query"

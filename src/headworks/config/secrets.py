@@ -1,4 +1,4 @@
-"""Secrets: files that only their owner may read, as `${secret:NAME}` and `${file:PATH}` name them."""
+"""Reads the secrets behind `${secret:NAME}` and `${file:PATH}`: files that only their owner may read."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ GENERATED_BYTES = 24
 
 
 def secret_problem(home: str, name: str) -> str:
-    """Why a secret cannot be used, or an empty text."""
+    """Why a secret cannot be used; empty if it can."""
     path = Path(home, Layout.SECRETS, name)
     try:
         mode = path.stat().st_mode
@@ -36,9 +36,7 @@ def secret_problem(home: str, name: str) -> str:
 
 
 def read_secret(home: str, name: str) -> str | None:
-    """The text of `<home>/secrets/<name>` as `read_password` reads it; None when there is none. Refused when others
-    may read it.
-    """
+    """Read `<home>/secrets/<name>` as a password; None if it is missing. Raises Refused if other users can read it."""
     problem = secret_problem(home, name)
     if problem.endswith("does not exist"):
         return None
@@ -59,8 +57,9 @@ def generate_secret(home: str | Path, name: str) -> None:
 
 
 def read_password(path: Path, what: str) -> str | None:
-    """As `read_text`; a single line comes without the empty lines that editors leave below it. A text of several lines
-    keeps them: an empty line is the only way to end it with a line end, which a key of OpenSSH needs.
+    """Like `read_text`, but strip the blank lines that editors leave after a single-line value.
+
+    A multi-line value keeps them: a blank line is the only way to end it with a newline, which OpenSSH keys require.
     """
     text = read_text(path, what)
     if text is None:
@@ -70,7 +69,7 @@ def read_password(path: Path, what: str) -> str | None:
 
 
 def with_secrets(home: str, text: str) -> str:
-    """An address with its `${secret:NAME}` and `${file:PATH}`, quoted as in any URL. Refused when one is missing."""
+    """Expand `${secret:NAME}` and `${file:PATH}` in an address, percent-encoded. Raises Refused if one is missing."""
 
     def answer(ref: Reference) -> str | None:
         if ref.kind == "secret":
@@ -86,7 +85,7 @@ def with_secrets(home: str, text: str) -> str:
 
 
 def expand_url(home: str, text: str) -> str:
-    """As `with_secrets`, except that a reference at the beginning holds the URL itself, and so is not quoted."""
+    """Like `with_secrets`, except that a leading reference holds the URL itself and is not percent-encoded."""
     first = next(iter(parse(text)), "")
     if not isinstance(first, Reference):
         return with_secrets(home, text)
@@ -95,7 +94,7 @@ def expand_url(home: str, text: str) -> str:
 
 
 def secret_path(home: str | os.PathLike[str], text: str) -> Path:
-    """The file that `${secret:name}` or `${file:path}` means."""
+    """The file that `${secret:name}` or `${file:path}` refers to."""
     (ref,) = parse(text)
     assert isinstance(ref, Reference)
     return Path(home, Layout.SECRETS, ref.name) if ref.kind == "secret" else Path(ref.name)
