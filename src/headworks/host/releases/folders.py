@@ -278,7 +278,7 @@ def _is_at(fd: int, path: Path) -> bool:
 
 
 def remove_atomically(path: Path) -> None:
-    """Rename a directory before deleting it, so that nobody sees a partial release."""
+    """Rename a directory before deleting it, so that a partial release is never visible."""
     trash = path.with_name(f"{_REMOVED}{os.getpid()}.{path.name}")
     path.replace(trash)
     remove_tree(trash)

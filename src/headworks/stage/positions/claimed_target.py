@@ -62,7 +62,7 @@ class FirstStart:
         if not (positions or is_fork) and (before := memory.recall(key)) and self._has_vanished(source, before):
             effect = "skipped" if route.spec.start == "newest" else "delivered again"
             route.report(
-                f"the position in {source} for {route.target.shown} has vanished, so the stage starts anew; "
+                f"the position in {source} for {route.target.shown} has vanished, so the stage starts over; "
                 f"records may be {effect}"
             )
         self._key = key

@@ -35,7 +35,7 @@ BROKER_CONFIGS = {
     "auto.create.topics.enable": ("true", "boolean", "create a topic automatically when a client requests it"),
     "default.replication.factor": ("1", "int", "always 1, because there is a single broker"),
     "log.cleanup.policy": ("delete", "list", "default cleanup policy for topics"),
-    "message.max.bytes": (str(TopicSettings().max_message_bytes), "int", "default cleanup policy for topics"),
+    "message.max.bytes": (str(TopicSettings().max_message_bytes), "int", "default size limit of a record batch"),
     "min.insync.replicas": ("1", "int", "always 1, because there is a single broker"),
     PARTITIONS: ("1", "int", "number of partitions for automatically created topics"),
     "offsets.retention.minutes": ("576000", "int", "minimum time for which an unused group keeps its offsets"),
