@@ -1,6 +1,6 @@
-"""Alerts over HTTP: what people were told of and is not solved yet, and who takes care of it.
+"""Endpoints for listing and acknowledging open alerts.
 
-When a problem becomes an alert: `core/alerts.py`.
+`core/alerts.py` decides when a problem becomes an alert.
 """
 
 from __future__ import annotations
@@ -19,12 +19,13 @@ from headworks.system.api.request_body import body_of, caller_of
 from headworks.system.api.requests import asked_by, committed
 
 NOTE_CHARS_MAX = 500
-EXPLAINED_MAX = 10  # with their last output
+EXPLAINED_MAX = 10  # alerts that include their last output
 
 
 class AlertShape(msgspec.Struct, frozen=True):
-    """`about`: a unit, or a part of the machine as in `hw health`. `taken_by`: who takes care of it, if anyone does.
-    `output`: the last lines of the run that tells why; only in the list of alerts, for its newest ten.
+    """An alert. `about` is a unit, or a machine component as in `hw health`. `taken_by` is who acknowledged it.
+
+    `output` is the last lines of the run that caused it, and is set only for the newest ten in the list of alerts.
     """
 
     about: str
@@ -40,15 +41,16 @@ class AlertShape(msgspec.Struct, frozen=True):
 
 
 class Alerts(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/alerts, the oldest first."""
+    """Response of GET /v1/alerts, oldest first."""
 
     alerts: list[AlertShape]
     schema: str = "hw.alerts/1"
 
 
 class Acknowledgement(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/alerts/{about}. `release`: the caller does not take care of it any more. `by`: who asks, when a
-    program such as the console passes it on.
+    """Body of POST /v1/alerts/{about}. `release` withdraws the acknowledgement.
+
+    `by` is the user on whose behalf a program such as the console sends the request.
     """
 
     note: str = ""
@@ -59,13 +61,13 @@ class Acknowledgement(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 @endpoint("GET", "/v1/alerts")
 async def alerts(context: ApiContext, http: Http) -> Alerts:
     """List open alerts."""
-    known = sorted(context.controller.state.alerts.values(), key=lambda one: one.since_at)
-    found = [shape(one) for one in known]
-    for number, one in list(enumerate(known))[-EXPLAINED_MAX:]:
-        if one.problem.run:
-            output = await run_output(http, context.home, one.problem.run)
-            found[number] = msgspec.structs.replace(found[number], output=output)
-    return Alerts(found)
+    open_alerts = sorted(context.controller.state.alerts.values(), key=lambda alert: alert.since_at)
+    shapes = [shape(alert) for alert in open_alerts]
+    for number, alert in list(enumerate(open_alerts))[-EXPLAINED_MAX:]:
+        if alert.problem.run:
+            output = await run_output(http, context.home, alert.problem.run)
+            shapes[number] = msgspec.structs.replace(shapes[number], output=output)
+    return Alerts(shapes)
 
 
 @endpoint("POST", "/v1/alerts/{about:path}", body=Acknowledgement)
@@ -76,11 +78,11 @@ async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
         raise Refused(
             f"cannot save a note of {len(body.note)} characters", hint=f"use at most {NOTE_CHARS_MAX} characters"
         )
-    about = _meant(context.controller.state, http.path_params["about"])
+    about = _resolve_subject(context.controller.state, http.path_params["about"])
     by, note = asked_by(body.by) or await caller_of(http), asked_by(body.note, NOTE_CHARS_MAX)
 
     def is_done(state: State) -> bool:
-        alert = state.alerts.get(about)  # it may have been solved meanwhile
+        alert = state.alerts.get(about)  # it may have been resolved meanwhile
         return alert is None or (alert.taken_by, alert.note) == (("", "") if body.release else (by, note))
 
     state = await committed(context, AlertAcknowledged(about, by, note, body.release), is_done)
@@ -90,13 +92,13 @@ async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
 
 
 def alert_about(state: State, name: str) -> AlertShape | None:
-    """The alert about the unit of an instance."""
+    """Return the alert for an instance's unit, if there is one."""
     alert = state.alerts.get(unit_of(name))
     return shape(alert) if alert is not None else None
 
 
 def shape(alert: Alert) -> AlertShape:
-    """An alert as callers get it."""
+    """Convert an alert to its API representation."""
     problem = alert.problem
     return AlertShape(
         problem.about,
@@ -111,8 +113,8 @@ def shape(alert: Alert) -> AlertShape:
     )
 
 
-def _meant(state: State, name: str) -> str:
-    """What an alert is about, by a name that people use: `web`, `web.2`, `storage:/var`."""
+def _resolve_subject(state: State, name: str) -> str:
+    """Resolve a name such as `web`, `web.2` or `storage:/var` to the subject of an alert."""
     if name in state.alerts:
         return name
     try:

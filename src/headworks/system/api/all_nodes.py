@@ -1,16 +1,16 @@
-"""All nodes: questions that other nodes answer, or of which each has a part of the answer.
+"""Routes queries to other nodes, or fans them out and merges the responses.
 
     GET /v1/units                    this node
-    GET /v1/units?node=every         all nodes in one answer; `unreachable` names those that gave none
+    GET /v1/units?node=every         all nodes, merged; `unreachable` lists those that did not respond
     GET /v1/units?node=edge-1        that node
-    GET /v1/why/api@edge-1           the same for something that has a name
+    GET /v1/why/api@edge-1           a named resource on that node
     GET /v1/events?about=api@edge-1
 
-This node asks the others at once, over TLS. Each answers for itself only, and only what is declared with `anywhere`
-(`endpoints.py`). On a platform of one node nothing is asked, and the answers have no field for nodes.
+This node queries the others concurrently over TLS. Each responds only for itself, and only on endpoints declared with
+`anywhere` (`endpoints.py`). Outside a cluster, no requests are sent and responses have no node fields.
 
-What typed names mean: `headworks/names.py`. How an answer is prepared for another node: `node_responses.py`. Changes on
-other nodes: `node_requests.py`.
+Read next: `headworks/names.py` (name resolution), `node_responses.py` (responses to other nodes), `node_requests.py`
+(changes on other nodes).
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ from headworks.system.api.request_body import WAIT_S_MAX, number
 from headworks.system.nodes.membership import ONE_NODE
 from headworks.system.nodes.peers import Question, decoded
 
-ABOUT = "about"  # a field of queries for anything that has happened: also what is no unit
-NAMED_BY = ("name", ABOUT)  # fields with names of units
-ALONE_S = 30.0  # for one node alone, which may have to read much
+ABOUT = "about"  # query parameter for the subject of an event, which need not be a unit
+NAMED_BY = ("name", ABOUT)  # query parameters that hold unit names
+ALONE_S = 30.0  # timeout for a request to a single node, which may have much to read
 
 
 async def answer(context: ApiContext, declared: Endpoint, http: Http) -> Any:
-    """What this endpoint answers to a user of this node."""
+    """Handle a local user's request, involving other nodes if necessary."""
     if not declared.anywhere:
         return await declared.handler(context, http)
     if context.nodes.identity is None:
@@ -57,32 +57,34 @@ async def answer(context: ApiContext, declared: Endpoint, http: Http) -> Any:
 
 
 class _Call:
-    """One question, and what of it is for which node. `here`: the name of this one."""
+    """One request, split across the nodes that it concerns. `here` is the name of this node."""
 
     def __init__(self, context: ApiContext, declared: Endpoint, http: Http, here: str) -> None:
         self._context, self._declared, self._http, self._here = context, declared, http, here
         self._peers = context.nodes.peers
         self._nodes = http.query_params.getlist("node")
         self._query = [(name, value) for name, value in http.query_params.multi_items() if name != "node"]
-        self._missing = dict[str, Error]()  # nodes that gave no answer, and why
+        self._missing = dict[str, Error]()  # nodes that did not respond, with the error
 
     async def _own(self, query: Query, **path_params: str) -> Any:
-        """What this node answers."""
-        more = {"path_params": path_params, "query_string": urlencode(query).encode()}
-        found = await self._declared.handler(self._context, Http({**self._http.scope, **more}, self._http.receive))
-        return replace(found, node=self._here) if self._nodes and isinstance(found, NodeResponse) else found
+        """Run the handler on this node."""
+        overrides = {"path_params": path_params, "query_string": urlencode(query).encode()}
+        response = await self._declared.handler(
+            self._context, Http({**self._http.scope, **overrides}, self._http.receive)
+        )
+        return replace(response, node=self._here) if self._nodes and isinstance(response, NodeResponse) else response
 
     async def _alone(self, node: str, path: str, query: Query, shape: Any) -> tuple[bytes, Any]:
-        """What one node answers, which may take longer than an answer of all: as it came, and in a shape."""
+        """Query a single node, with a longer timeout than a fan-out. Returns the raw and the decoded body."""
         wait_s = number(self._http, "wait", 0, WAIT_S_MAX)
         question = Question("GET", other_nodes.target(path, query))
-        told = await self._peers.ask_patiently(node, question, ALONE_S + wait_s)
-        return told.body, decoded(node, told, shape)
+        response = await self._peers.ask_patiently(node, question, ALONE_S + wait_s)
+        return response.body, decoded(node, response, shape)
 
-    # --- something that has a name, and so is on one node
+    # --- named resources, which are on one node
 
     async def of_name(self) -> Any:
-        """The answer about what the path names. What is not here may be on another node, if the caller asks all."""
+        """Respond for the resource in the path. If all nodes are selected, look for it on the others too."""
         (field, typed), *_ = self._http.path_params.items()
         name, node = split_node(typed)
         if node_requests.AND in node:
@@ -90,9 +92,9 @@ class _Call:
         node = node or next(iter(self._nodes), "")
         if node == EVERY and issubclass(self._declared.answer, MergedResponse):
             known, self._missing = await other_nodes.known(self._context, self._peers.managed)
-            places = {node or self._here: name for name, node in self._meant(known, name, is_unit=True)}
-            path = other_nodes.path_of(self._declared.path, name := next(iter(places.values())))
-            return await self._joined(path, dict.fromkeys(places, self._query), **{field: name})
+            name_by_node = {node or self._here: name for name, node in self._resolve(known, name, is_unit=True)}
+            path = other_nodes.path_of(self._declared.path, name := next(iter(name_by_node.values())))
+            return await self._joined(path, dict.fromkeys(name_by_node, self._query), **{field: name})
         if node in ("", EVERY, self._here):
             try:
                 return await self._own(self._query, **{field: name})
@@ -105,7 +107,7 @@ class _Call:
         return Response(body, media_type="application/json")
 
     async def _of_request(self, id: str, nodes: Sequence[str]) -> Any:
-        """What has become of a request to several nodes."""
+        """Return the merged status of a request that was sent to several nodes."""
         path = other_nodes.path_of(self._declared.path, id)
 
         async def answer_of(node: str) -> Any:
@@ -116,10 +118,10 @@ class _Call:
         answers = await asyncio.gather(*(answer_of(other_nodes.checked(self._context, node)) for node in nodes))
         return node_requests.merge_responses(dict(zip(nodes, answers, strict=True)))
 
-    # --- lists, of which each node has a part
+    # --- lists, merged from all nodes
 
     async def of_all(self) -> Any:
-        """The answers of the chosen nodes as one."""
+        """Query the selected nodes and merge their responses."""
         typed = [value for name, value in self._query if name in NAMED_BY]
         if not self._nodes and not any("@" in word for word in typed):
             return await self._declared.handler(self._context, self._http)
@@ -135,26 +137,26 @@ class _Call:
         return await self._joined(self._declared.path, queries)
 
     async def _joined(self, path: str, queries: dict[str, Query], **path_params: str) -> Any:
-        """The answers of these nodes as one."""
+        """Send each node its query and merge the responses."""
         shape, own = self._declared.answer, queries.pop(self._here, None)
         own_answer, others = await asyncio.gather(
             self._own_part(own, path_params),
             self._others(path, queries, is_alone=own is None and len(queries) == 1),
         )
-        found = {**own_answer.found, **others.found}
+        responses = {**own_answer.found, **others.found}
         self._missing |= own_answer.missing | others.missing
-        if not found:
+        if not responses:
             raise next(iter(self._missing.values()))
         unreachable = [
             Unreachable(node, error.message, self._peers.is_edge(node))
             for node, error in sorted(self._missing.items())
-            if not isinstance(error, NotFound)  # it has no such part
+            if not isinstance(error, NotFound)  # the node is reachable, but lacks the resource
         ]
-        joined = shape.joined(found, self._here, self._http.query_params)
+        joined = shape.joined(responses, self._here, self._http.query_params)
         return replace(joined, node=self._here, unreachable=unreachable)
 
     async def _own_part(self, query: Query | None, path_params: dict[str, str]) -> NodeResponses:
-        """What this node answers, if it is asked. It may lack what others have."""
+        """Return this node's response, if it has a query. NotFound is not fatal: other nodes may have the resource."""
         if query is None:
             return NodeResponses({}, {})
         try:
@@ -163,7 +165,7 @@ class _Call:
             return NodeResponses({}, {self._here: error})
 
     async def _others(self, path: str, queries: dict[str, Query], *, is_alone: bool) -> NodeResponses:
-        """What other nodes answer."""
+        """Return the responses of the other nodes."""
         shape = self._declared.answer
         if not is_alone:
             return await other_nodes.ask(self._context, path, queries, shape)
@@ -171,15 +173,15 @@ class _Call:
         return NodeResponses({node: (await self._alone(node, path, query, shape))[1]}, {})
 
     async def _words(self, typed: Sequence[str], field: str) -> dict[str, list[str]]:
-        """The chosen nodes, each with the names that it is asked about."""
+        """Map each selected node to the names to query it for."""
         chosen = self._chosen()
         if not typed:
             return {node: [] for node in chosen}
-        found, elsewhere = dict[str, list[str]](), list[str]()
+        by_node, elsewhere = dict[str, list[str]](), list[str]()
         for word in typed:
             name, node = split_node(word)
             if node not in ("", EVERY) or len(chosen) == 1:
-                found.setdefault(other_nodes.checked(self._context, node or chosen[0]), []).append(name)
+                by_node.setdefault(other_nodes.checked(self._context, node or chosen[0]), []).append(name)
             else:
                 elsewhere.append(name)
         if elsewhere:
@@ -187,21 +189,21 @@ class _Call:
                 self._context, [node for node in chosen if node != self._here]
             )
             for word in elsewhere:
-                for name, node in self._meant(known, word, is_unit=field != ABOUT):
-                    names = found.setdefault(node or self._here, [])
+                for name, node in self._resolve(known, word, is_unit=field != ABOUT):
+                    names = by_node.setdefault(node or self._here, [])
                     names += [name] if name not in names else []
-        return {node: names for node, names in found.items() if node not in self._missing}
+        return {node: names for node, names in by_node.items() if node not in self._missing}
 
     def _chosen(self) -> list[str]:
-        """The nodes that the caller wants to hear."""
+        """Return the nodes that the client selected."""
         if EVERY in self._nodes or not self._nodes:
             return [self._here, *self._peers.managed]
         return list(dict.fromkeys(other_nodes.checked(self._context, node) for node in self._nodes))
 
-    def _meant(self, known: Names, word: str, *, is_unit: bool) -> list[tuple[str, str]]:
-        """The units or instances that a word means, each with its node. What is no unit may be known to any node."""
+    def _resolve(self, known: Names, word: str, *, is_unit: bool) -> list[tuple[str, str]]:
+        """Resolve a name to units or instances, each with its node. Any node may have a subject that is not a unit."""
         try:
-            found = known.resolve(word)
+            matches = known.resolve(word)
         except NotFound as error:
             if not is_unit:
                 return [(word, node) for node in self._chosen()]
@@ -214,10 +216,12 @@ class _Call:
             if self._missing:
                 error.hint = f"it may be on {', '.join(sorted(self._missing))}, which did not respond"
             raise
-        return list(dict.fromkeys(split_node(unit_of(one) if number_of(word) is None else one) for one in found))
+        return list(
+            dict.fromkeys(split_node(unit_of(match) if number_of(word) is None else match) for match in matches)
+        )
 
 
 def why_nowhere(apps: Mapping[str, ClusterApp], word: str) -> str:
-    """Why an instance that several nodes could run is on none of them; empty when the word names no such one."""
-    reasons = ((f"{name}/{one}", reason) for name, app in apps.items() for one, reason in app.reasons.items())
+    """Return why the named instance of a cluster app has no node, or an empty string if there is no such instance."""
+    reasons = ((f"{name}/{instance}", reason) for name, app in apps.items() for instance, reason in app.reasons.items())
     return next((reason for name, reason in reasons if word in spellings(name)), "")

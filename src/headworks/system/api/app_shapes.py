@@ -1,4 +1,4 @@
-"""The shapes in which the API shows apps, their releases and upgrades. Who calls this: `apps.py`, `cluster_apps.py`."""
+"""API representations of apps, releases and upgrades. Used by `apps.py` and `cluster_apps.py`."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ ReleaseState = Literal["current", "upgrading", "going back", "released", "rolled
 
 
 class UpgradeShape(msgspec.Struct, frozen=True, rename={"from_": "from"}):
-    """An upgrade on its way. `wave` of `waves`: where it is. `waits`: for what; `reason`: why the old release returns;
-    `paused`: by whom or why. `queued`: the release that follows. `nodes`: those that have the new release, if several
-    nodes get it; then each of them is a wave.
+    """An upgrade in progress, at step `wave` of `waves`.
+
+    `waits` is what blocks it, `reason` why it is rolling back, `paused` who paused it or why, and `queued` the next
+    release. For a cluster app, each node is one wave, and `nodes` lists those that have the new release.
     """
 
     from_: str
@@ -34,11 +35,11 @@ class UpgradeShape(msgspec.Struct, frozen=True, rename={"from_": "from"}):
 
 
 class AppShape(msgspec.Struct, frozen=True):
-    """One app. `release` is null for apps of platform.yaml. `rolled_back`: a newer release that has failed, and why.
+    """An app. `release` is null for apps in platform.yaml. `rolled_back` names a newer, failed release and the cause.
 
-    Of an app on `several_nodes`, `instances` lists the nodes assigned to each instance, and `reasons` why one has no
-    node, or stays on one that it should leave. `nodes` is the actual state that each node reports, and `missing` says
-    why a desired instance is not running. `stale`: why this node cannot know whether others have a newer release.
+    For a cluster app (`several_nodes`), `instances` lists the nodes assigned to each instance, and `reasons` explains
+    why one is unplaced or cannot move. `nodes` is the actual state that each node reports, `missing` explains why a
+    desired instance is not running, and `stale` why this node's view may be outdated.
     """
 
     name: str
@@ -58,7 +59,7 @@ class AppShape(msgspec.Struct, frozen=True):
 
 
 class CandidateShape(msgspec.Struct, frozen=True):
-    """An archive in the folder of the apps that waits to be started. `app`: empty when `trouble` says why."""
+    """An archive in the apps directory that has not been deployed. If `app` is empty, `trouble` gives the reason."""
 
     path: str
     app: str
@@ -66,7 +67,7 @@ class CandidateShape(msgspec.Struct, frozen=True):
 
 
 class Apps(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/apps."""
+    """Response of GET /v1/apps."""
 
     apps: list[AppShape]
     candidates: list[CandidateShape] = []
@@ -75,9 +76,11 @@ class Apps(msgspec.Struct, frozen=True):
 
 
 class ReleaseShape(msgspec.Struct, frozen=True):
-    """A release, without its units. `in_use`: its folder is needed, also by a run that was started from it. `kept`: a
-    user has marked it, so it is never removed. `removed`: its folder is gone, so it cannot be used again.
-    `nodes`: the live nodes that run it, if the app is on several nodes.
+    """A release, without its units.
+
+    `in_use`: its directory is needed, for example by a run started from it. `kept`: a user has protected it from
+    cleanup. `removed`: its directory was deleted, so it cannot be reactivated. `nodes`: for a cluster app, the live
+    nodes that run it.
     """
 
     number: int
@@ -96,7 +99,7 @@ class ReleaseShape(msgspec.Struct, frozen=True):
 
 
 class Releases(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/apps/{app}/releases. The newest is the last one."""
+    """Response of GET /v1/apps/{app}/releases, oldest first."""
 
     app: str
     releases: list[ReleaseShape]
@@ -104,9 +107,11 @@ class Releases(msgspec.Struct, frozen=True):
 
 
 class UpgradeBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/apps/{app}/upgrade and …/rollback. `release`: its name or number; null for the newest one, or
-    the one before. `plan`: only tell what would happen. `control` changes an upgrade that is on its way. `by`: who
-    asks, when a program such as the console passes it on. `allow_move`: units may leave the node of their data.
+    """Body of POST /v1/apps/{app}/upgrade and …/rollback.
+
+    `release` is a name or number; null selects the newest release, or the previous one for a rollback. `plan` requests
+    a dry run. `control` acts on an upgrade in progress. `by` is the user on whose behalf a program such as the console
+    sends the request. `allow_move` lets units leave the node that has their data.
     """
 
     release: str | int | None = None
@@ -123,14 +128,14 @@ class HoldBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class WaveShape(msgspec.Struct, frozen=True):
-    """The units that are changed together, and how."""
+    """The changes that are applied together in one wave."""
 
     sequence: int
     changes: list[Change]
 
 
 class Upgrade(msgspec.Struct, frozen=True, rename={"from_": "from"}):
-    """An upgrade that was asked for, or its plan: then `request` is null."""
+    """A requested upgrade, or its plan if `request` is null."""
 
     app: str
     from_: str

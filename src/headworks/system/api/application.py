@@ -1,11 +1,11 @@
-"""The API: HTTP and JSON over the platform's own socket; `curl --unix-socket` is a full client.
+"""The HTTP and JSON API on the platform's Unix socket. `curl --unix-socket` is a complete client.
 
-Reading answers from the last committed state. Changing means asking for a *request*: it is written down before the
-answer goes out, and has an id to follow. Only the platform's own user and root may call; the kernel says who calls.
-Other nodes reach a part of it (`for_nodes`); their certificates say who they are.
+Reads are served from the last committed state. A change creates a *request*, which is committed before the response is
+sent and can be tracked by its ID. Only the platform's user and root have access, as identified by their peer
+credentials. Other nodes authenticate with certificates and can reach a subset (`for_nodes`).
 
-Each module of this folder has the name of a resource and declares its endpoints (`endpoints.py`): `GET /v1/units` is in
-`units.py`, and `GET /v1/self/values`, the same for units, in `values.py`. The socket: `server.py`.
+Each module in this package is named after a resource and declares its endpoints (`endpoints.py`): `GET /v1/units` is in
+`units.py`, and the unit-facing `GET /v1/self/values` is in `values.py`. `server.py` serves the socket.
 """
 
 from __future__ import annotations
@@ -29,12 +29,14 @@ from headworks.system.api.endpoints import Endpoint, Http, endpoints
 from headworks.system.api.request_body import calling_edge, is_for_units, unit_of
 from headworks.system.nodes import served_store
 
-ENDPOINTS = endpoints()  # all that they need is imported before the first call
+ENDPOINTS = endpoints()  # imports all handlers before the first request
 
 
 def application(context: ApiContext) -> Any:
-    """The whole API as one ASGI application."""
-    routes: list[Any] = [Route(one.path, _route(context, one), methods=[one.method]) for one in ENDPOINTS]
+    """Build the ASGI application for local clients."""
+    routes: list[Any] = [
+        Route(declared.path, _route(context, declared), methods=[declared.method]) for declared in ENDPOINTS
+    ]
     routes.append(WebSocketRoute("/v1/live", live.endpoint(context)))
     routes.append(WebSocketRoute("/v1/self/channel", channel.endpoint(context)))
     return _Guard(Starlette(routes=routes, exception_handlers={404: _no_such_page, 405: _no_such_page}))
@@ -45,10 +47,10 @@ def _route(context: ApiContext, declared: Endpoint) -> Callable[[Http], Awaitabl
         try:
             if is_for_units(declared.path):
                 unit_of(context, http)
-            found = await all_nodes.answer(context, declared, http)
+            response = await all_nodes.answer(context, declared, http)
         except Error as error:
             return error_response(error)
-        return found if isinstance(found, Response) else json_response(found, declared.status)
+        return response if isinstance(response, Response) else json_response(response, declared.status)
 
     return route
 
@@ -56,29 +58,31 @@ def _route(context: ApiContext, declared: Endpoint) -> Callable[[Http], Awaitabl
 def _route_for_nodes(context: ApiContext, declared: Endpoint) -> Callable[[Http], Awaitable[Response]]:
     async def route(http: Http) -> Response:
         try:
-            found = await declared.handler(context, http)
+            response = await declared.handler(context, http)
         except Error as error:
             if declared.anywhere:
                 return await node_responses.for_node(context, error.to_dict(), error.http_status)
             return error_response(error)
         if declared.anywhere:
-            return await node_responses.for_node(context, found, declared.status)
-        return found if isinstance(found, Response) else json_response(found, declared.status)
+            return await node_responses.for_node(context, response, declared.status)
+        return response if isinstance(response, Response) else json_response(response, declared.status)
 
     return route
 
 
 def for_nodes(context: ApiContext) -> Any:
-    """What other nodes, and machines that want to join, may call."""
+    """Build the ASGI application for other nodes and for machines that are joining."""
     routes: list[Any] = [
-        Route(one.path, _route_for_nodes(context, one), methods=[one.method])
-        for one in ENDPOINTS
-        if one.nodes or one.guests or one.anywhere
+        Route(declared.path, _route_for_nodes(context, declared), methods=[declared.method])
+        for declared in ENDPOINTS
+        if declared.nodes or declared.guests or declared.anywhere
     ]
     routes.append(WebSocketRoute(STORE_PATH, served_store.endpoint(context)))
-    open_to_guests = {(one.method, one.path) for one in ENDPOINTS if one.guests}
+    open_to_guests = {(declared.method, declared.path) for declared in ENDPOINTS if declared.guests}
     edge_routes: list[Any] = [
-        Route(one.path, _route_for_nodes(context, one), methods=[one.method]) for one in ENDPOINTS if one.edges
+        Route(declared.path, _route_for_nodes(context, declared), methods=[declared.method])
+        for declared in ENDPOINTS
+        if declared.edges
     ]
     edge_routes.append(WebSocketRoute(STORE_PATH, served_store.endpoint(context)))
     edge_routes.append(WebSocketRoute(TUNNEL_PATH, served_store.tunnel_endpoint(context)))
@@ -106,7 +110,7 @@ async def _no_such_page(http: Http, _: Exception) -> Response:
 
 
 async def _refuse(error: Error, scope: Any, receive: Any, send: Any) -> None:
-    """Answer with an error; a WebSocket is closed."""
+    """Send an error response, or close the WebSocket."""
     if scope["type"] == "http":
         await error_response(error)(scope, receive, send)
     else:
@@ -114,8 +118,9 @@ async def _refuse(error: Error, scope: Any, receive: Any, send: Any) -> None:
 
 
 class _Guard:
-    """Lets in whom the kernel names as the platform's own user, or root. Units may be other users: below /v1/self their
-    token says who they are.
+    """Admits only the platform's user and root, by peer credentials.
+
+    Paths below /v1/self use tokens instead, because units may run as other users.
     """
 
     def __init__(self, app: Any) -> None:
@@ -136,7 +141,7 @@ class _Guard:
 
 
 class _NodeGuard:
-    """Lets in nodes, and others only where guests may call. `system/nodes/listener.py` says who calls."""
+    """Admits nodes, and other clients only to guest endpoints. `system/nodes/listener.py` authenticates them."""
 
     def __init__(self, app: Any, open_to_guests: Container[tuple[str, str]], for_edges: Any) -> None:
         self.app, self._open, self._for_edges = app, open_to_guests, for_edges

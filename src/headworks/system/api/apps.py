@@ -1,6 +1,6 @@
 """Apps and their releases, for `hw deploy`, `hw app`, `hw upgrade`, `hw rollback`, `hw history` and `hw versions`.
 
-An upgrade is followed on its request, like every other change. Its steps: `core/releases/upgrades.py`.
+Like any other change, an upgrade is tracked by its request. Its steps are in `core/releases/upgrades.py`.
 """
 
 from __future__ import annotations
@@ -68,15 +68,17 @@ async def apps(context: ApiContext, http: Http) -> Apps:
     counts: dict[str, int] = dict.fromkeys(state.deployments, 0)
     for unit in state.spec.units.values() if state.spec is not None else ():
         counts[unit.app] = counts.get(unit.app, 0) + 1
-    found = await asyncio.to_thread(lambda: [CandidateShape(*one) for one in candidates(context.home)])
-    known = {name: _app(state, name, count, now) for name, count in counts.items()}
-    known |= await cluster_apps.shown(context)
-    known |= {name: cluster_apps.marked(context, one) for name, one in known.items()}
+    candidate_shapes = await asyncio.to_thread(
+        lambda: [CandidateShape(*candidate) for candidate in candidates(context.home)]
+    )
+    by_name = {name: _app(state, name, count, now) for name, count in counts.items()}
+    by_name |= await cluster_apps.shown(context)
+    by_name |= {name: cluster_apps.marked(context, shape) for name, shape in by_name.items()}
     for app, url in sorted(set(_addresses(state))):
-        known[app] = msgspec.structs.replace(known[app], addresses=[*known[app].addresses, url])
+        by_name[app] = msgspec.structs.replace(by_name[app], addresses=[*by_name[app].addresses, url])
     remote_clients = context.nodes.apps.remote_clients.required() if context.nodes.apps is not None else None
     revocations = list(pending_revocations(context.controller.state, remote_clients))
-    return Apps([one for _, one in sorted(known.items())], found, revocations=revocations)
+    return Apps([shape for _, shape in sorted(by_name.items())], candidate_shapes, revocations=revocations)
 
 
 def _addresses(state: State) -> Iterable[tuple[str, str]]:
@@ -105,7 +107,7 @@ def _app(state: State, name: str, units: int, now: Now) -> AppShape:
 
 
 def upgrade_of(state: State, deployment: Deployment, now: Now) -> UpgradeShape | None:
-    """The upgrade of an app as answers show it."""
+    """Return the API representation of an app's upgrade in progress, if any."""
     rollout, app = deployment.rollout, deployment.app
     if rollout is None:
         return None
@@ -133,55 +135,59 @@ async def releases(context: ApiContext, http: Http) -> Releases:
     if app == OF_PLATFORM:
         versions = await asyncio.to_thread(platform_versions.versions_of, context.home)
         if versions is not None:
-            return Releases(app, [ReleaseShape(**one) for one in platform_versions.history(versions)])
+            return Releases(app, [ReleaseShape(**entry) for entry in platform_versions.history(versions)])
     used = set(folders_in_use(state, app))
     shared = cluster_apps.releases(context, app, used)
-    ours = [_release(state, one, used) for one in (releases_of(state, app) if shared else _known(state, app))]
+    local = [_release(state, release, used) for release in (releases_of(state, app) if shared else _known(state, app))]
     if app != OF_FILES:
-        ours = await asyncio.to_thread(_with_removed, ours, AppFolder(Path(context.home), app))
+        local = await asyncio.to_thread(_with_removed, local, AppFolder(Path(context.home), app))
     if shared:
         shared = await asyncio.to_thread(_with_pruned, shared, state, AppFolder(Path(context.home), app))
-    return Releases(app, [*(one for one in ours if one.number not in shared), *shared.values()])
+    return Releases(app, [*(shape for shape in local if shape.number not in shared), *shared.values()])
 
 
-def _with_removed(known: list[ReleaseShape], folder: AppFolder) -> list[ReleaseShape]:
-    return [msgspec.structs.replace(one, removed=not (folder.versions / one.name).is_dir()) for one in known]
+def _with_removed(shapes: list[ReleaseShape], app_directory: AppFolder) -> list[ReleaseShape]:
+    return [
+        msgspec.structs.replace(shape, removed=not (app_directory.versions / shape.name).is_dir()) for shape in shapes
+    ]
 
 
-def _with_pruned(shared: dict[int, ReleaseShape], state: State, folder: AppFolder) -> dict[int, ReleaseShape]:
+def _with_pruned(shared: dict[int, ReleaseShape], state: State, app_directory: AppFolder) -> dict[int, ReleaseShape]:
     """Mark the cluster releases that this node has deleted. It cannot judge those that it never prepared."""
-    prepared = [shape for shape in shared.values() if not shape.in_use and release_of(state, folder.name, shape.number)]
-    return shared | {shape.number: shape for shape in _with_removed(prepared, folder)}
+    prepared = [
+        shape for shape in shared.values() if not shape.in_use and release_of(state, app_directory.name, shape.number)
+    ]
+    return shared | {shape.number: shape for shape in _with_removed(prepared, app_directory)}
 
 
 def _known(state: State, app: str) -> list[Release]:
-    found = releases_of(state, app)
+    app_releases = releases_of(state, app)
     from_file = state.spec is not None and any(unit.app == app for unit in state.spec.units.values())
-    if not found and not from_file:
+    if not app_releases and not from_file:
         raise NotFound(f"cannot find releases of {app}", hint="list apps with `hw app ls`", code="no_such_app")
-    return found
+    return app_releases
 
 
 def _release(state: State, release: Release, used: Iterable[str]) -> ReleaseShape:
     deployment = state.deployments.get(release.app)
     rollout = deployment.rollout if deployment is not None else None
-    word: ReleaseState = release.outcome or "new"
+    phase: ReleaseState = release.outcome or "new"
     if rollout is not None and release.number == rollout.new:
-        word = "going back" if rollout.is_back else "upgrading"
+        phase = "going back" if rollout.is_back else "upgrading"
     elif release.number == (deployment.current if deployment is not None else _newest_of_files(state, release.app)):
-        word = "current"
+        phase = "current"
     return ReleaseShape(
-        release.number, release.name, release.digest, release.source, release.by, release.at, word, release.reason,
+        release.number, release.name, release.digest, release.source, release.by, release.at, phase, release.reason,
         release.ended_at, release.name in used, release.kept,
     )  # fmt: skip
 
 
 def _newest_of_files(state: State, app: str) -> int:
-    """The configuration of platform.yaml that is applied now; 0 for other apps."""
+    """Return the number of the current platform.yaml configuration, or 0 for other apps."""
     return applied_before(state)[-1].number if app == OF_FILES else 0
 
 
-# --- changing
+# --- changes
 
 
 @endpoint("POST", "/v1/apps/{app}/releases", query=("allow_move",), body=Release, status=202)
@@ -190,11 +196,11 @@ async def add_release(context: ApiContext, http: Http) -> Upgrade:
     body, by = await body_of(http, Release, BODY_BYTES_MAX), await caller_of(http)
     if body.app != http.path_params["app"]:
         raise Refused(f"cannot deploy {body.app} as {http.path_params['app']}", code="bad_release")
-    several = cluster_apps.of(context, body)
+    cluster = cluster_apps.of(context, body)
     if context.nodes.apps is not None and http.query_params.get("allow_move") != "true":
         context.nodes.apps.check_storage(body.app, body)  # also if a removed cluster app returns as a local app
-    if several is not None:
-        return await cluster_apps.deploy(context, several, body, by)
+    if cluster is not None:
+        return await cluster_apps.deploy(context, cluster, body, by)
     async with context.controller.applying:
         now = context.clock.now()
         body = msgspec.structs.replace(body, at=now.wall)
@@ -208,21 +214,21 @@ async def upgrade(context: ApiContext, http: Http) -> Upgrade:
     """Deploy an existing release, or pause, resume or cancel a deployment."""
     body, app = await body_of(http, UpgradeBody), http.path_params["app"]
     by = asked_by(body.by) or await caller_of(http)
-    if (several := cluster_apps.of(context, app)) is not None:
-        return await cluster_apps.change(context, several, app, body, by)
+    if (cluster := cluster_apps.of(context, app)) is not None:
+        return await cluster_apps.change(context, cluster, app, body, by)
     async with context.controller.applying:
         state = context.controller.state
         if body.control is not None:
             return await _control(context, app, body.control, by)
-        known = _known(state, app)
-        if not known or app == OF_FILES:
+        app_releases = _known(state, app)
+        if not app_releases or app == OF_FILES:
             hint = "apply the file with `hw apply`, or create releases of an app with `hw deploy`"
             raise Refused(f"cannot upgrade {app}: the app is declared in platform.yaml", hint=hint, code="from_file")
-        if body.release is None and known[-1].outcome == "rolled back":
-            last = known[-1]
+        if body.release is None and app_releases[-1].outcome == "rolled back":
+            last = app_releases[-1]
             message = f"cannot upgrade {app}: its latest release {last.name} was rolled back ({last.reason})"
             raise Conflict(message, hint=f"retry it with `hw upgrade {app} {last.name}`", code="rolled_back")
-        release = _chosen(known, app, body.release) if body.release is not None else known[-1]
+        release = _find_release(app_releases, app, body.release) if body.release is not None else app_releases[-1]
         return await _begin(context, release, by, "known", only_plan=body.plan)
 
 
@@ -234,17 +240,17 @@ async def rollback(context: ApiContext, http: Http) -> Upgrade:
     """
     body, app = await body_of(http, UpgradeBody), http.path_params["app"]
     by = asked_by(body.by) or await caller_of(http)
-    if (several := cluster_apps.of(context, app)) is not None:
-        return await cluster_apps.change(context, several, app, body, by, is_back=True)
+    if (cluster := cluster_apps.of(context, app)) is not None:
+        return await cluster_apps.change(context, cluster, app, body, by, is_back=True)
     async with context.controller.applying:
         if app == OF_FILES:
             done = await roll_back_files(context, body.release, by, only_plan=body.plan)
             waves_of = [WaveShape(0, done.changes)] if done.changes else []
             return Upgrade(app, done.old, done.new.name, done.new.number, done.request or None, waves_of)
         state = context.controller.state
-        known, history = _known(state, app), local_history(state, app)
+        app_releases, history = _known(state, app), local_history(state, app)
         target = body.release if body.release is not None else validate_release.previous_release(app, history)
-        release = _chosen(known, app, target)
+        release = _find_release(app_releases, app, target)
         validate_release.check_rollback(history, release)
         return await _begin(context, release, by, "back", only_plan=body.plan)
 
@@ -253,8 +259,8 @@ async def rollback(context: ApiContext, http: Http) -> Upgrade:
 async def remove(context: ApiContext, http: Http) -> Upgrade:
     """Remove a deployed app, keeping its files and data."""
     by, app = await caller_of(http), http.path_params["app"]
-    if (several := cluster_apps.of(context, app)) is not None:
-        return await cluster_apps.change(context, several, app, UpgradeBody(0), by, is_back=True)
+    if (cluster := cluster_apps.of(context, app)) is not None:
+        return await cluster_apps.change(context, cluster, app, UpgradeBody(0), by, is_back=True)
     async with context.controller.applying:
         state = context.controller.state
         if app not in state.deployments:
@@ -271,26 +277,26 @@ async def remove(context: ApiContext, http: Http) -> Upgrade:
 async def hold(context: ApiContext, http: Http) -> Request:
     """Stop or restart all units of a cluster app by setting or releasing its hold."""
     app, body, by = http.path_params["app"], await body_of(http, HoldBody), await caller_of(http)
-    if (several := cluster_apps.of(context, app)) is None:
+    if (cluster := cluster_apps.of(context, app)) is None:
         hint = "use POST /v1/requests to hold the units of a local app"
         raise Refused(f"cannot hold {app} across the cluster: it is not a cluster app", hint=hint, code="one_node")
-    await cluster_apps.check_store(several)
-    return await several.hold(app, by, held=body.held)
+    await cluster_apps.check_store(cluster)
+    return await cluster.hold(app, by, held=body.held)
 
 
-def _chosen(known: list[Release], app: str, wanted: str | int) -> Release:
-    """The newest release with this name, or the one with this number."""
-    for release in reversed(known):
-        if wanted in (release.name, release.number):
+def _find_release(app_releases: list[Release], app: str, selector: str | int) -> Release:
+    """Return the newest release with the given name or number."""
+    for release in reversed(app_releases):
+        if selector in (release.name, release.number):
             return release
-    names = ", ".join(dict.fromkeys(one.name for one in reversed(known)))
-    raise NotFound(f"cannot find {app} {wanted}", hint=f"available releases: {names}", code="no_such_release")
+    names = ", ".join(dict.fromkeys(other.name for other in reversed(app_releases)))
+    raise NotFound(f"cannot find {app} {selector}", hint=f"available releases: {names}", code="no_such_release")
 
 
 async def _begin(
     context: ApiContext, release: Release, by: str, how: Literal["new", "known", "back"], *, only_plan: bool = False
 ) -> Upgrade:
-    """Check the way to a release, and begin it. The lock `Controller.applying` is held."""
+    """Validate the transition to a release and start it. The caller must hold `Controller.applying`."""
     state, app, now = context.controller.state, release.app, context.clock.now()
     deployment = state.deployments.get(app, Deployment(app))
     rollout = deployment.rollout
@@ -298,21 +304,21 @@ async def _begin(
         to = name_of(state, app, rollout.new)
         hint = f"wait, or roll back with `hw upgrade {app} --cancel`"
         raise Conflict(f"cannot change {app}: the deployment of {to} is in progress", hint=hint, code="upgrading")
-    folder = AppFolder(Path(context.home), app).versions / release.name
-    if release.number and not await asyncio.to_thread(folder.is_dir):
+    directory = AppFolder(Path(context.home), app).versions / release.name
+    if release.number and not await asyncio.to_thread(directory.is_dir):
         hint = f"redeploy it with `hw deploy`, or list releases with `hw releases {app}`"
         raise NotFound(
-            f"cannot use {app} {release.name}: its directory {folder} no longer exists", hint=hint, code="no_folder"
+            f"cannot use {app} {release.name}: its directory {directory} no longer exists", hint=hint, code="no_folder"
         )
     await asyncio.to_thread(check_usable, AppFolder(Path(context.home), app), release.name)
     limit = context.store.limits.value_bytes_max
-    numbers = (deployment.current,) if rollout is None else (rollout.old, rollout.new)  # it follows one of these
+    numbers = (deployment.current,) if rollout is None else (rollout.old, rollout.new)  # it starts from one of these
     for number in numbers:
         await asyncio.to_thread(validate_release.check_way, state, number, release, now, limit)
     before, after = units_of(state, app, numbers[-1]), release.spec.units
     planned = [WaveShape(*wave) for wave in plan_waves(before, after, runs_tasks=how != "back")]
-    had = name_of(state, app, numbers[-1]) if numbers[-1] else ""
-    answer = Upgrade(app, had, release.name, release.number, None, planned[::-1] if how == "back" else planned)
+    old_name = name_of(state, app, numbers[-1]) if numbers[-1] else ""
+    answer = Upgrade(app, old_name, release.name, release.number, None, planned[::-1] if how == "back" else planned)
     if only_plan:
         return answer
     args = {"app": app, "release": release.name}
@@ -326,32 +332,34 @@ async def _committed(context: ApiContext, event: Event, request: str) -> None:
     await committed(context, event, lambda state: request in state.requests)
 
 
-async def _control(context: ApiContext, app: str, word: Literal["pause", "resume", "cancel"], by: str) -> Upgrade:
-    """Pause, continue or cancel the upgrade that is on its way."""
+async def _control(context: ApiContext, app: str, action: Literal["pause", "resume", "cancel"], by: str) -> Upgrade:
+    """Pause, resume or cancel the upgrade in progress."""
     state = context.controller.state
     deployment = state.deployments.get(app)
     rollout = deployment.rollout if deployment is not None else None
-    if rollout is None or rollout.is_back or (word == "resume" and not rollout.paused):
-        told = "no deployment is paused" if word == "resume" else "no deployment is in progress"
+    if rollout is None or rollout.is_back or (action == "resume" and not rollout.paused):
+        reason = "no deployment is paused" if action == "resume" else "no deployment is in progress"
         raise Conflict(
-            f"cannot {word} the deployment of {app}: {told}", hint="check its state with `hw app ls`", code="no_upgrade"
+            f"cannot {action} the deployment of {app}: {reason}",
+            hint="check its state with `hw app ls`",
+            code="no_upgrade",
         )
 
     def is_done(now: State) -> bool:
         after = now.deployments.get(app)
         return after is None or after.rollout != rollout
 
-    await committed(context, UpgradeControlled(app, word, by), is_done)
+    await committed(context, UpgradeControlled(app, action, by), is_done)
     release = newest_release(context.controller.state, app) if app in context.controller.state.deployments else None
     to = release.name if release is not None else ""
     return Upgrade(app, name_of(state, app, rollout.old), to, rollout.new, rollout.request, [])
 
 
-# --- for the state of the platform
+# --- notes for the platform status
 
 
 async def upgrade_notes(context: ApiContext, snapshot: Snapshot) -> list[str]:
-    """A sentence for each upgrade that is on its way or was rolled back: of apps, platform.yaml and Headworks."""
+    """Describe each upgrade in progress and each rollback, for apps, platform.yaml and Headworks itself."""
     versions = await asyncio.to_thread(platform_versions.versions_of, context.home)
     own = platform_versions.note(versions)
     shared = context.nodes.apps.registry.apps if context.nodes.apps is not None else {}
@@ -360,18 +368,18 @@ async def upgrade_notes(context: ApiContext, snapshot: Snapshot) -> list[str]:
 
 
 def _notes(state: State, now: Now, but: Collection[str]) -> list[str]:
-    found = []
+    notes = []
     for name in sorted(state.deployments.keys() - set(but)):
-        one = _app(state, name, 0, now)
-        if (upgrade := one.upgrade) is not None and upgrade.paused:
-            found.append(f"deployment of {name} {upgrade.to} is paused: {upgrade.paused}")
+        app = _app(state, name, 0, now)
+        if (upgrade := app.upgrade) is not None and upgrade.paused:
+            notes.append(f"deployment of {name} {upgrade.to} is paused: {upgrade.paused}")
         elif upgrade is not None and upgrade.goes_back:
-            found.append(f"rolling back {name} from {upgrade.to} to {upgrade.from_}: {upgrade.reason}")
+            notes.append(f"rolling back {name} from {upgrade.to} to {upgrade.from_}: {upgrade.reason}")
         elif upgrade is not None:
-            found.append(f"deploying {name} {upgrade.to}, step {upgrade.wave} of {upgrade.waves}")
-        elif one.rolled_back:
-            found.append(f"rolled back {name} to {one.release} from {one.rolled_back}")
-    known = applied_before(state)
-    if len(known) > 1 and known[-2].outcome == "rolled back":
-        found.append(f"platform.yaml was rolled back {known[-2].reason}; reapply it with `hw up DIRECTORY --again`")
-    return found
+            notes.append(f"deploying {name} {upgrade.to}, step {upgrade.wave} of {upgrade.waves}")
+        elif app.rolled_back:
+            notes.append(f"rolled back {name} to {app.release} from {app.rolled_back}")
+    applied = applied_before(state)
+    if len(applied) > 1 and applied[-2].outcome == "rolled back":
+        notes.append(f"platform.yaml was rolled back {applied[-2].reason}; reapply it with `hw up DIRECTORY --again`")
+    return notes

@@ -23,19 +23,19 @@ from headworks.system.api.request_body import body_of, caller_of
 from headworks.system.cleanup.removable import KEPT_ARCHIVE
 from headworks.system.journals.process_folders import move_segments, restore_segments
 
-ROOM_BYTES = 1 << 18  # more than two new segments and the record of the archive take
+ROOM_BYTES = 1 << 18  # enough for two new segments and the archive event
 ARCHIVED = ("data", "requests")
 _NAME = re.compile(r"[0-9]{10,20}", re.ASCII)
 
 
 class Archive(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/archives: without `restore` the records are put away, with it those of that name return."""
+    """Body of POST /v1/archives. Restores the archive named by `restore`, or creates one if it is omitted."""
 
     restore: str | None = None
 
 
 class Archives(msgspec.Struct, frozen=True):
-    """What is put away. `done` names what this call was about."""
+    """The existing archives. `done` is the one that this request created or restored."""
 
     archives: list[str]
     done: str | None = None
@@ -58,23 +58,23 @@ async def archive(context: ApiContext, http: Http) -> Archives:
 
 
 async def _restore(context: ApiContext, name: str) -> str:
-    folder, system = _folder(context), Path(context.home) / Layout.SYSTEM_FOLDER
-    if not _NAME.fullmatch(name) or not (folder / name).is_dir():
+    directory, system = _folder(context), Path(context.home) / Layout.SYSTEM_FOLDER
+    if not _NAME.fullmatch(name) or not (directory / name).is_dir():
         raise NotFound(f"cannot restore {name!r}: no such archive", hint="list archives with `hw archive --list`")
     for journal in ARCHIVED:
-        await asyncio.to_thread(restore_segments, folder / name / journal, system / journal)
-    (folder / name / KEPT_ARCHIVE).unlink(missing_ok=True)
-    (folder / name).rmdir()
-    await asyncio.to_thread(files.sync, folder)
+        await asyncio.to_thread(restore_segments, directory / name / journal, system / journal)
+    (directory / name / KEPT_ARCHIVE).unlink(missing_ok=True)
+    (directory / name).rmdir()
+    await asyncio.to_thread(files.sync, directory)
     return name
 
 
 async def _put_away(context: ApiContext, by: str) -> str:
-    folder, system = _folder(context), Path(context.home) / Layout.SYSTEM_FOLDER
+    directory, system = _folder(context), Path(context.home) / Layout.SYSTEM_FOLDER
     name = str(int(time.time() * 1000))
     await asyncio.to_thread(_see_that_there_is_room, system)
     before = await context.history.begin_segments()
-    context.controller.report(RecordsArchived(name, by))  # its own record is the first of the new segments
+    context.controller.report(RecordsArchived(name, by))  # this event is the first in the new segments
     for _ in range(60):
         if context.history.last_seq > before:
             break
@@ -84,19 +84,20 @@ async def _put_away(context: ApiContext, by: str) -> str:
             "cannot archive the history: the store is not writable", hint="check for a full disk", code="not_committed"
         )
     for journal in ARCHIVED:
-        await asyncio.to_thread(move_segments, system / journal, folder / name / journal)
+        await asyncio.to_thread(move_segments, system / journal, directory / name / journal)
     context.history.forget(before)
     return name
 
 
-def _see_that_there_is_room(folder: Path) -> None:
-    """Raises Unavailable when no new segment could be begun in `folder`: later, when the old ones are finished, that
-    would be the end of the system process.
+def _see_that_there_is_room(directory: Path) -> None:
+    """Raise Unavailable if there is no space for new segments.
+
+    Running out later, once the old segments are closed, would terminate the system process.
     """
     try:
-        with tempfile.TemporaryFile(dir=folder) as room:
-            room.write(bytes(ROOM_BYTES))
-            room.flush()
+        with tempfile.TemporaryFile(dir=directory) as probe:
+            probe.write(bytes(ROOM_BYTES))
+            probe.flush()
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
         raise Unavailable(
@@ -108,5 +109,5 @@ def _folder(context: ApiContext) -> Path:
     return Path(context.home) / Layout.ARCHIVES
 
 
-def _names(folder: Path) -> list[str]:
-    return sorted(path.name for path in folder.glob("*"))
+def _names(directory: Path) -> list[str]:
+    return sorted(path.name for path in directory.glob("*"))

@@ -1,6 +1,6 @@
-"""Shares: what each node runs of the apps that several nodes have, for `hw node drain` and `hw node accept`.
+"""The nodes' assignments of cluster apps, for `hw node drain` and `hw node accept`.
 
-Who decides: `core/cluster/leader.py`. Where the instances of one app are: `GET /v1/apps`.
+`core/cluster/leader.py` computes them. `GET /v1/apps` shows the placement by app.
 """
 
 from __future__ import annotations
@@ -25,11 +25,12 @@ BODY_BYTES_MAX = 1000
 
 
 class AssignmentShape(msgspec.Struct, frozen=True):
-    """What a node runs of apps on several nodes. `instances`: why each of them does not leave a node that is drained;
-    empty while it may. `draining`: the leader knows that the node is to be emptied. `refuses`: why the node keeps an
-    earlier share. `taken`: the node has taken this share. `ending`: instances that have left it, and whose programs
-    have not ended there yet. `own`: how many services a drained node has besides. Of a node that is not `up`, these
-    three are what it has said last.
+    """A node's assignment.
+
+    `instances` maps each instance to the reason why it cannot leave a draining node, or to an empty string. `draining`:
+    the leader has seen the drain. `refuses`: why the node keeps an earlier assignment. `taken`: the node has accepted
+    this one. `ending`: instances that have moved away but have not exited here yet. `own`: the number of other services
+    on a drained node. If the node is not `up`, the last three are from its last report.
     """
 
     node: str
@@ -43,7 +44,7 @@ class AssignmentShape(msgspec.Struct, frozen=True):
 
 
 class Assignments(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/shares; empty on a platform of one node."""
+    """Response of GET /v1/shares; empty outside a cluster."""
 
     shares: list[AssignmentShape]
     schema: str = "hw.shares/1"
@@ -58,24 +59,26 @@ class DrainBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 @endpoint("GET", "/v1/shares")
 async def shares(context: ApiContext, http: Http) -> Assignments:
     """List each node's assignment of cluster apps."""
-    several = context.nodes.apps
-    if several is None:
+    cluster = context.nodes.apps
+    if cluster is None:
         return Assignments([])
-    known, reports, found = await several.stored_assignments(), await several.reports(), []
-    for node, (share, revision) in sorted(known.items()):
+    assignments, reports, shapes = await cluster.stored_assignments(), await cluster.reports(), []
+    for node, (assignment, revision) in sorted(assignments.items()):
         instances = {
-            f"{app}/{name}": several.reason(app, name, node)
-            for app, one in sorted(share.apps.items())
-            for name in one.instances()
+            f"{app}/{name}": cluster.reason(app, name, node)
+            for app, assigned in sorted(assignment.apps.items())
+            for name in assigned.instances()
         }
         units = {unit_of(name) for name in instances}
-        instances |= dict.fromkeys(sorted(several.leases.units_of(node) - units), "")  # they still end there
+        instances |= dict.fromkeys(sorted(cluster.leases.units_of(node) - units), "")  # still stopping there
         report = reports.get(node, NodeReport())
-        is_up, is_taken = several.is_up(node), report.share >= revision
-        found.append(
-            AssignmentShape(node, share.draining, instances, report.refuses, is_up, is_taken, report.ending, report.own)
+        is_up, is_taken = cluster.is_up(node), report.share >= revision
+        shapes.append(
+            AssignmentShape(
+                node, assignment.draining, instances, report.refuses, is_up, is_taken, report.ending, report.own
+            )
         )
-    return Assignments(found)
+    return Assignments(shapes)
 
 
 @endpoint("PUT", "/v1/shares/{node}", query=("force",), body=DrainBody)

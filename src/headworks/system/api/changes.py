@@ -1,4 +1,4 @@
-"""What was written or removed in the store: `/v1/changes?prefix=/user/recipes&after=12`."""
+"""Lists the writes and deletions in the store: `/v1/changes?prefix=/user/recipes&after=12`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class ChangeShape(msgspec.Struct, frozen=True):
 
 
 class Changed(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/changes. `revision`: give it as `after` for what follows."""
+    """Response of GET /v1/changes. Pass `revision` as `after` to continue."""
 
     changes: list[ChangeShape]
     revision: int
@@ -39,25 +39,25 @@ async def changes(context: ApiContext, http: Http) -> Changed:
     """
     prefix = http.query_params.get("prefix", "/user")
     if not f"{prefix}/".startswith(("/user/", "/shared/user/")):
-        told = f"cannot watch {prefix}: only keys under /user and /shared/user can be watched"
-        raise Refused(told, code="not_yours")
+        message = f"cannot watch {prefix}: only keys under /user and /shared/user can be watched"
+        raise Refused(message, code="not_yours")
     store, root = store_with(context, prefix)
     prefix = prefix.removeprefix(root)
-    place = (await store.status()).token
-    after = int(number(http, "after", place.rev, 2**62))
-    found: list[ChangeShape] = []
+    token = (await store.status()).token
+    after = int(number(http, "after", token.rev, 2**62))
+    shapes: list[ChangeShape] = []
     try:
-        since = Token(place.store_id, place.epoch, after)
+        since = Token(token.store_id, token.epoch, after)
         async with aclosing(store.watch(parent(prefix), since=since)) as batches:
             async for batch in batches:
                 events = [event for event in batch.events if concerns(prefix, event.key)]
-                found += [ChangeShape(root + event.key, batch.rev, event.deleted) for event in events]
+                shapes += [ChangeShape(root + event.key, batch.rev, event.deleted) for event in events]
                 after = batch.rev
-                if not batch.events:  # the first of these says that this was all
+                if not batch.events:  # the first empty batch means that the watch has caught up
                     break
-    except Conflict:  # so long ago that the store has forgotten: what is newer now has changed
-        known = await store.list(parent(prefix))
-        newer = [entry for entry in known.entries if entry.mod_rev > after and concerns(prefix, entry.key)]
-        found = [ChangeShape(root + entry.key, entry.mod_rev) for entry in newer]
-        after = known.rev
-    return Changed(found, after)
+    except Conflict:  # the revision was compacted: report the entries modified since then
+        listing = await store.list(parent(prefix))
+        newer = [entry for entry in listing.entries if entry.mod_rev > after and concerns(prefix, entry.key)]
+        shapes = [ChangeShape(root + entry.key, entry.mod_rev) for entry in newer]
+        after = listing.rev
+    return Changed(shapes, after)

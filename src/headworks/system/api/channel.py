@@ -1,28 +1,28 @@
-"""The units' side of the API as one WebSocket, `/v1/self/channel`, for programs that say much or want to be told.
+"""The unit API as a WebSocket, `/v1/self/channel`, for programs that send many messages or need notifications.
 
-Messages are JSON objects with a `type`, at most 64 KiB each. A unit says:
+Messages are JSON objects with a `type`, at most 64 KiB each. A unit sends:
 
-    {"type": "hello", "after": n}                               first: pushes behind n are sent again
+    {"type": "hello", "after": n}                               sent first; replays the pushes after n
     {"type": "ready"}   {"type": "status", "text": "…"}   {"type": "health", "ok": false, "detail": "…"}
     {"type": "values", "values": [["plc.level", 1.62, 1789.5, "good"], …]}
     {"type": "report", "id": "…", "report": "…", "base64": false}
     {"type": "watch", "values": ["plc.*"], "shared": ["recipes"], "events": true}
-    {"type": "dropped", "count": n}                             readings that its own buffer had no room for
+    {"type": "dropped", "count": n}                             readings dropped from the unit's own buffer
     {"type": "targets", "targets": [{…}]}                       a stage: as in GET /v1/stages
 
-and is told:
+and receives:
 
     {"type": "hello", "run": "main/web#3"}
     {"type": "push", "push": {"seq": 7, "kind": "drain", "at": 1789.5, "data": {…}, "by": "root"}}
     {"type": "kept", "id": "…"}                                 the report is on disk
     {"type": "values", "values": [{…}], "lost": 0}              as in GET /v1/values
     {"type": "shared", "name": "recipes", "last_update": …, "last_update_by": "…", "headers_version": 1}
-    {"type": "event", "event": {…}}                             a line of the platform's history
-    {"type": "lost", "count": n}                                so many of the last two kinds came too fast for you
-    {"type": "error", "error": {…}}                             your last message could not be used
+    {"type": "event", "event": {…}}                             an event from the platform's history
+    {"type": "lost", "count": n}                                `shared` and `event` messages that were dropped
+    {"type": "error", "error": {…}}                             the unit's last message was rejected
 
-Each unit has its own connection and its own bounded queues, and is read only as fast as its readings are taken: one
-that floods or does not listen keeps no other waiting. The same without a connection: `self.py`.
+Each unit has its own connection and bounded queues, and is read only as fast as its readings are processed, so one that
+floods or stops reading cannot delay the others. `self.py` is the plain HTTP equivalent.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ from headworks.system.unit_data.unit_data import CallingRun
 from headworks.values import Reading, Watch
 
 VALUES_AT_ONCE = 200
-CONNECTIONS_MAX = 16  # of one run
+CONNECTIONS_MAX = 16  # per run
 
 
 class HelloMessage(msgspec.Struct, frozen=True, tag="hello"):
@@ -59,30 +59,30 @@ class HelloMessage(msgspec.Struct, frozen=True, tag="hello"):
 
 
 class ReadyMessage(msgspec.Struct, frozen=True, tag="ready"):
-    """It can do its work now."""
+    """The unit is ready."""
 
 
 class StatusMessage(msgspec.Struct, frozen=True, tag="status"):
-    """What it is doing."""
+    """The unit's status text."""
 
     text: str
 
 
 class HealthMessage(msgspec.Struct, frozen=True, tag="health"):
-    """How it feels."""
+    """The unit's self-reported health."""
 
     ok: bool
     detail: str = ""
 
 
 class ValuesMessage(msgspec.Struct, frozen=True, tag="values"):
-    """Readings."""
+    """A batch of readings."""
 
     values: list[Reading]
 
 
 class ReportMessage(msgspec.Struct, frozen=True, tag="report"):
-    """For `reports.json`."""
+    """A report for `reports.json`."""
 
     id: str
     report: str
@@ -90,7 +90,7 @@ class ReportMessage(msgspec.Struct, frozen=True, tag="report"):
 
 
 class WatchMessage(msgspec.Struct, frozen=True, tag="watch"):
-    """What it wants to be told from now on."""
+    """Replaces the unit's subscriptions."""
 
     values: list[str] = []
     shared: list[str] = []
@@ -104,7 +104,7 @@ class DroppedMessage(msgspec.Struct, frozen=True, tag="dropped"):
 
 
 class TargetsMessage(msgspec.Struct, frozen=True, tag="targets"):
-    """How a stage gets on."""
+    """A stage's progress on each target."""
 
     targets: list[TargetState]
 
@@ -123,17 +123,17 @@ _decoder = msgspec.json.Decoder(
 
 
 class UnitConnection(WebSocketConnection):
-    """A unit that talks with the platform."""
+    """The WebSocket connection of one run."""
 
     def __init__(self, context: ApiContext, socket: WebSocket, me: CallingRun) -> None:
         super().__init__(context, socket)
         self._me, self._unit_data = me, context.unit_data
-        self._after = -1  # until it has greeted us
+        self._after = -1  # until the hello message arrives
         self._watch: Watch | None = None
         self._subscription = WatchMessage()
 
     async def run(self) -> None:
-        """Until the unit has gone."""
+        """Serve the connection until it closes."""
         self._unit_data.tables.on_change.append(self._on_shared)
         try:
             await super().run()
@@ -143,13 +143,13 @@ class UnitConnection(WebSocketConnection):
                 self._watch.close()
 
     async def handle(self, text: str | bytes) -> None:
-        """Do what the unit says."""
+        """Decode and dispatch a message."""
         try:
             message = _decoder.decode(text)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            if (found := listed(text)) is None:
+            if (parsed := listed(text)) is None:
                 raise Refused(f"cannot parse the message: {error}", code="bad_message") from None
-            await self._set(*found)
+            await self._set(*parsed)
         else:
             await self._do(message)
 
@@ -178,7 +178,7 @@ class UnitConnection(WebSocketConnection):
                     self.start_task(self._send_pushes)
 
     async def _set(self, readings: Sequence[Reading], unread: dict[str, str]) -> None:
-        """Take readings. Of several that are refused, `detail` tells how many, and the reason of the first."""
+        """Store readings. If any are rejected, raise an error with their count and the first reason."""
         written = await self._unit_data.values.set(readings, self._me.instance)
         if refused := {**unread, **written.refused}:
             name, why = next(iter(refused.items()))
@@ -195,25 +195,25 @@ class UnitConnection(WebSocketConnection):
         await self._unit_data.reporter.write(self._me.instance, report)
         await self.send({"type": "kept", "id": message.id})
 
-    async def _follow(self, wanted: WatchMessage) -> None:
-        self._subscription = wanted
+    async def _follow(self, subscription: WatchMessage) -> None:
+        self._subscription = subscription
         if self._watch is not None:
             self._watch.close()
             self._watch = None
-        if wanted.values:
-            watch = self._watch = await self._unit_data.values.watch(wanted.values)
+        if subscription.values:
+            watch = self._watch = await self._unit_data.values.watch(subscription.values)
             self.start_task(lambda: self._send_values(watch))
 
     async def _send_pushes(self) -> None:
-        while not self._unit_data.over:  # from then on `news` is set for good, and waiting for it would never give way
-            news = self._unit_data.pushes.changed(self._me.run)
+        while not self._unit_data.over:  # after that, the event stays set and the loop would never yield
+            changed = self._unit_data.pushes.changed(self._me.run)
             run = self._unit_data.run_of(self._me)
             for push in self._unit_data.pushes.after(
                 self._context.controller.state, run, self._after, self._context.clock.now()
             ):
                 await self.send({"type": "push", "push": push})
                 self._after = push.seq
-            await news.wait()
+            await changed.wait()
 
     async def _send_values(self, watch: Watch) -> None:
         while watch is self._watch:
@@ -223,22 +223,22 @@ class UnitConnection(WebSocketConnection):
                 await self.send({"type": "values", "values": part, "lost": 0 if first else changes.lost})
 
     async def updates(self, lost: int) -> list[dict[str, Any]]:
-        """See `WebSocketConnection`."""
+        """Return a `lost` message if any messages were dropped."""
         return [{"type": "lost", "count": lost}] if lost else []
 
     def wants(self, note: HistoryEvent) -> bool:
-        """See `WebSocketConnection`."""
+        """Whether the unit has subscribed to events."""
         return self._subscription.events
 
     def _on_shared(self, app: str, name: str, head: Head) -> None:
         if app == self._me.app and name in self._subscription.shared:
-            told = {"last_update": head.last_update, "last_update_by": head.last_update_by}
-            self.put({"type": "shared", "name": name, **told, "headers_version": head.headers_version})
+            update = {"last_update": head.last_update, "last_update_by": head.last_update_by}
+            self.put({"type": "shared", "name": name, **update, "headers_version": head.headers_version})
 
 
 def endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None]]:
-    """The handler of /v1/self/channel."""
-    connections = Counter[str]()  # of each run
+    """Create the handler for /v1/self/channel."""
+    connections = Counter[str]()  # by run
 
     async def channel(socket: WebSocket) -> None:
         try:
@@ -248,7 +248,7 @@ def endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None]]:
                     "cannot accept the connection: this run has too many open connections", code="too_many"
                 )
         except Error as error:
-            await socket.close(1008, str(error.message)[:120])  # before it is accepted: the answer is 403
+            await socket.close(1008, str(error.message)[:120])  # closing before the handshake sends a 403
             return
         connections[me.run] += 1
         try:

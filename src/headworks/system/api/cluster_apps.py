@@ -1,7 +1,7 @@
-"""Apps on several nodes: what `apps.py` answers about them, and what nodes send each other to prepare a release.
+"""The cluster-app side of the endpoints in `apps.py`.
 
-Each node knows all of it from the shared store, so a user may ask any of them. What happens then:
-`system/nodes/cluster_apps.py`.
+The data comes from the cluster store, so any node can serve these requests. `system/nodes/cluster_apps.py` carries out
+the changes.
 """
 
 from __future__ import annotations
@@ -37,46 +37,46 @@ if TYPE_CHECKING:
     from headworks.system.nodes.cluster_apps import ClusterApps
 
 
-REASONS_MAX = 5  # of each app
-BACK_S = 5.0  # a change waits so long for a shared store that is away
+REASONS_MAX = 5  # per app
+BACK_S = 5.0  # how long a change waits for an unavailable cluster store
 NOT_YET = "the cluster store has not responded yet"
 
 
 def of(context: ApiContext, about: str | Release) -> ClusterApps | None:
-    """The apps of all nodes, if this app is one of them, or this release makes it one."""
-    several = context.nodes.apps
-    if several is None:
+    """Return the cluster apps if the given app is one of them, or the given release makes it one."""
+    cluster = context.nodes.apps
+    if cluster is None:
         return None
-    is_one = several.has(about) or several.had(about) if isinstance(about, str) else several.concerns(about)
-    if not is_one:
+    is_cluster_app = cluster.has(about) or cluster.had(about) if isinstance(about, str) else cluster.concerns(about)
+    if not is_cluster_app:
         return None
-    if several.registry.mirror.place is None:  # since the start of this process
-        raise _store_away(several)
-    return several
+    if cluster.registry.mirror.place is None:  # not loaded since this process started
+        raise _store_unavailable(cluster)
+    return cluster
 
 
 async def check_store(several: ClusterApps) -> None:
-    """Refuse a change while the shared store is away, before anything of it is recorded on this node."""
+    """Reject a change while the cluster store is unavailable, before anything is recorded on this node."""
     if not await several.has_store(BACK_S):
-        raise _store_away(several)
+        raise _store_unavailable(several)
 
 
-def _store_away(several: ClusterApps) -> Unavailable:
+def _store_unavailable(apps: ClusterApps) -> Unavailable:
     hint = "nothing was changed; check `hw node ls` and try again when the cluster store is available"
-    return Unavailable(f"cannot change cluster apps: {several.trouble or NOT_YET}", hint=hint)
+    return Unavailable(f"cannot change cluster apps: {apps.trouble or NOT_YET}", hint=hint)
 
 
 def newest(context: ApiContext, app: str) -> int:
-    """The greatest number that a release of several nodes has."""
-    several = context.nodes.apps
-    return max(several.registry.releases.get(app, {0: None})) if several is not None else 0
+    """Return the app's highest release number in the cluster, or 0."""
+    cluster = context.nodes.apps
+    return max(cluster.registry.releases.get(app, {0: None})) if cluster is not None else 0
 
 
-# --- changing
+# --- changes
 
 
 async def deploy(context: ApiContext, several: ClusterApps, release: Release, by: str) -> Upgrade:
-    """Have all nodes get a new release."""
+    """Validate a new release and deploy it to the cluster."""
     await check_store(several)
     state, now = context.controller.state, context.clock.now()
     release = msgspec.structs.replace(release, at=now.wall, by=release.by or by)
@@ -85,188 +85,193 @@ async def deploy(context: ApiContext, several: ClusterApps, release: Release, by
     current = deployment.current if deployment is not None else 0
     limit = context.store.limits.value_bytes_max
     await asyncio.to_thread(validate_release.check_way, state, current, checked, now, limit, placed=False)
-    had = _name(several, release.app)
-    number, wanted = await several.deploy(checked, by)
-    return Upgrade(release.app, had, release.name, number, wanted.request, [])
+    old_name = _name(several, release.app)
+    number, desired = await several.deploy(checked, by)
+    return Upgrade(release.app, old_name, release.name, number, desired.request, [])
 
 
 async def change(
     context: ApiContext, several: ClusterApps, app: str, body: UpgradeBody, by: str, *, is_back: bool = False
 ) -> Upgrade:
-    """Have all nodes get another release that is known, or stop one that is on its way."""
+    """Deploy an existing release to the cluster, or pause, resume or cancel a deployment."""
     if not body.plan:
         await check_store(several)
-    registry, had = several.registry, _name(several, app)
+    registry, old_name = several.registry, _name(several, app)
     if body.control is not None:
-        wanted = await registry.control(app, body.control, by)
-        return Upgrade(app, had, registry.releases[app][wanted.release].name, wanted.release, wanted.request, [])
-    number = 0 if body.release == 0 else _chosen(several, app, body.release, is_back=is_back)
+        desired = await registry.control(app, body.control, by)
+        return Upgrade(
+            app, old_name, registry.releases[app][desired.release].name, desired.release, desired.request, []
+        )
+    number = 0 if body.release == 0 else _release_number(several, app, body.release, is_back=is_back)
     release = registry.releases[app].get(number)
     state = context.controller.state
-    old, new = (release_of(state, app, one) for one in (registry.apps[app].current, number))
+    old, new = (release_of(state, app, release_number) for release_number in (registry.apps[app].current, number))
     if is_back and new is not None:
         validate_release.check_rollback(cluster_history(registry.apps[app], registry.releases[app]), new)
     if release is not None and not body.allow_move:
         several.check_storage(app, release)
-    units = [whole(one) if one is not None else {} for one in (old, new)]
+    units = [whole(side) if side is not None else {} for side in (old, new)]
     planned = [WaveShape(*wave) for wave in plan_waves(*units, runs_tasks=not is_back)] if old or new else []
-    answer = Upgrade(app, had, release.name if release is not None else "", number, None, planned)
+    answer = Upgrade(app, old_name, release.name if release is not None else "", number, None, planned)
     if body.plan:
         return answer
     if is_back and registry.apps[app].rollout is not None:
         hint = f"wait, or roll back with `hw upgrade {app} --cancel`"
         raise Conflict(f"cannot change {app}: a deployment is in progress", hint=hint, code="upgrading")
-    wanted = await several.want(app, number, by, is_back=is_back)
-    return msgspec.structs.replace(answer, request=wanted.request)
+    desired = await several.want(app, number, by, is_back=is_back)
+    return msgspec.structs.replace(answer, request=desired.request)
 
 
-def _name(several: ClusterApps, app: str) -> str:
-    """The release that an app has now."""
-    state = several.registry.apps.get(app, ClusterApp())
-    release = several.registry.releases.get(app, {}).get(state.current)
+def _name(apps: ClusterApps, app: str) -> str:
+    """Return the name of an app's current release."""
+    state = apps.registry.apps.get(app, ClusterApp())
+    release = apps.registry.releases.get(app, {}).get(state.current)
     return release.name if release is not None else ""
 
 
-def _chosen(several: ClusterApps, app: str, wanted: str | int | None, *, is_back: bool) -> int:
-    """The newest release with this name, or the one with this number; by default the newest, or the one before."""
-    known, state = several.registry.releases[app], several.registry.apps[app]
-    if wanted is None:
-        return validate_release.previous_release(app, cluster_history(state, known)) if is_back else max(known)
-    if matches := [number for number, release in known.items() if wanted in (release.name, number)]:
+def _release_number(apps: ClusterApps, app: str, selector: str | int | None, *, is_back: bool) -> int:
+    """Resolve a release name or number. The default is the newest release, or the previous one for a rollback."""
+    by_number, state = apps.registry.releases[app], apps.registry.apps[app]
+    if selector is None:
+        return validate_release.previous_release(app, cluster_history(state, by_number)) if is_back else max(by_number)
+    if matches := [number for number, release in by_number.items() if selector in (release.name, number)]:
         return max(matches)
-    names = ", ".join(dict.fromkeys(known[number].name for number in sorted(known, reverse=True)))
-    raise NotFound(f"cannot find {app} {wanted}", hint=f"available releases: {names}", code="no_such_release")
+    names = ", ".join(dict.fromkeys(by_number[number].name for number in sorted(by_number, reverse=True)))
+    raise NotFound(f"cannot find {app} {selector}", hint=f"available releases: {names}", code="no_such_release")
 
 
-# --- reading
+# --- queries
 
 
 async def shown(context: ApiContext) -> dict[str, AppShape]:
-    """All apps that several nodes run, by name."""
-    several = context.nodes.apps
-    if several is None:
+    """Return the API representations of all cluster apps, by name."""
+    cluster = context.nodes.apps
+    if cluster is None:
         return {}
-    registry, shares = several.registry, await several.shares()
-    found = {}
+    registry, assignments = cluster.registry, await cluster.shares()
+    shapes = {}
     for name, app in registry.apps.items():
-        if not several.has(name) or not (app.current or app.rollout):
+        if not cluster.has(name) or not (app.current or app.rollout):
             continue
         release = registry.releases.get(name, {}).get(app.current)
         failed = app.ended[-1] if app.ended and app.ended[-1].reason else None
         tried = registry.releases[name].get(failed.tried) if failed is not None else None
-        places = _places(name, shares)
-        found[name] = AppShape(
+        placements = _places(name, assignments)
+        shapes[name] = AppShape(
             name,
             "deployment",
             len(release.units) if release is not None else 0,
             release.name if release is not None else None,
             app.current or None,
-            _upgrade(several, name, app),
+            _upgrade(cluster, name, app),
             f"{tried.name}: {failed.reason}" if failed is not None and tried is not None else "",
             several_nodes=True,
-            instances=places,
+            instances=placements,
             reasons=app.reasons,
-            nodes=_node_releases(several, name),
-            missing=_missing(several, name),
+            nodes=_node_releases(cluster, name),
+            missing=_missing(cluster, name),
         )
-    return found
+    return shapes
 
 
-def _node_releases(several: ClusterApps, app: str) -> dict[str, NodeRelease]:
-    cluster = several.status.cluster()
+def _node_releases(apps: ClusterApps, app: str) -> dict[str, NodeRelease]:
+    cluster = apps.status.cluster()
     return node_releases(cluster, app) if cluster is not None else {}
 
 
-def _missing(several: ClusterApps, app: str) -> dict[str, str]:
+def _missing(apps: ClusterApps, app: str) -> dict[str, str]:
     """Why instances are not running. Those that are assigned to a node are named like `api.2@edge`."""
-    cluster = several.status.cluster()
+    cluster = apps.status.cluster()
     missing = missing_instances(cluster, app) if cluster is not None else ()
     return {f"{instance}@{node}" if node else instance: reason for instance, node, reason in missing}
 
 
 def marked(context: ApiContext, app: AppShape) -> AppShape:
-    """An app of several nodes is stale while this one does not hear from the shared store."""
-    several = context.nodes.apps
-    if several is None or not several.has(app.name):
+    """Mark a cluster app as stale if this node has no connection to the cluster store."""
+    cluster = context.nodes.apps
+    if cluster is None or not cluster.has(app.name):
         return app
-    stale = several.trouble or (NOT_YET if several.registry.mirror.place is None else "")
+    stale = cluster.trouble or (NOT_YET if cluster.registry.mirror.place is None else "")
     return msgspec.structs.replace(app, stale=stale)
 
 
 def notes(context: ApiContext) -> Iterator[str]:
-    """A sentence for everything about apps on several nodes that is not as it should be, or on its way."""
-    several = context.nodes.apps
-    if several is None:
+    """Describe each problem and each deployment in progress among the cluster apps."""
+    cluster = context.nodes.apps
+    if cluster is None:
         return
-    if several.share.refuses:
-        text = f"this node keeps its current units and ignores the cluster store because {several.share.refuses}"
+    if cluster.share.refuses:
+        text = f"this node keeps its current units and ignores the cluster store because {cluster.share.refuses}"
         yield f"{text}; run `hw node accept` to follow the store again"
-    if several.trouble:
-        yield f"cluster apps cannot be changed and lost instances are not rescheduled: {several.trouble}"
-    for name, app in sorted(several.registry.apps.items()):
-        known, last = several.registry.releases.get(name, {}), app.ended[-1] if app.ended else None
-        if (upgrade := _upgrade(several, name, app)) is not None:
-            told = (
+    if cluster.trouble:
+        yield f"cluster apps cannot be changed and lost instances are not rescheduled: {cluster.trouble}"
+    for name, app in sorted(cluster.registry.apps.items()):
+        by_number, last = cluster.registry.releases.get(name, {}), app.ended[-1] if app.ended else None
+        if (upgrade := _upgrade(cluster, name, app)) is not None:
+            progress = (
                 f"is paused: {upgrade.paused}"
                 if upgrade.paused
                 else f"has reached {len(upgrade.nodes)} node{'' if len(upgrade.nodes) == 1 else 's'}"
             )
             back = f"rolling back {name} from {upgrade.to} to {upgrade.from_}: {upgrade.reason}"
-            yield back if upgrade.goes_back else f"deployment of {name} {upgrade.to} {told}"
-        elif last is not None and last.reason and last.tried in known and app.current in known:
-            has = f"rolled back {name} to {known[app.current].name}"
-            yield f"{has} from {known[last.tried].name}: {last.reason}"
-        yield from (f"{name}/{one}: {reason}" for one, reason in list(app.reasons.items())[:REASONS_MAX])
+            yield back if upgrade.goes_back else f"deployment of {name} {upgrade.to} {progress}"
+        elif last is not None and last.reason and last.tried in by_number and app.current in by_number:
+            rolled_back = f"rolled back {name} to {by_number[app.current].name}"
+            yield f"{rolled_back} from {by_number[last.tried].name}: {last.reason}"
+        yield from (f"{name}/{instance}: {reason}" for instance, reason in list(app.reasons.items())[:REASONS_MAX])
 
 
 def without_node(context: ApiContext) -> list[str]:
-    """The instances that run nowhere, because no node can take them."""
+    """Return the instances that are not running because no node can accept them."""
     apps = context.nodes.apps.registry.apps if context.nodes.apps is not None else {}
     return [
-        f"{name}/{one}" for name, app in sorted(apps.items()) for one, why in app.reasons.items() if STAYS not in why
+        f"{name}/{instance}"
+        for name, app in sorted(apps.items())
+        for instance, reason in app.reasons.items()
+        if STAYS not in reason
     ]
 
 
-def _places(app: str, shares: Mapping[str, NodeAssignment]) -> dict[str, list[str]]:
-    """The nodes of each instance."""
-    found: dict[str, list[str]] = {}
-    for node, share in sorted(shares.items()):
-        for name in share.apps[app].instances() if app in share.apps else ():
-            found.setdefault(name, []).append(node)
-    return dict(sorted(found.items()))
+def _places(app: str, assignments: Mapping[str, NodeAssignment]) -> dict[str, list[str]]:
+    """Map each instance to its assigned nodes."""
+    placements: dict[str, list[str]] = {}
+    for node, assignment in sorted(assignments.items()):
+        for name in assignment.apps[app].instances() if app in assignment.apps else ():
+            placements.setdefault(name, []).append(node)
+    return dict(sorted(placements.items()))
 
 
-def _upgrade(several: ClusterApps, name: str, app: ClusterApp) -> UpgradeShape | None:
+def _upgrade(apps: ClusterApps, name: str, app: ClusterApp) -> UpgradeShape | None:
     rollout = app.rollout
     if rollout is None:
         return None
-    known, wanted = several.registry.releases[name], several.registry.wanted.get(name)
-    old, new = (known[number].name if number in known else "" for number in (rollout.old, rollout.new))
-    queued = known.get(wanted.release) if wanted is not None and wanted.request != rollout.request else None
+    by_number, desired = apps.registry.releases[name], apps.registry.wanted.get(name)
+    old, new = (by_number[number].name if number in by_number else "" for number in (rollout.old, rollout.new))
+    queued = by_number.get(desired.release) if desired is not None and desired.request != rollout.request else None
     return UpgradeShape(
-        old, new, len(rollout.reached), len(several.nodes()), [], rollout.is_back, rollout.reason, rollout.paused,
+        old, new, len(rollout.reached), len(apps.nodes()), [], rollout.is_back, rollout.reason, rollout.paused,
         rollout.waits, rollout.request, queued.name if queued is not None else "", list(rollout.reached),
     )  # fmt: skip
 
 
 def releases(context: ApiContext, app: str, used: Collection[str]) -> dict[int, ReleaseShape]:
-    """The releases of an app on several nodes, by number; none for other apps."""
-    several = context.nodes.apps
-    if several is None or app not in several.registry.apps or (several.has_own(app) and not several.has(app)):
+    """Return a cluster app's releases by number; empty for other apps."""
+    cluster = context.nodes.apps
+    if cluster is None or app not in cluster.registry.apps or (cluster.has_own(app) and not cluster.has(app)):
         return {}
-    state, own = several.registry.apps[app], context.controller.state
-    ended = {one.tried: one for one in state.ended}
-    running = {node: actual.number for node, actual in _node_releases(several, app).items() if actual.up}
-    found = {}
-    for number, one in sorted(several.registry.releases.get(app, {}).items()):
+    state, own = cluster.registry.apps[app], context.controller.state
+    ended = {outcome.tried: outcome for outcome in state.ended}
+    running = {node: actual.number for node, actual in _node_releases(cluster, app).items() if actual.up}
+    shapes = {}
+    for number, release in sorted(cluster.registry.releases.get(app, {}).items()):
         end, here = ended.get(number), release_of(own, app, number)
-        needed = one.name in used or number in (state.current, state.goal)
-        found[number] = ReleaseShape(
-            number, one.name, one.digest, one.source, one.by, one.at, _state(state, number, end),
+        needed = release.name in used or number in (state.current, state.goal)
+        shapes[number] = ReleaseShape(
+            number, release.name, release.digest, release.source, release.by, release.at, _state(state, number, end),
             end.reason if end is not None else "", end.at if end is not None else None, needed,
             here is not None and here.kept, nodes=[node for node, actual in running.items() if actual == number],
         )  # fmt: skip
-    return found
+    return shapes
 
 
 def _state(app: ClusterApp, number: int, end: Ended | None) -> ReleaseState:

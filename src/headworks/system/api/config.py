@@ -1,6 +1,6 @@
 """The applied configuration, for `hw config` and `hw apply`.
 
-The caller names the digest that it has seen, so that two people cannot undo each other's work unknowingly.
+The client sends the digest that it last saw, so that concurrent changes cannot silently overwrite each other.
 """
 
 from __future__ import annotations
@@ -24,13 +24,15 @@ from headworks.system.requests import validate
 from headworks.system.requests.new_config import NewConfig
 from headworks.system.requests.request_chain import apply_request, request_chain
 
-BODY_BYTES_MAX = 4 * CONFIG_BYTES_MAX  # JSON may write one character as several
+BODY_BYTES_MAX = 4 * CONFIG_BYTES_MAX  # allows for JSON escaping
 
 
 class Config(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/config. In the answer of a PUT: `request`, the one that it was, if it changed anything, and
-    `note`, what does not hold yet. `deployed`: the apps that do not come from files, each with its release.
-    `rolled_back`: digests of configurations that `hw up` does not apply again by itself.
+    """Response of GET and PUT /v1/config.
+
+    `deployed` maps each deployed app to its release. `rolled_back` lists the digests that `hw up` does not reapply
+    automatically. After a PUT that changed anything, `request` is its request ID and `note` describes what has not
+    taken effect yet.
     """
 
     digest: str

@@ -1,6 +1,6 @@
-"""The console: start it, and say who may use it. What a browser may ask: `headworks/console/`.
+"""Starts the console and manages access to it. The browser-facing server is in `headworks/console/`.
 
-The console process itself asks here whom a cookie or token stands for, so all that it knows can be lost.
+The console process resolves cookies and tokens through these endpoints, so it needs no state of its own.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ BODY_BYTES_MAX = 4096
 
 
 class ConsoleState(msgspec.Struct, frozen=True):
-    """Answer of GET, POST and DELETE /v1/console. `configured`: it starts with the platform."""
+    """Response of GET, POST and DELETE /v1/console. `configured`: it starts with the platform."""
 
     state: str  # off, starting or up
     url: str
@@ -29,14 +29,14 @@ class ConsoleState(msgspec.Struct, frozen=True):
 
 
 class NewAccess(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/console/access. With a `name` the answer is a token, without one a login link."""
+    """Body of POST /v1/console/access. Creates a token if `name` is set, otherwise a login link."""
 
     role: Role = "operator"
     name: str = ""
 
 
 class Access(msgspec.Struct, frozen=True):
-    """What lets a user in: a token or a session. `until_at`: 0 for no end."""
+    """A token or a session. `until_at` is 0 if it does not expire."""
 
     name: str
     role: Role
@@ -46,8 +46,9 @@ class Access(msgspec.Struct, frozen=True):
 
 
 class GivenAccess(msgspec.Struct, frozen=True):
-    """Answer of POST /v1/console/access and /v1/console/sessions: the only one that holds the `secret`. `url`: the
-    link that opens the console with it.
+    """Response of POST /v1/console/access and /v1/console/sessions, and the only one that contains the `secret`.
+
+    `url` is the link that opens the console with it.
     """
 
     secret: str
@@ -57,14 +58,14 @@ class GivenAccess(msgspec.Struct, frozen=True):
 
 
 class AccessList(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/console/access."""
+    """Response of GET /v1/console/access."""
 
     access: list[Access]
     schema: str = "hw.console.access_list/1"
 
 
 class Secret(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/console/sessions: that of a login link, or a token."""
+    """Body of POST /v1/console/sessions: the secret of a login link or token."""
 
     secret: str
 
@@ -107,15 +108,15 @@ async def stop(context: ApiContext, http: Http) -> ConsoleState:
 async def access(context: ApiContext, http: Http) -> AccessList:
     """List console tokens and open sessions, without secrets."""
     grants = context.console.access.grants.values()
-    return AccessList([_shape(one) for one in grants if one.kind != "link"])
+    return AccessList([_shape(grant) for grant in grants if grant.kind != "link"])
 
 
 @endpoint("POST", "/v1/console/access", body=NewAccess)
 async def give_access(context: ApiContext, http: Http) -> GivenAccess:
     """Create a console login link or token."""
     body, by = await body_of(http, NewAccess, BODY_BYTES_MAX), await caller_of(http)
-    known = context.console.access
-    secret, grant = known.token(body.name, body.role) if body.name else known.link(by, body.role)
+    grants = context.console.access
+    secret, grant = grants.token(body.name, body.role) if body.name else grants.link(by, body.role)
     url = context.console.url()
     return GivenAccess(secret, _shape(grant), f"{url}#/login/{secret}" if url and not body.name else url)
 

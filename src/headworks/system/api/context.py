@@ -1,4 +1,4 @@
-"""ApiContext: the parts of the system process, for the handlers of the API. Created by `serving.py`."""
+"""The components of the system process, as passed to API handlers. Created by `serving.py`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from headworks.system.secrets.distribution import SecretDistribution
 
 
 class ApiContext(SystemContext, frozen=True):
-    """All parts of this system process."""
+    """`SystemContext` plus the observers."""
 
     damage: DamageScan
     health: HealthMonitor
@@ -32,11 +32,11 @@ class ApiContext(SystemContext, frozen=True):
     readers: ReaderWatch
 
     async def snapshot(self, *, usage: bool = False, of: Sequence[str] = ()) -> Snapshot:
-        """The last committed state, with what answers need. `of`: the usage of only these units is needed."""
+        """Return the last committed state with the data that responses need. `of` limits `usage` to those units."""
         now, state = self.clock.now(), self.controller.state
         only = names.resolve_all(of, state.instances) if usage and of else None
         used = await self.meter.sample(state, now.steady, only) if usage else {}
-        trouble = self.state_store.trouble  # then a run may have ended, and the state cannot know it
+        trouble = self.state_store.trouble  # if set, the state may be missing the exit of a run
         gone = await self.boot_connection.gone(state) if trouble else frozenset()
         counts = self.log_subscriptions.output.statistics()
         dropped = {name: count["dropped_bytes"] for name, count in counts.items() if count["dropped_bytes"]}

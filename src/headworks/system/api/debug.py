@@ -1,4 +1,4 @@
-"""What the system process counts about itself, for `hw debug`."""
+"""Internal statistics of the system process, for `hw debug`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ async def statistics(context: ApiContext, http: Http) -> dict[str, Any]:
         },
         "history": context.history.statistics(),
         "channel": context.unit_data.statistics(),
-        "output": {name: sum(one[name] for one in output) for name in ("lines", "bytes", "dropped_bytes")},
+        "output": {name: sum(counts[name] for counts in output) for name in ("lines", "bytes", "dropped_bytes")},
         "values": context.unit_data.values.statistics(),
         "instances": len(state.instances),
         "requests": len(state.requests),

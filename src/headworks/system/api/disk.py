@@ -1,6 +1,6 @@
-"""What the platform occupies on the disk, and what users have marked so that it is never removed.
+"""The platform's disk usage, and the items that users have protected from cleanup.
 
-What is removed, and when: `system/cleanup/disk_cleaner.py`.
+The cleanup itself is in `system/cleanup/disk_cleaner.py`.
 """
 
 from __future__ import annotations
@@ -30,28 +30,30 @@ from headworks.system.cleanup.disk_cleaner import by_kind
 from headworks.system.cleanup.removable import KEPT_ARCHIVE, removable
 from headworks.system.unit_data.reports import read
 
-KEPT_LINES_MAX = 100_000  # of the output of a marked run: the newest ones
+KEPT_LINES_MAX = 100_000  # the newest lines of a protected run's output
 KeptKind = Literal["release", "run", "archive"]
 
 
 class DiskPart(msgspec.Struct, frozen=True):
-    """What is used for one purpose."""
+    """The disk usage of one category."""
 
     name: str
     size_bytes: int
 
 
 class KeptItem(msgspec.Struct, frozen=True):
-    """Something that a user has marked. `name`: `shop 1.4`, `main/web#12`, or the name of an archive."""
+    """An item protected from cleanup. `name` is like `shop 1.4` or `main/web#12`, or an archive name."""
 
     kind: KeptKind
     name: str
 
 
 class Disk(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/disk. `limit_bytes`: `disk_limit`. `removable_bytes`: what may be removed, besides old output
-    and history. `output_bytes_max`: what is kept of each instance now, if that is less than its `logs:` say. `trouble`:
-    why the limit cannot be kept.
+    """Response of GET /v1/disk.
+
+    `limit_bytes` is the `disk_limit`. `removable_bytes` is what cleanup could free, apart from old output and history.
+    `output_bytes_max` is the current output limit per instance, if it is below the `logs:` setting. `trouble` explains
+    why the limit cannot be met.
     """
 
     used_bytes: int
@@ -65,7 +67,7 @@ class Disk(msgspec.Struct, frozen=True):
 
 
 class Mark(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/disk/kept. `keep: false` takes the mark away."""
+    """Body of POST /v1/disk/kept. `keep: false` removes the protection."""
 
     kind: KeptKind
     name: str
@@ -76,19 +78,30 @@ class Mark(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 async def disk(context: ApiContext, http: Http) -> Disk:
     """Get the platform's disk usage."""
     cleaner, state, home = context.disk, context.controller.state, Path(context.home)
-    now = await cleaner.measure()
-    found = await asyncio.to_thread(
-        lambda: sum(one.size_bytes for one in removable(home, state, now.sizes, cleaner.retention))
+    measured = await cleaner.measure()
+    removable_bytes = await asyncio.to_thread(
+        lambda: sum(item.size_bytes for item in removable(home, state, measured.sizes, cleaner.retention))
     )
-    parts = sorted(by_kind(now.sizes).items(), key=lambda one: -one[1])
+    parts = sorted(by_kind(measured.sizes).items(), key=lambda part: -part[1])
     kept = await asyncio.to_thread(lambda: list(_protected_items(home, state)))
     allowed = None if cleaner.output_bytes_max == float("inf") else int(cleaner.output_bytes_max)
-    return Disk(now.used, cleaner.limit, found, allowed, [DiskPart(*one) for one in parts], kept, cleaner.trouble)
+    return Disk(
+        measured.used,
+        cleaner.limit,
+        removable_bytes,
+        allowed,
+        [DiskPart(*part) for part in parts],
+        kept,
+        cleaner.trouble,
+    )
 
 
 def _protected_items(home: Path, state: State) -> Iterator[KeptItem]:
-    marked = sorted((one for one in state.releases.values() if one.kept), key=lambda one: (one.app, one.number))
-    yield from (KeptItem("release", f"{one.app} {one.name}") for one in marked)
+    marked = sorted(
+        (release for release in state.releases.values() if release.kept),
+        key=lambda release: (release.app, release.number),
+    )
+    yield from (KeptItem("release", f"{release.app} {release.name}") for release in marked)
     for name in instances(home):
         for number in sorted(kept_runs.kept_runs(folder_of(home, name))):
             yield KeptItem("run", f"{name}#{number}")
@@ -109,14 +122,16 @@ async def mark(context: ApiContext, http: Http) -> KeptItem:
 
 async def _mark_release(context: ApiContext, body: Mark) -> KeptItem:
     app, _, name = body.name.partition(" ")
-    found = [one for one in releases_of(context.controller.state, app) if name in (one.name, str(one.number))]
-    if not found:
+    matches = [
+        release for release in releases_of(context.controller.state, app) if name in (release.name, str(release.number))
+    ]
+    if not matches:
         hint = f"list releases with `hw releases {app}`"
         raise NotFound(f"cannot find the release {app} {name}", hint=hint, code="no_such_release")
-    id, keep = found[-1].id, body.keep
-    event = ReleaseMarked(app, found[-1].number, keep)
+    id, keep = matches[-1].id, body.keep
+    event = ReleaseMarked(app, matches[-1].number, keep)
     await committed(context, event, lambda now: id not in now.releases or now.releases[id].kept == keep)
-    return KeptItem("release", f"{app} {found[-1].name}")
+    return KeptItem("release", f"{app} {matches[-1].name}")
 
 
 def _mark_run(context: ApiContext, body: Mark) -> KeptItem:
@@ -133,28 +148,28 @@ def _mark_run(context: ApiContext, body: Mark) -> KeptItem:
     if not body.keep:
         kept_runs.let_go(home, run)
         return KeptItem("run", run)
-    known = state.instances.get(instance)
-    if known is not None and known.run is not None and known.run.id == run:
+    current = state.instances.get(instance)
+    if current is not None and current.run is not None and current.run.id == run:
         hint = "mark the run after it ends; until then, only its oldest output can be deleted"
         raise Conflict(f"cannot mark {run}: it is still running", hint=hint, code="still_runs")
-    wait_for_output(home, run)  # else the copy of a run that has just ended would lack its last lines
+    wait_for_output(home, run)  # or the copy of a run that has just exited would lack its last lines
     lines = list(read_logs(home, [instance], LogQuery(run=run, tail=KEPT_LINES_MAX, unread=True)))
     is_last = (
-        known is not None and known.last is not None and known.last.id == run
+        current is not None and current.last is not None and current.last.id == run
     )  # its reports may not be written yet
     reports = read(context.unit_data.reporter.path(instance)).reports
-    if not (lines or is_last or any(one.run == run for one in reports)):
+    if not (lines or is_last or any(report.run == run for report in reports)):
         raise NotFound(f"cannot find the run {run}", hint="check the run ID; the run may already have been deleted")
     kept_runs.keep(home, run, lines)
     return KeptItem("run", run)
 
 
 def _mark_archive(home: Path, body: Mark) -> KeptItem:
-    folder = home / Layout.ARCHIVES / body.name
-    if not body.name.isdecimal() or not folder.is_dir():
+    directory = home / Layout.ARCHIVES / body.name
+    if not body.name.isdecimal() or not directory.is_dir():
         raise NotFound(f"cannot find the archive {body.name!r}", hint="list archives with `hw archive --list`")
     if body.keep:
-        files.replace(folder / KEPT_ARCHIVE, b"", durable=True)
+        files.replace(directory / KEPT_ARCHIVE, b"", durable=True)
     else:
-        files.remove_durably(folder / KEPT_ARCHIVE)
+        files.remove_durably(directory / KEPT_ARCHIVE)
     return KeptItem("archive", body.name)

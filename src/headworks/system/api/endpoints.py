@@ -1,11 +1,12 @@
-"""Endpoints: each is declared next to its handler, in the module that has the name of its resource.
+"""Declares endpoints next to their handlers, in the module named after the resource.
 
     @endpoint("GET", "/v1/units", query=("name*",))
-    async def units(parts: ApiContext, http: Http) -> Units:
+    async def units(context: ApiContext, http: Http) -> Units:
         "All instances, or those of `name`."
 
-The first paragraph of the docstring is the summary, the return type is the shape of the answer. Routes
-(`application.py`), the OpenAPI document and the table in docs/reference/api.md (`openapi.py`) are made from this.
+The docstring's first paragraph is the summary, and the return type is the response schema. The routes
+(`application.py`), the OpenAPI document and the table in docs/reference/api.md (`openapi.py`) are generated from these
+declarations.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from starlette.responses import Response
 
 from headworks.system.api.context import ApiContext
 
-Http = Request  # the model has requests of its own
+Http = Request  # avoids a clash with the model's `Request`
 Handler = TypeVar("Handler", bound=Callable[[ApiContext, Http], Awaitable[Any]])
 
 
@@ -31,24 +32,24 @@ class Endpoint(Struct, frozen=True):
     """One method of one path."""
 
     method: str
-    path: str  # as Starlette reads it: `{name:path}` takes slashes, too
+    path: str  # Starlette syntax: `{name:path}` also matches slashes
     handler: Callable[[ApiContext, Http], Awaitable[Any]]
-    query: Mapping[str, str]  # the parameters that it takes, with their JSON types
-    body: Any  # the shape of its JSON; `bytes`: anything; None when it has none
+    query: Mapping[str, str]  # parameter names and their JSON types
+    body: Any  # JSON body type; `bytes` for a raw body, None for no body
     status: int
     nodes: bool = False  # other nodes of the platform may call it
     edges: bool = False  # edge nodes may call it; the handler checks their grant
-    guests: bool = False  # machines that want to join may call it
-    anywhere: bool = False  # with `node=` and names with `@`, other nodes answer, too: `all_nodes.py`
+    guests: bool = False  # machines that are joining may call it
+    anywhere: bool = False  # `node=` and names with `@` route to other nodes; see `all_nodes.py`
 
     @property
     def summary(self) -> str:
-        """What it is for, in one line."""
+        """The first paragraph of the handler's docstring, as one line."""
         return " ".join((inspect.getdoc(self.handler) or "").partition("\n\n")[0].split()).rstrip(".")
 
     @property
     def answer(self) -> Any:
-        """The shape of the answer; None when that is no JSON."""
+        """The response type, or None if the response is not JSON."""
         shape = get_type_hints(self.handler)["return"]
         return None if inspect.isclass(shape) and issubclass(shape, Response) else shape
 
@@ -57,10 +58,10 @@ _declared: list[Endpoint] = []
 
 
 def endpoints() -> list[Endpoint]:
-    """Those of all modules in this folder, in the order of their paths."""
+    """Import all modules of this package and return their endpoints, sorted by path."""
     for module in pkgutil.iter_modules([os.path.dirname(__file__)], f"{__package__}."):
         import_module(module.name)
-    return sorted(_declared, key=lambda one: (not one.path.startswith("/v1/"), one.path))
+    return sorted(_declared, key=lambda declared: (not declared.path.startswith("/v1/"), declared.path))
 
 
 def endpoint(
@@ -73,12 +74,16 @@ def endpoint(
     status: int = 200,
     **callers: bool,
 ) -> Callable[[Handler], Handler]:
-    """Declare what a function answers. `query`: parameters that are texts, with `*` if they may be repeated;
-    `numbers`: those that are numbers. `callers`: the last fields of `Endpoint`, such as `nodes=True`.
+    """Declare a function as an endpoint.
+
+    `query` lists the string parameters, with a `*` suffix if repeatable, and `numbers` the numeric ones. `callers` sets
+    the access flags of `Endpoint`, such as `nodes=True`.
     """
-    own = ("node*",) if callers.get("anywhere") else ()
-    texts = {name.removesuffix("*"): "array" if name.endswith("*") else "string" for name in (*query, *own)}
-    parameters = texts | dict.fromkeys(numbers, "number")
+    node_parameter = ("node*",) if callers.get("anywhere") else ()
+    strings = {
+        name.removesuffix("*"): "array" if name.endswith("*") else "string" for name in (*query, *node_parameter)
+    }
+    parameters = strings | dict.fromkeys(numbers, "number")
 
     def declare(handler: Handler) -> Handler:
         _declared.append(Endpoint(method, path, handler, parameters, body, status, **callers))

@@ -22,12 +22,12 @@ from headworks.system.api.long_poll import long_poll
 from headworks.system.api.request_body import number
 from headworks.system.journals.history import HistoryEntry
 
-LIMIT = 100  # unless the caller wants another number
+LIMIT = 100  # default
 EVENTS_MAX = 100_000
 
 
 class EventShape(msgspec.Struct, frozen=True):
-    """A line of the platform's history."""
+    """An event in the platform's history."""
 
     seq: int
     kind: str
@@ -35,13 +35,14 @@ class EventShape(msgspec.Struct, frozen=True):
     at: float
     text: str
     data: dict[str, Any]
-    node: str | UnsetType = UNSET  # in answers of several nodes
+    node: str | UnsetType = UNSET  # set in merged responses
 
 
 class Events(MergedResponse, frozen=True):
-    """Answer of GET /v1/events. `next`: give it as `after` for what follows. `more`: only the newest part of the
-    history was searched, so there may be older ones. `next_of`: the same for each node, in answers of several: what
-    follows is asked for of each alone.
+    """Response of GET /v1/events. Pass `next` as `after` to continue.
+
+    `more`: only the newest part of the history was searched, so older matches may exist. A merged response has one
+    cursor per node in `next_of`; continue with a separate request to each node.
     """
 
     events: list[EventShape]
@@ -52,20 +53,20 @@ class Events(MergedResponse, frozen=True):
 
     @classmethod
     def joined(cls, answers: Mapping[str, Events], here: str, query: Mapping[str, str]) -> Events:
-        """See `MergedResponse`."""
+        """Merge the nodes' events by time and keep the newest `limit`."""
         if "after" in query and len(answers) > 1:
             raise Refused(
                 "cannot use `after` with several nodes: event numbers are specific to a node",
                 hint="query each node separately with the `node` parameter",
             )
-        found = [replace(event, node=node) for node, one in answers.items() for event in one.events]
+        merged = [replace(event, node=node) for node, response in answers.items() for event in response.events]
         limit = counted(query, "limit")
         count = LIMIT if limit is None else limit
         return cls(
-            sorted(found, key=attrgetter("at"))[-count:] if count else [],
+            sorted(merged, key=attrgetter("at"))[-count:] if count else [],
             next(iter(answers.values())).next,
-            any(one.more for one in answers.values()),
-            {node: one.next for node, one in answers.items()},
+            any(response.more for response in answers.values()),
+            {node: response.next for node, response in answers.items()},
         )
 
 
@@ -78,8 +79,8 @@ async def events(context: ApiContext, http: Http) -> Events:
     query = http.query_params
     limit = int(number(http, "limit", LIMIT, EVENTS_MAX))
     since = number(http, "since", 0, float("inf"))
-    kinds, known = set(query.getlist("kind")), context.controller.state.instances
-    abouts = {_meant(word, known, context.home) for word in query.getlist("about")}
+    kinds, instances = set(query.getlist("kind")), context.controller.state.instances
+    abouts = {_resolve_subject(word, instances, context.home) for word in query.getlist("about")}
     # An app's name may also abbreviate a unit, which must not hide the events of the app itself.
     abouts |= {release.app for release in context.controller.state.releases.values()} & set(query.getlist("about"))
 
@@ -93,9 +94,9 @@ async def events(context: ApiContext, http: Http) -> Events:
     await context.history.wait_until_readable()
     if "after" not in query:
         last_seq = context.history.last_seq
-        found = await context.history.latest(limit, wanted, abouts, since)
-        newest = max([last_seq, *(told.seq for told in found)])
-        return Events([event_shape(told) for told in found], newest, found.more)
+        latest = await context.history.latest(limit, wanted, abouts, since)
+        newest = max([last_seq, *(entry.seq for entry in latest)])
+        return Events([event_shape(entry) for entry in latest], newest, latest.more)
     after = int(number(http, "after", 0, 2**62))
 
     async def poll() -> Events:
@@ -103,7 +104,7 @@ async def events(context: ApiContext, http: Http) -> Events:
         following = await context.history.read(after, limit, wanted)
         is_full = bool(following) and len(following) == limit
         newest = following[-1].seq if following else after
-        return Events([event_shape(told) for told in following], newest if is_full else max(newest, last_seq))
+        return Events([event_shape(entry) for entry in following], newest if is_full else max(newest, last_seq))
 
     return await long_poll(context, http, lambda: context.history.grew, poll, lambda answer: answer.events)
 
@@ -112,8 +113,8 @@ def _is_about(note: HistoryEvent, abouts: set[str]) -> bool:
     return not abouts.isdisjoint(names.spellings(note.about))
 
 
-def _meant(word: str, known: Iterable[str], home: str) -> str:
-    """The unit or instance that a word means; else the word, for units that are gone and what is no unit."""
+def _resolve_subject(word: str, known: Iterable[str], home: str) -> str:
+    """Resolve a name to a unit or instance. Return it unchanged for removed units and other subjects."""
     try:
         return names.resolve_one(word, known, partial(was_unit, home))
     except Error:
@@ -121,6 +122,6 @@ def _meant(word: str, known: Iterable[str], home: str) -> str:
 
 
 def event_shape(entry: HistoryEntry) -> EventShape:
-    """An entry of the history as the API shows it."""
+    """Convert a history entry to its API representation."""
     note = entry.note
     return EventShape(entry.seq, note.kind, note.about, note.at, note.text, note.data)

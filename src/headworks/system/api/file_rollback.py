@@ -1,8 +1,9 @@
-"""Rollback of platform.yaml: an earlier configuration of files is applied again, as `hw apply` would do it.
+"""Rolls back platform.yaml by reapplying an earlier configuration, as `hw apply` would.
 
-Only its settings return, not the programs beside the file. `hw up` does not apply the file again by itself afterwards.
+Only the settings are restored, not the programs next to the file. Afterwards, `hw up` does not reapply the file
+automatically.
 
-Who calls this: `apps.py`, for the app `main`. What is kept: `core/config_history.py`.
+Called by `apps.py` for the app `main`. `core/config_history.py` keeps the earlier configurations.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from headworks.system.requests.request_chain import apply_request, request_chain
 
 
 class FileRollback(msgspec.Struct, frozen=True):
-    """What a rollback changes. `request`: empty for a plan."""
+    """The changes of a rollback. `request` is empty for a plan."""
 
     old: str
     new: Release
@@ -35,36 +36,40 @@ class FileRollback(msgspec.Struct, frozen=True):
 
 
 async def roll_back_files(context: ApiContext, wanted: str | int | None, by: str, *, only_plan: bool) -> FileRollback:
-    """Apply an earlier configuration; by default the one before. The lock `Controller.applying` is held."""
+    """Apply an earlier configuration, by default the previous one. The caller must hold `Controller.applying`."""
     state, now = context.controller.state, context.clock.now()
     old, release = from_files(state), _chosen(state, wanted)
     planned = [
-        one for _, changes in plan_waves(old.units if old is not None else {}, release.spec.units) for one in changes
+        change
+        for _, changes in plan_waves(old.units if old is not None else {}, release.spec.units)
+        for change in changes
     ]
-    found = FileRollback(old.digest[:8] if old is not None else "", release, planned)
+    rollback = FileRollback(old.digest[:8] if old is not None else "", release, planned)
     limit = context.store.limits.value_bytes_max
     await asyncio.to_thread(validate.check_config, state, release.spec, now, limit)
     if only_plan:
-        return found
+        return rollback
     request = apply_request(request_chain(state, None, None, ()), by, now.wall)
     event = ConfigApplied(release.spec, by, request, rolls_back=True)
     after = await committed(context, event, lambda state: request.id in state.requests)
     assert after.spec is not None
     await context.boot_connection.stops.applied(state.spec, after.spec)
-    return msgspec.structs.replace(found, request=request.id)
+    return msgspec.structs.replace(rollback, request=request.id)
 
 
-def _chosen(state: State, wanted: str | int | None) -> Release:
-    """The configuration with this name or number, or the newest one that was not rolled back."""
-    known = applied_before(state)
-    current = known[-1].digest if known else ""
-    kept = [one for one in known[:-1] if one.spec.units and one.digest != current]
-    if wanted is not None:
-        found = [one for one in kept if wanted in (one.name, one.number)]
+def _chosen(state: State, selector: str | int | None) -> Release:
+    """Return the configuration with this name or number, or by default the newest that was not rolled back."""
+    applied = applied_before(state)
+    current = applied[-1].digest if applied else ""
+    earlier = [release for release in applied[:-1] if release.spec.units and release.digest != current]
+    if selector is not None:
+        matches = [release for release in earlier if selector in (release.name, release.number)]
     else:
-        found = [one for one in kept if one.outcome != "rolled back"]
-    if found:
-        return found[-1]
+        matches = [release for release in earlier if release.outcome != "rolled back"]
+    if matches:
+        return matches[-1]
     hint = f"list applied configurations with `hw releases {OF_FILES}`"
-    what = "no earlier configuration is available" if wanted is None else f"no earlier configuration matches {wanted}"
-    raise NotFound(f"cannot roll back platform.yaml: {what}", hint=hint, code="no_such_release")
+    reason = (
+        "no earlier configuration is available" if selector is None else f"no earlier configuration matches {selector}"
+    )
+    raise NotFound(f"cannot roll back platform.yaml: {reason}", hint=hint, code="no_such_release")

@@ -1,7 +1,7 @@
-"""Given values: what clients and units send. One that cannot be read is refused by its name; the others are taken.
+"""Parses the readings that clients and units send. Invalid ones are rejected by name, and the rest are accepted.
 
-A batch is read in one piece, which costs nothing extra. Only when that fails is each of its readings looked at alone.
-Who calls this: `values.py` (an object by name) and `channel.py` (a list).
+A batch is decoded in one pass, and reading by reading only if that fails. Called by `values.py` (an object keyed by
+name) and `channel.py` (a list).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from headworks.values import Quality, Reading, Scalar
 
 
 class Given(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A reading with its time and quality, where a plain value does not say enough."""
+    """A reading with an explicit time and quality, instead of a plain value."""
 
     value: Scalar
     at: float | None = None
@@ -26,32 +26,32 @@ class Given(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 _by_name = msgspec.json.Decoder(dict[str, Scalar | Given])
 _one = msgspec.json.Decoder(Scalar | Given)
 _reading = msgspec.json.Decoder(Reading)
-Sorted = tuple[list[Reading], dict[str, str]]  # what can be read, and why each of the others cannot
+Sorted = tuple[list[Reading], dict[str, str]]  # the valid readings, and the error for each invalid one
 
 
 class _Loose(msgspec.Struct, frozen=True, tag="values"):
-    """A message of readings, none of them read yet."""
+    """A `values` message whose readings are not decoded yet."""
 
     values: list[msgspec.Raw]
 
 
 def named(data: bytes) -> Sorted:
-    """`{"plc.level": 1.62, …}`. Refused when it is no object at all."""
+    """Parse `{"plc.level": 1.62, …}`. Raises Refused if the data is not an object."""
     try:
-        return [_of(name, said) for name, said in _by_name.decode(data).items()], {}
+        return [_to_reading(name, value) for name, value in _by_name.decode(data).items()], {}
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         raws = read_as(dict[str, msgspec.Raw], data)
     readings, refused = [], {}
     for name, raw in raws.items():
         try:
-            readings.append(_of(name, _one.decode(raw)))
+            readings.append(_to_reading(name, _one.decode(raw)))
         except (msgspec.DecodeError, RecursionError) as error:
             refused[name[:NAME_MAX]] = _why(error)
     return readings, refused
 
 
 def listed(text: str | bytes) -> Sorted | None:
-    """The readings of a message that could not be read as a whole; None when it is no message of readings."""
+    """Salvage the readings of a message that failed to decode. Returns None if it is not a `values` message."""
     try:
         raws = msgspec.json.decode(text, type=_Loose).values
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -65,8 +65,8 @@ def listed(text: str | bytes) -> Sorted | None:
     return readings, refused
 
 
-def _of(name: str, said: Any) -> Reading:
-    return Reading(name, said.value, said.at, said.quality) if isinstance(said, Given) else Reading(name, said)
+def _to_reading(name: str, value: Any) -> Reading:
+    return Reading(name, value.value, value.at, value.quality) if isinstance(value, Given) else Reading(name, value)
 
 
 def _name_in(raw: msgspec.Raw) -> str:
@@ -78,5 +78,5 @@ def _name_in(raw: msgspec.Raw) -> str:
 
 
 def _why(error: Exception) -> str:
-    """msgspec lists the kinds that it expected; that is no sentence for people."""
+    """Replace msgspec's list of expected types with a readable message."""
     return KINDS if "`bool | " in str(error) else str(error)

@@ -1,8 +1,8 @@
-"""The graph: which unit needs, starts or feeds which other, over which topics. For the console.
+"""The graph of dependencies, triggers and data flows between units and topics, for the console.
 
-Dependencies and triggers are in the configuration. Who reads a topic is known from its consumer groups if they have the
-name of a unit, which `headworks.unit` gives them; who writes is known from the header `hw-producer` of its newest
-records. `hw graph` shows the part that is in the configuration.
+Dependencies and triggers come from the configuration, which is the part that `hw graph` shows. A topic's consumers are
+inferred from consumer groups named after a unit, as `headworks.unit` names them, and its producers from the
+`hw-producer` header of its newest records.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from headworks.streams.client.interface import KafkaClient, TopicPartition
     from headworks.system.processes.broker import Broker
 
-NODES_MAX = 80  # more would be unreadable; `around` chooses others
+NODES_MAX = 80  # more would be unreadable; `around` selects a different part
 TOPICS_MAX = 200
 STEPS_MAX = 5
 PATIENCE_S = 1.0
@@ -40,9 +40,11 @@ UNIT, TOPIC = "unit:", "topic:"
 
 
 class Edge(msgspec.Struct, frozen=True):
-    """`needs`: `to` starts when `from` has met the condition; `after`: it is started then; `starts`: records of a topic
-    start a unit; `reads` and `writes`: records flow. `lag`: so many were not read yet; `late`: that is more than
-    is usual.
+    """An edge of the graph.
+
+    `needs`: `to` may start once `from` meets the condition. `after`: that triggers `to`. `starts`: a topic's records
+    trigger a unit. `reads` and `writes`: records flow. `lag` counts unread records, and `late` means that the lag is
+    unusually high.
     """
 
     from_: str = msgspec.field(name="from")
@@ -54,9 +56,10 @@ class Edge(msgspec.Struct, frozen=True):
 
 
 class Graph(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/graph. Nodes are named `unit:main/web` and `topic:plc.raw`. `alone`: units without any edge.
+    """Response of GET /v1/graph. Nodes have names like `unit:main/web` and `topic:plc.raw`.
 
-    `count`: all nodes with edges; if there are more than 80, only those next to `around` are listed.
+    `alone` lists the units without edges. `count` is the number of nodes with edges; above 80, only those near `around`
+    are listed.
     """
 
     nodes: list[str]
@@ -64,8 +67,8 @@ class Graph(msgspec.Struct, frozen=True):
     alone: list[str]
     count: int
     around: str = ""
-    states: dict[str, str] = {}  # of the units among `nodes`, the worst one of their instances
-    rates: dict[str, float] = {}  # of the topics among `nodes`, new records a second in the last minute
+    states: dict[str, str] = {}  # for each unit in `nodes`, the worst state of its instances
+    rates: dict[str, float] = {}  # for each topic in `nodes`, records per second over the last minute
     schema: str = "hw.graph.nodes/1"
 
 
@@ -80,10 +83,10 @@ async def graph(context: ApiContext, http: Http) -> Graph:
     specs = state.spec.units if state.spec is not None else {}
     edges, rates = list(configured(specs.values())), dict[str, float]()
     if context.broker.state in ("up", "external"):
-        with suppress(Error):  # the topics page tells why; what is configured is shown nevertheless
+        with suppress(Error):  # the topics page reports the error; still show the configured edges
             flows, rates = await asyncio.to_thread(_flows, context.broker, specs)
             edges += flows
-    edges = list({(edge.from_, edge.to, edge.kind): edge for edge in edges}.values())  # flows know the lag
+    edges = list({(edge.from_, edge.to, edge.kind): edge for edge in edges}.values())  # flows carry the lag
     linked = {node for edge in edges for node in (edge.from_, edge.to)}
     around = http.query_params.get("around", "")
     if around and not around.startswith(TOPIC):
@@ -101,12 +104,12 @@ async def graph(context: ApiContext, http: Http) -> Graph:
 
 def _worst_state(snapshot: Snapshot, unit: str) -> str:
     spec, instances = snapshot.state.unit(unit), snapshot.state.instances
-    found = [instances[name] for name in spec.instance_names() if name in instances] if spec is not None else []
-    return min((found_of(snapshot, one).value for one in found), key=severity, default="")
+    existing = [instances[name] for name in spec.instance_names() if name in instances] if spec is not None else []
+    return min((found_of(snapshot, instance).value for instance in existing), key=severity, default="")
 
 
 def configured(specs: Iterable[UnitSpec]) -> Iterable[Edge]:
-    """What the configuration says."""
+    """Yield the edges that the configuration declares."""
     for spec in specs:
         own = UNIT + spec.full_name
         for needed, condition in spec.depends_on.items():
@@ -133,59 +136,61 @@ def most_connected(edges: Iterable[Edge]) -> str:
 
 
 def near(edges: Iterable[Edge], start: str, steps: int) -> set[str]:
-    """Nodes at most so many edges away from one; fewer steps if there would be too many."""
+    """Return the nodes within `steps` edges of `start`, stopping early at `NODES_MAX`."""
     neighbours: dict[str, set[str]] = {}
     for edge in edges:
         neighbours.setdefault(edge.from_, set()).add(edge.to)
         neighbours.setdefault(edge.to, set()).add(edge.from_)
-    found, newest = {start}, {start}
+    reached, frontier = {start}, {start}
     for _ in range(steps):
-        newest = {other for node in newest for other in neighbours.get(node, ())} - found
-        room = NODES_MAX - len(found)
-        found |= set(sorted(newest)[:room])
-        if len(newest) >= room:
+        frontier = {other for node in frontier for other in neighbours.get(node, ())} - reached
+        room = NODES_MAX - len(reached)
+        reached |= set(sorted(frontier)[:room])
+        if len(frontier) >= room:
             break
-    return found
+    return reached
 
 
 def _flows(broker: Broker, units: Mapping[str, UnitSpec]) -> tuple[list[Edge], dict[str, float]]:
-    """In a thread: who reads and writes which topic now, and the rate of each topic."""
+    """Return the current consumer and producer edges, and the rate of each topic. Blocking."""
     from headworks.streams.client import group_offsets
     from headworks.streams.client.connect import connect
     from headworks.streams.client.interface import END
 
     with connect(broker.place(), PATIENCE_S) as client:
-        there = client.topics()
-        shown = [name for name in sorted(there) if not name.startswith("__") and not is_reserved(name)][:TOPICS_MAX]
-        places = [(name, part.number) for name in shown for part in there[name].partitions]
-        ends = client.offsets_and_damage(places, END)[0]
-        found, rates = list(_writers(client, ends, units)), rates_of(client, ends)
+        topics = client.topics()
+        shown = [name for name in sorted(topics) if not name.startswith("__") and not is_reserved(name)][:TOPICS_MAX]
+        partitions = [(name, part.number) for name in shown for part in topics[name].partitions]
+        ends = client.offsets_and_damage(partitions, END)[0]
+        edges, rates = list(_writers(client, ends, units)), rates_of(client, ends)
         lags: dict[tuple[str, str], int] = {}
         for lag in group_offsets.lags(client, group_offsets.readers(client)):
             if lag.topic in shown and (unit := _unit_of(lag.group, units)):
                 lags[lag.topic, unit] = lags.get((lag.topic, unit), 0) + lag.records
     for (topic, unit), records in lags.items():
         late = is_late(units[unit], records, rates.get(topic, 0.0))
-        found.append(Edge(TOPIC + topic, UNIT + unit, "reads", lag=records, late=late))
-    return found, rates
+        edges.append(Edge(TOPIC + topic, UNIT + unit, "reads", lag=records, late=late))
+    return edges, rates
 
 
 def _writers(client: KafkaClient, ends: Mapping[TopicPartition, int], units: Mapping[str, UnitSpec]) -> Iterable[Edge]:
-    """As the newest record of each partition says."""
+    """Infer the producers from the newest record of each partition."""
     from headworks.streams.client.interface import START
     from headworks.streams.log.record_batch import header_text
 
     starts = client.offsets_and_damage(list(ends), START)[0]
-    newest = {place: end - 1 for place, end in ends.items() if starts.get(place, end) < end}
-    found = set()
+    newest = {partition: end - 1 for partition, end in ends.items() if starts.get(partition, end) < end}
+    producers = set()
     for batch in client.fetch(newest) if newest else ():
         for record in batch.records[-1:]:
             if unit := _unit_of(header_text(record, "hw-producer"), units):
-                found.add((unit, batch.topic))
-    return [Edge(UNIT + unit, TOPIC + topic, "writes") for unit, topic in sorted(found)]
+                producers.add((unit, batch.topic))
+    return [Edge(UNIT + unit, TOPIC + topic, "writes") for unit, topic in sorted(producers)]
 
 
 def _unit_of(name: str, units: Mapping[str, UnitSpec]) -> str:
-    """The unit that a group or a producer has its name from; empty when there is none."""
-    spec = next((units[one] for one in units_of_group(name) if one in units), None) or renamed_stage(name, units)
+    """Return the unit that a consumer group or producer is named after, or an empty string."""
+    spec = next((units[candidate] for candidate in units_of_group(name) if candidate in units), None) or renamed_stage(
+        name, units
+    )
     return spec.full_name if spec else ""

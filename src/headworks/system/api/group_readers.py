@@ -1,7 +1,7 @@
-"""Who reads with a consumer group, and whether its lag is a problem. Pure.
+"""Attributes consumer groups to units, and decides whether their lag is a problem. Pure.
 
-The broker only knows members. Stages and data triggers read without being members, and a stage with a window keeps
-the records of a whole window unconfirmed. Who uses this: `records.py`, `graph.py`, `groups.py`.
+The broker sees only group members. Stages and data triggers consume without joining the group, and a windowed stage
+leaves a whole window of records uncommitted. Used by `records.py`, `graph.py` and `groups.py`.
 """
 
 from __future__ import annotations
@@ -15,25 +15,25 @@ from headworks.model.stages import stage_of_group, units_of_group
 from headworks.model.state import State
 from headworks.model.trigger_input import TRIGGER_GROUP
 
-LATE_S = 60.0  # a reader is late with more records than come in this time …
-LATE_RECORDS_MIN = 100  # … and at least so many
+LATE_S = 60.0  # a reader is late if its lag exceeds the records produced in this time …
+LATE_RECORDS_MIN = 100  # … and this minimum
 
 
 class Reader(msgspec.Struct, frozen=True):
-    """A consumer group of a topic. `lag`: records that it has not read yet."""
+    """A consumer group of a topic. `lag` counts its unread records."""
 
     group: str
     lag: int
     members: int
-    unit: str = ""  # that the group has its name from
-    reads: bool = False  # it has members, or is that of a stage that runs or of a data trigger
-    late: bool = False  # its lag is more than comes in a minute, besides what a window of its stage holds
-    movable: bool = False  # POST /v1/groups/{group}/offsets would take other offsets now
+    unit: str = ""  # that the group is named after
+    reads: bool = False  # it has members, or belongs to a running stage or a data trigger
+    late: bool = False  # the lag exceeds a minute of records, plus its stage's window
+    movable: bool = False  # POST /v1/groups/{group}/offsets would currently accept a reset
 
 
 def described(state: State, found: Reader, rate: float) -> Reader:
-    """What the broker says, with what the platform knows. `rate`: new records of the topic each second."""
-    if found.group.startswith(TRIGGER_GROUP):  # it may wait for many records, and cannot be moved
+    """Add the platform's information to the broker's view of a group. `rate` is in records per second."""
+    if found.group.startswith(TRIGGER_GROUP):  # a trigger may wait for many records, and cannot be reset
         spec = state.unit(found.group.removeprefix(TRIGGER_GROUP))
         return Reader(found.group, found.lag, found.members, spec.full_name if spec else "", reads=spec is not None)
     spec = unit_of_group(state, found.group)
@@ -43,7 +43,7 @@ def described(state: State, found: Reader, rate: float) -> Reader:
 
 
 def unit_of_group(state: State, group: str) -> UnitSpec | None:
-    """The unit that reads with this group: it has its name, or is a stage that had it."""
+    """Return the unit that the group is named after, or the stage that kept it across a rename."""
     named = next((spec for name in units_of_group(group) if (spec := state.unit(name)) is not None), None)
     return named or renamed_stage(group, state.spec.units if state.spec else {})
 
@@ -51,7 +51,7 @@ def unit_of_group(state: State, group: str) -> UnitSpec | None:
 def renamed_stage(group: str, units: Mapping[str, UnitSpec]) -> UnitSpec | None:
     """The stage that keeps this group from a former name."""
     name = stage_of_group(group)
-    stages = (one for one in units.values() if one.stage and one.stage.position_name(one.app, one.name) == name)
+    stages = (unit for unit in units.values() if unit.stage and unit.stage.position_name(unit.app, unit.name) == name)
     return next(stages, None) if name else None
 
 
@@ -63,6 +63,6 @@ def stage_runs(state: State, spec: UnitSpec | None) -> bool:
 
 
 def is_late(spec: UnitSpec | None, lag: int, rate: float) -> bool:
-    """Whether so many unread records are more than is usual for this unit. What a long window holds is not known."""
+    """Whether the lag is unusually high for the unit. Never true for a long window, whose backlog is unknown."""
     held_s = spec.stage.window_s + spec.stage.late_s if spec is not None and spec.stage is not None else 0.0
     return held_s <= LATE_S and lag > max(LATE_RECORDS_MIN, (LATE_S + held_s) * rate)

@@ -1,7 +1,7 @@
-"""Consumer groups over HTTP: which there are, where one would go on from another place, and having it do so.
+"""Endpoints for listing consumer groups and resetting their offsets.
 
-First ask for the offsets of a time or an end of the topic, and show them; then send exactly these. So users have seen
-the offsets at which the group goes on. `hw topic reset` does the same.
+A reset has two steps, as in `hw topic reset`: the client previews the offsets for a time or an end of the topic, then
+submits exactly those. The user therefore sees the offsets at which the group will resume.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ if TYPE_CHECKING:
     from headworks.streams.client.interface import KafkaClient, TopicPartition
 
 
-LISTED_MAX = 20  # partitions that the text of an event names
+LISTED_MAX = 20  # partitions listed in an event's text
 OFFSETS_MAX = 1000  # partitions in its data
-GROUPS_MAX = 500  # on one page
+GROUPS_MAX = 500  # per page
 
 
 class PartitionOffsets(msgspec.Struct, frozen=True):
-    """`from`: where the group goes on now, null when it has not said so; `to`: where it would, or does from now on."""
+    """`from` is the committed offset, or null if there is none. `to` is the proposed or new offset."""
 
     partition: int
     to: int
@@ -39,8 +39,9 @@ class PartitionOffsets(msgspec.Struct, frozen=True):
 
 
 class GroupMove(msgspec.Struct, frozen=True):
-    """Answer of GET and POST /v1/groups/{group}/offsets. `done`: the group was moved. `members`: the client ids and
-    hosts of programs that read with it, and so keep it from being moved.
+    """Response of GET and POST /v1/groups/{group}/offsets.
+
+    `done`: the offsets were reset. `members`: the client IDs and hosts of the active consumers, which prevent a reset.
     """
 
     group: str
@@ -52,8 +53,9 @@ class GroupMove(msgspec.Struct, frozen=True):
 
 
 class NewOffsets(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/groups/{group}/offsets. `offsets`: by partition. `by`: who asks, when a program such as the
-    console passes it on.
+    """Body of POST /v1/groups/{group}/offsets. `offsets` is keyed by partition.
+
+    `by` is the user on whose behalf a program such as the console sends the request.
     """
 
     topic: str
@@ -62,7 +64,7 @@ class NewOffsets(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class GroupRow(msgspec.Struct, frozen=True):
-    """A consumer group. `lag`: records of all its `topics` that it has not read yet."""
+    """A consumer group. `lag` is the total over its `topics`."""
 
     group: str
     lag: int
@@ -71,7 +73,7 @@ class GroupRow(msgspec.Struct, frozen=True):
 
 
 class GroupPage(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/groups. `count`: all groups that fit."""
+    """Response of GET /v1/groups. `count` is the total number of matching groups."""
 
     groups: list[GroupRow]
     count: int
@@ -94,7 +96,7 @@ async def listed(context: ApiContext, http: Http) -> GroupPage:
 
 
 def page_of_groups(client: KafkaClient, word: str, part: slice, *, by_lag: bool) -> GroupPage:
-    """This part of the groups that have `word` in their names."""
+    """Return the slice `part` of the groups whose names contain `word`."""
     from headworks.streams.client import group_offsets
 
     names = [name for name in group_offsets.readers(client) if word in name]
@@ -127,8 +129,8 @@ async def preview(context: ApiContext, http: Http) -> GroupMove:
         group_offsets.check_movable(group)
         partitions_of(client, topic)
         time_ms = int(since * 1000) if since is not None else START if start == "start" else END
-        then = group_offsets.offsets_at(client, topic, time_ms, offset)
-        answer = _answer(group, topic, client.offsets_and_lost(group)[0], then, done=False)
+        offsets = group_offsets.offsets_at(client, topic, time_ms, offset)
+        answer = _answer(group, topic, client.offsets_and_lost(group)[0], offsets, done=False)
         return msgspec.structs.replace(answer, members=group_offsets.members_text(client.list_members(group)))
 
     return await with_client(context, move_offsets)
@@ -141,19 +143,21 @@ async def move(context: ApiContext, http: Http) -> GroupMove:
     by, state = asked_by(body.by) or await caller_of(http), context.controller.state
     spec = unit_of_group(state, group)
     hint = f"stop it first with `hw stop {short(spec.full_name)}`" if spec else "stop its consumers first"
-    if stage_runs(state, spec):  # it would go on where it is, and write that back
+    if stage_runs(state, spec):  # it would continue from its own position and commit that
         raise Conflict(f"cannot reset the offsets of {group}: its stage is running", hint=hint, code="members")
 
     def work(client: KafkaClient) -> GroupMove:
         from headworks.streams.client import group_offsets
 
         group_offsets.check_movable(group)
-        then = _checked(client, body)
+        offsets = _checked(client, body)
         group_offsets.check_no_members(client, group, hint)
         before = client.offsets_and_lost(group)[0]
-        client.commit_offsets(group, then)
-        now = client.offsets_and_lost(group)[0]  # what counts is what the broker says
-        return _answer(group, body.topic, before, {place: now.get(place, -1) for place in then}, done=True)
+        client.commit_offsets(group, offsets)
+        committed = client.offsets_and_lost(group)[0]  # report what the broker stored
+        return _answer(
+            group, body.topic, before, {partition: committed.get(partition, -1) for partition in offsets}, done=True
+        )
 
     answer = await with_client(context, work)
     await context.controller.record(_event(answer, spec.full_name if spec else None, by, context.clock.now().wall))
@@ -161,39 +165,42 @@ async def move(context: ApiContext, http: Http) -> GroupMove:
 
 
 def _event(done: GroupMove, unit: str | None, by: str, at: float) -> HistoryEvent:
-    """Who has moved a group, and where each partition was before: so it can be moved back."""
+    """Record who reset a group and its previous offsets, so that the reset can be undone."""
     moved = [
-        f"{one.partition} from {'the start' if one.from_ is None else one.from_} to {one.to}" for one in done.partitions
+        f"{row.partition} from {'the start' if row.from_ is None else row.from_} to {row.to}" for row in done.partitions
     ]
-    places = ", ".join(moved[:LISTED_MAX]) + (f" and {len(moved) - LISTED_MAX} more" if len(moved) > LISTED_MAX else "")
-    text = f"{by} reset the offsets of consumer group {done.group} in {done.topic}: partition {places}"
-    offsets = {str(one.partition): [one.from_, one.to] for one in done.partitions[:OFFSETS_MAX]}
+    summary = ", ".join(moved[:LISTED_MAX]) + (
+        f" and {len(moved) - LISTED_MAX} more" if len(moved) > LISTED_MAX else ""
+    )
+    text = f"{by} reset the offsets of consumer group {done.group} in {done.topic}: partition {summary}"
+    offsets = {str(row.partition): [row.from_, row.to] for row in done.partitions[:OFFSETS_MAX]}
     data = {"group": done.group, "topic": done.topic, "by": by, "offsets": offsets}
     return HistoryEvent("GroupMoved", unit or "platform", at, text, data)
 
 
 def _checked(client: KafkaClient, body: NewOffsets) -> dict[TopicPartition, int]:
-    """The places to go on at; Refused when the topic does not have one."""
+    """Return the requested offsets. Raises Refused for an unknown partition or an offset out of range."""
     from headworks.streams.client.interface import END, START
 
-    there = set(partitions_of(client, body.topic))
-    wanted = {(body.topic, number): offset for number, offset in body.offsets.items()}
-    if not wanted or not wanted.keys() <= there:
-        raise Refused(f"cannot reset the offsets: {body.topic} only has partitions 0 to {len(there) - 1}")
-    starts, ends = client.offsets(list(wanted), START), client.offsets(list(wanted), END)
-    for place, offset in wanted.items():
-        if not starts[place] <= offset <= ends[place]:
-            kept = f"{starts[place]} to {ends[place]}"
+    existing = set(partitions_of(client, body.topic))
+    requested = {(body.topic, number): offset for number, offset in body.offsets.items()}
+    if not requested or not requested.keys() <= existing:
+        raise Refused(f"cannot reset the offsets: {body.topic} only has partitions 0 to {len(existing) - 1}")
+    starts, ends = client.offsets(list(requested), START), client.offsets(list(requested), END)
+    for partition, offset in requested.items():
+        if not starts[partition] <= offset <= ends[partition]:
+            valid_range = f"{starts[partition]} to {ends[partition]}"
             raise Refused(
-                f"cannot seek to offset {offset} of {place[0]}-{place[1]}: the valid range is {kept}", code="no_offset"
+                f"cannot seek to offset {offset} of {partition[0]}-{partition[1]}: the valid range is {valid_range}",
+                code="no_offset",
             )
-    return wanted
+    return requested
 
 
 def _answer(
-    group: str, topic: str, before: dict[TopicPartition, int], then: dict[TopicPartition, int], *, done: bool
+    group: str, topic: str, before: dict[TopicPartition, int], after: dict[TopicPartition, int], *, done: bool
 ) -> GroupMove:
     rows: Iterable[PartitionOffsets] = (
-        PartitionOffsets(place[1], offset, before.get(place)) for place, offset in sorted(then.items())
+        PartitionOffsets(partition[1], offset, before.get(partition)) for partition, offset in sorted(after.items())
     )
     return GroupMove(group, topic, done, list(rows))

@@ -1,10 +1,10 @@
-"""Hanging tasks: they still run although their schedule should have started them again. Pure.
+"""Detects tasks that are still running when their schedule should have started them again. Pure.
 
-A program that waits for ever (a connection without a timeout, a lock) ends no run, so nothing fails, and with most
-rules for overlap nothing starts either. What counts as hanging is a guess: several planned times have passed, or one
-during a run of an hour, and the run takes much longer than the last one that ended well.
+A program that blocks forever, on a lock or a connection without a timeout, never fails, and most overlap policies keep
+it from starting again. Detection is heuristic: the run has taken much longer than the last successful one, and has
+overlapped several scheduled times, or one if it has lasted an hour.
 
-Who calls this: `units.py` (`hw ps`), `platform.py` (`hw status`), `explanations.py` (`hw why`).
+Used by `units.py` (`hw ps`), `platform.py` (`hw status`) and `explanations.py` (`hw why`).
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from headworks.model.triggers import Cron, Every
 PLANNED_MANY = 3
 LONG_S = 3600.0
 LONGER = 3.0  # times as long as the last run
-COUNT_MAX = 1000  # planned times that are counted where a calendar takes some away
-BLOCKING = frozenset({"skip", "buffer_one", "buffer_all"})  # with the other rules the next run starts all the same
+COUNT_MAX = 1000  # limit for schedules with a calendar, whose times must be enumerated
+BLOCKING = frozenset({"skip", "buffer_one", "buffer_all"})  # the other policies start the next run anyway
 
 
 def why_hanging(state: State, instance: Instance, now: Now) -> str:
@@ -27,7 +27,7 @@ def why_hanging(state: State, instance: Instance, now: Now) -> str:
     run, last, spec = instance.run, instance.last, state.spec_of(instance)
     if run is None or run.started_at is None or run.stop_at is not None or spec is None or spec.kind != "task":
         return ""
-    if spec.concurrency is not None and spec.concurrency > 1:  # its schedule takes another instance
+    if spec.concurrency is not None and spec.concurrency > 1:  # the schedule uses another instance
         return ""
     ran_s = now.steady - run.started_at
     if last is not None and last.ok and ran_s < LONGER * (last.ran_s or 0.0):
@@ -41,7 +41,7 @@ def why_hanging(state: State, instance: Instance, now: Now) -> str:
 
 
 def _planned(state: State, spec: UnitSpec, between: tuple[float, float]) -> int:
-    """How many instants of its schedules lie in this time, and would have started it."""
+    """Count the scheduled times in the interval that would have started the task."""
     trigger_state = state.trigger_states.get(spec.full_name)
     if trigger_state is not None and trigger_state.paused_until is not None:
         return 0

@@ -1,6 +1,6 @@
-"""How well the platform and its machine work, and whether the platform lives and is ready: `/livez`, `/readyz`.
+"""The health of the platform and its machine, and the probes `/livez` and `/readyz`.
 
-What is judged, and when: `system/health/monitor.py`.
+`system/health/monitor.py` performs the checks.
 """
 
 from __future__ import annotations
@@ -48,20 +48,20 @@ async def health(context: ApiContext, http: Http) -> HealthReport:
     report = await context.health.history.at(at) if at else await context.health.measure()
     if is_set(http, "all") and not at and report.enabled:
         everything = shortened(units(await context.health.snapshot(), all_of_them=True), PARTS_MAX)
-        report = structs.replace(report, parts=[everything if one.id == UNITS else one for one in report.parts])
-    wanted = http.query_params.get("part")
-    return structs.replace(report, parts=[_named(report, wanted)]) if wanted else report
+        report = structs.replace(report, parts=[everything if part.id == UNITS else part for part in report.parts])
+    part_id = http.query_params.get("part")
+    return structs.replace(report, parts=[_named(report, part_id)]) if part_id else report
 
 
 def _named(report: HealthReport, wanted: str) -> HealthPart:
-    """The part with this id, or the only one whose id ends so."""
-    known = list(all_parts(report.parts))
-    found = [one for one in known if one.id == wanted] or [
-        one for one in known if one.id.endswith(f"{SEPARATOR}{wanted}")
+    """Return the part with this ID, or else the first whose ID has it as a suffix."""
+    parts = list(all_parts(report.parts))
+    matches = [part for part in parts if part.id == wanted] or [
+        part for part in parts if part.id.endswith(f"{SEPARATOR}{wanted}")
     ]
-    if not found:
-        groups = ", ".join(one.id for one in report.parts)
+    if not matches:
+        groups = ", ".join(part.id for part in report.parts)
         raise NotFound(
             f"cannot find the health component {wanted!r}", hint=f"available groups: {groups}", code="no_such_part"
         )
-    return found[0]
+    return matches[0]

@@ -1,17 +1,17 @@
-"""Live: one WebSocket for everything that changes, so that clients need not poll.
+"""A WebSocket that streams changes, so that clients need not poll.
 
-A client says what it wants, as often as it likes: `{"subscribe": ["units", "events", "logs"], "names": ["web"]}`
-(no names: all units; logs need names). It gets JSON messages:
+A client can replace its subscription at any time: `{"subscribe": ["units", "events", "logs"], "names": ["web"]}`.
+Without names it covers all units, but logs require names. The client receives JSON messages:
 
-    {"type": "units", "units": [...]}    instances as in GET /v1/units, all of them first, then those that changed
-    {"type": "event", "event": {...}}    a line of history
-    {"type": "health", "health": {...}}  as GET /v1/health answers, every two seconds
+    {"type": "units", "units": [...]}    instances as in GET /v1/units: first all, then only the changed ones
+    {"type": "event", "event": {...}}    an event from the history
+    {"type": "health", "health": {...}}  as in GET /v1/health, every two seconds
     {"type": "log", "line": {...}}       a line of output
-    {"type": "resync", "lost": n}        you were too slow: n messages are gone; ask for what you need
-    {"type": "error", "error": {...}}    your last message could not be used
+    {"type": "resync", "lost": n}        n messages were dropped because the client was slow; it must refetch
+    {"type": "error", "error": {...}}    the client's last message was rejected
 
-Units are told as they *are* when the client is ready to read, so a slow one sees fewer steps and never an old state.
-Events and lines wait in a queue that drops its oldest.
+Unit updates are built when the client is ready to read, so a slow client skips intermediate states but never sees a
+stale one. Events and log lines are queued, and the oldest are dropped on overflow.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ HEALTH_EVERY_S = 2.0
 
 
 class Subscription(msgspec.Struct, frozen=True):
-    """What a client sends."""
+    """The message that a client sends to subscribe."""
 
     subscribe: list[str] = []
     names: list[str] = []
@@ -57,11 +57,11 @@ class LiveConnection(WebSocketConnection):
         self._names: frozenset[str] | None = None  # None: all
         self._followed: frozenset[str] = frozenset()
         self._changed: set[str] = set()
-        self._health: HealthReport | None = None  # the newest, to be sent
-        self._looks = False  # at the health, again and again
+        self._health: HealthReport | None = None  # the latest unsent report
+        self._looks = False  # whether `_watch_health` is running
 
     async def run(self) -> None:
-        """Until the client has gone."""
+        """Serve the connection until it closes."""
         self._context.controller.on_commit.append(self._on_commit)
         try:
             await super().run()
@@ -70,22 +70,22 @@ class LiveConnection(WebSocketConnection):
             self._context.controller.on_commit.remove(self._on_commit)
 
     async def handle(self, text: str | bytes) -> None:
-        """The client wants something else from now on."""
+        """Replace the client's subscription."""
         try:
-            wanted = msgspec.json.decode(text, type=Subscription)
+            subscription = msgspec.json.decode(text, type=Subscription)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise Refused(f"cannot parse the message: {error}", hint='{"subscribe": ["units"]}') from None
-        kinds, known = frozenset(wanted.subscribe), self._context.controller.state.instances
+        kinds, instances = frozenset(subscription.subscribe), self._context.controller.state.instances
         if unknown := kinds - KINDS:
             raise Refused(
                 f"cannot subscribe to {', '.join(sorted(unknown))}", hint=f"use any of {', '.join(sorted(KINDS))}"
             )
-        chosen = frozenset(names.resolve_all(wanted.names, known)) if wanted.names else None
+        chosen = frozenset(names.resolve_all(subscription.names, instances)) if subscription.names else None
         if "logs" in kinds and chosen is None:
             raise Refused("cannot stream the logs of all units at once", hint="specify the units to follow")
         self._kinds, self._names = kinds, chosen
         self._follow_logs(chosen if "logs" in kinds and chosen else frozenset())
-        self._changed = set(known if chosen is None else chosen) if "units" in kinds else set()
+        self._changed = set(instances if chosen is None else chosen) if "units" in kinds else set()
         self._wake.set()
         if "health" in kinds and not self._looks:
             self._looks = True
@@ -99,7 +99,7 @@ class LiveConnection(WebSocketConnection):
         self._looks = False
 
     def _follow_logs(self, instances: frozenset[str]) -> None:
-        """Follow the output of these, and of no others."""
+        """Subscribe to the output of exactly these instances."""
         for name in self._followed - instances:
             self._context.log_subscriptions.unsubscribe(name, self._on_lines)
         for name in instances - self._followed:
@@ -120,25 +120,25 @@ class LiveConnection(WebSocketConnection):
                 self._wake.set()
 
     def wants(self, note: HistoryEvent) -> bool:
-        """See `WebSocketConnection`."""
+        """Whether the event matches the subscription."""
         return "events" in self._kinds and (self._names is None or note.about in self._names)
 
     async def updates(self, lost: int) -> list[dict[str, Any]]:
-        """The units that have changed, as they are now, and the newest health."""
-        told: list[dict[str, Any]] = []
+        """Return the current state of the changed units, and the latest health report."""
+        messages: list[dict[str, Any]] = []
         if self._health is not None:
             report, self._health = self._health, None
-            told.append({"type": "health", "health": report})
+            messages.append({"type": "health", "health": report})
         if self._changed:
             changed, self._changed = self._changed, set()
             snapshot = await self._context.snapshot()
             gone = sorted(changed - snapshot.state.instances.keys())
-            told.append({"type": "units", "units": list_units(snapshot, changed).units, "gone": gone})
-        return [*told, {"type": "resync", "lost": lost}] if lost else told
+            messages.append({"type": "units", "units": list_units(snapshot, changed).units, "gone": gone})
+        return [*messages, {"type": "resync", "lost": lost}] if lost else messages
 
 
 def endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None]]:
-    """The handler of /v1/live."""
+    """Create the handler for /v1/live."""
     clients = set[WebSocket]()
 
     async def live(socket: WebSocket) -> None:

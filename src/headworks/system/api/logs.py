@@ -1,4 +1,4 @@
-"""LogLines over the API: the same lines that `hw logs` reads from the files, for clients that have no files."""
+"""Serves the log lines that `hw logs` reads from files, for clients without access to those files."""
 
 from __future__ import annotations
 
@@ -26,33 +26,33 @@ from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import is_set, number
 
 LINES_MAX = 10_000
-TAIL = 100  # unless the caller wants another number
+TAIL = 100  # default
 STDERR_LINES = 10
 RUN_LINES = 5  # of a run that explains a state
 STDERR_INSTANCES_MAX = 50
-STDERR_BYTES_MAX = 2 * 1024 * 1024  # of output are searched for lines of stderr, or of one run
-LOOK_S = 1.0  # between two checks that the client is still connected
+STDERR_BYTES_MAX = 2 * 1024 * 1024  # output searched for the lines of stderr or of one run
+LOOK_S = 1.0  # interval for detecting a disconnected client
 
 Found = TypeVar("Found")
 _threads = ThreadPoolExecutor(4, "logs")  # separate from the threads for history, units and the store
 
 
 class LogLines(MergedResponse, frozen=True):
-    """Answer of GET /v1/logs."""
+    """Response of GET /v1/logs."""
 
     lines: list[LogLine]
     schema: str = "hw.logs/1"
 
     @classmethod
     def joined(cls, answers: Mapping[str, LogLines], here: str, query: Mapping[str, str]) -> LogLines:
-        """See `MergedResponse`."""
-        found = [replace(line, node=node) for node, one in answers.items() for line in one.lines]
-        found.sort(key=attrgetter("at"))
+        """Merge the nodes' lines by time, and apply the limit again."""
+        merged = [replace(line, node=node) for node, response in answers.items() for line in response.lines]
+        merged.sort(key=attrgetter("at"))
         if "tail" not in query and "since" in query:
-            return cls(found[:LINES_MAX])
+            return cls(merged[:LINES_MAX])
         tail = counted(query, "tail")
         count = TAIL if tail is None else tail
-        return cls(found[-count:] if count else [])
+        return cls(merged[-count:] if count else [])
 
 
 @endpoint(
@@ -68,22 +68,22 @@ async def logs(context: ApiContext, http: Http) -> LogLines:
     The newest `tail` lines, or the first ones since an instant.
     """
     query = http.query_params
-    found = resolve_with_removed(context.home, query.getlist("name"), context.controller.state.instances)
+    instances = resolve_with_removed(context.home, query.getlist("name"), context.controller.state.instances)
     try:
         grep = re.compile(query["grep"].encode()) if "grep" in query else None
     except re.error as error:
         raise Refused(f"cannot use grep={query['grep']!r}: {error}") from None
-    wanted = LogQuery(
+    log_query = LogQuery(
         since=number(http, "since", 0, float("inf")) if "since" in query else None,
         until=number(http, "until", 0, float("inf")) if "until" in query else None,
         tail=int(number(http, "tail", TAIL, LINES_MAX)) if "tail" in query or "since" not in query else None,
         grep=grep,
         stream=query.get("stream"),
-        run=query.get("run") or names.named_run(query.getlist("name"), found),
+        run=query.get("run") or names.named_run(query.getlist("name"), instances),
         previous=is_set(http, "previous"),
         redact=await redactor_for(context, http),
     )
-    return LogLines(await _read_for(http, context.home, found, wanted))
+    return LogLines(await _read_for(http, context.home, instances, log_query))
 
 
 @endpoint(
@@ -101,29 +101,31 @@ async def log_part(context: ApiContext, http: Http) -> LogPart:
     """
     query, home = http.query_params, Path(context.home)
     name = resolve_with_removed(home, [http.path_params["name"]], context.controller.state.instances)[0]
-    wanted = part_query(query.get("find"), query.get("stream"), query.get("level"), await redactor_for(context, http))
-    place = LogRange(
+    log_query = part_query(
+        query.get("find"), query.get("stream"), query.get("level"), await redactor_for(context, http)
+    )
+    log_range = LogRange(
         before=int(number(http, "before", 0, 2**62)) if "before" in query else None,
         after=int(number(http, "after", 0, 2**62)) if "after" in query else None,
         since=number(http, "since", 0, 2**40) if "since" in query else None,
         limit=int(number(http, "limit", 200, PART_LINES_MAX)),
     )
-    return await in_thread(http, lambda: read_part(home, name, wanted, place), wanted)
+    return await in_thread(http, lambda: read_part(home, name, log_query, log_range), log_query)
 
 
-def _read(home: Path, found: list[str], wanted: LogQuery) -> list[LogLine]:
+def _read(home: Path, instances: list[str], log_query: LogQuery) -> list[LogLine]:
     try:
-        return [shape(wanted.shown(line)) for line in islice(read_logs(home, found, wanted), LINES_MAX)]
+        return [shape(log_query.shown(line)) for line in islice(read_logs(home, instances, log_query), LINES_MAX)]
     except NotFound:
         return []  # it never ran
 
 
-async def _read_for(http: Http, home: str, found: tuple[str, ...], wanted: LogQuery) -> list[LogLine]:
-    return await in_thread(http, lambda: _read(Path(home), list(found), wanted), wanted)
+async def _read_for(http: Http, home: str, instances: tuple[str, ...], log_query: LogQuery) -> list[LogLine]:
+    return await in_thread(http, lambda: _read(Path(home), list(instances), log_query), log_query)
 
 
 async def in_thread(http: Http, read: Callable[[], Found], wanted: LogQuery) -> Found:
-    """Read in one of a few threads for logs only; the search ends when the client disconnects."""
+    """Run `read` in the thread pool for logs, and abort it if the client disconnects."""
     reading = asyncio.get_running_loop().run_in_executor(_threads, read)
     try:
         while not (await asyncio.wait([reading], timeout=LOOK_S))[0] and not await http.is_disconnected():

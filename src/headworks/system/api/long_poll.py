@@ -1,4 +1,4 @@
-"""Long polling: an answer that is held back until there is something new."""
+"""Long polling: delays a response until there is something new."""
 
 from __future__ import annotations
 
@@ -23,18 +23,19 @@ async def long_poll(
     look: Callable[[], Awaitable[Answer]],
     is_new: Callable[[Answer], object],
 ) -> Answer:
-    """The first answer of `look` with something new, or the one that it gives when the `wait` seconds of the query are
-    over. `changed`: an event that is set at the next change.
+    """Call `look` until its result is new or the query's `wait` seconds have passed, and return that result.
+
+    `changed` returns an event that is set at the next change.
     """
     until = time.monotonic() + number(http, "wait", 0, WAIT_S_MAX)
     while True:
-        change = changed()  # before looking, so that none is missed
+        change = changed()  # before reading, so that no change is missed
         left_s = 0.0 if context.unit_data.over else until - time.monotonic()
         try:
             answer = await look()
             if left_s <= 0 or is_new(answer):
                 return answer
-        except NotFound:  # it may come
+        except NotFound:  # it may still be created
             if left_s <= 0:
                 raise
         with suppress(TimeoutError):

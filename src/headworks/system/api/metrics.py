@@ -1,7 +1,6 @@
-"""Metrics: the state, what the broker says about its topics, and the health of the machine, as Prometheus text in base
-units.
+"""Metrics of the state, the topics and the machine's health, in the Prometheus text format and base units.
 
-Every metric is listed in `METRICS` with its type and help; the reference in the docs is made from that list.
+`METRICS` lists each one with its type and help text. The reference in the docs is generated from it.
 """
 
 from __future__ import annotations
@@ -73,7 +72,7 @@ METRICS = {
 
 def reference() -> str:
     """The table of docs/reference/metrics.md."""
-    rows = "".join(f"| `{name}` | {kind} | {told} |\n" for name, (kind, told) in METRICS.items())
+    rows = "".join(f"| `{name}` | {kind} | {help_text} |\n" for name, (kind, help_text) in METRICS.items())
     return f"| metric | type | description |\n|---|---|---|\n{rows}"
 
 
@@ -96,12 +95,12 @@ async def metrics(context: ApiContext, http: Http) -> PlainTextResponse:
         more.append(("headworks_values_dropped_total", {"where": where}, count))
     if context.broker.state == "up":
         more += _of_usage(read_usage(Path(context.home)))
-    found = text(await context.snapshot(usage=True), totals, more)
-    return PlainTextResponse(found, media_type="text/plain; version=0.0.4")
+    body = text(await context.snapshot(usage=True), totals, more)
+    return PlainTextResponse(body, media_type="text/plain; version=0.0.4")
 
 
 def text(snapshot: Snapshot, totals: Mapping[str, float], more: Iterable[Sample] = ()) -> str:
-    """All metrics; `totals` are those that are not in the state, `more` those of them that have labels."""
+    """Render all metrics. `totals` and `more` add the unlabelled and labelled values that are not in the state."""
     lines: dict[str, list[str]] = {name: [] for name in METRICS}
     for name, labels, value in more:
         lines[name].append(_line(labels, value))
@@ -120,8 +119,8 @@ def text(snapshot: Snapshot, totals: Mapping[str, float], more: Iterable[Sample]
             lines[metric].append(_line(labels, value))
     for name, lost in sorted(snapshot.dropped.items()):
         lines["headworks_log_dropped_bytes_total"].append(_line({"instance": name}, lost))
-    for found, count in sorted(counts(snapshot).items()):
-        lines["headworks_units"].append(_line({"found": found}, count))
+    for status, count in sorted(counts(snapshot).items()):
+        lines["headworks_units"].append(_line({"found": status}, count))
     for pool, use in sorted(snapshot.state.pools.items()):
         lines["headworks_pool_slots"].append(_line({"pool": pool}, use.slots))
         lines["headworks_pool_used_slots"].append(_line({"pool": pool}, len(use.running)))
@@ -139,12 +138,12 @@ def text(snapshot: Snapshot, totals: Mapping[str, float], more: Iterable[Sample]
     }
     for name, value in totals.items():
         lines[name].append(_line({}, value))
-    return "".join(_family(name, found) for name, found in lines.items() if found)
+    return "".join(_family(name, family_lines) for name, family_lines in lines.items() if family_lines)
 
 
 def _family(name: str, lines: Iterable[str]) -> str:
-    kind, told = METRICS[name]
-    return f"# HELP {name} {told}\n# TYPE {name} {kind}\n" + "".join(f"{name}{line}\n" for line in lines)
+    kind, help_text = METRICS[name]
+    return f"# HELP {name} {help_text}\n# TYPE {name} {kind}\n" + "".join(f"{name}{line}\n" for line in lines)
 
 
 def _line(labels: Mapping[str, str], value: float) -> str:
@@ -157,7 +156,7 @@ def _escape(text: str) -> str:
 
 
 def _of_versions(versions: Versions | None) -> Iterator[Sample]:
-    """The platform itself, as one of its apps."""
+    """Yield the version metrics, which treat Headworks itself as an app."""
     own = versions.get(versions.current) if versions is not None else None
     name = own.name if own is not None else headworks.__version__
     yield "headworks_version", {"version": name}, 1
@@ -171,43 +170,45 @@ def _of_usage(usage: Usage) -> Iterator[Sample]:
     for limit in usage.limits:
         yield "headworks_broker_limit", {"resource": limit.name}, limit.limit
         yield "headworks_broker_used", {"resource": limit.name}, limit.used
-    for one in usage.quotas:
-        labels = {"user": one.user, "direction": one.direction}
-        if one.quota is not None:
-            yield "headworks_broker_user_quota_bytes_per_second", labels, one.quota
-        yield "headworks_broker_user_bytes_total", labels, one.bytes
-        yield "headworks_broker_user_delayed_seconds_total", labels, one.delayed_s
+    for quota in usage.quotas:
+        labels = {"user": quota.user, "direction": quota.direction}
+        if quota.quota is not None:
+            yield "headworks_broker_user_quota_bytes_per_second", labels, quota.quota
+        yield "headworks_broker_user_bytes_total", labels, quota.bytes
+        yield "headworks_broker_user_delayed_seconds_total", labels, quota.delayed_s
 
 
 async def _of_topics(broker: Broker, topics: DeclaredTopics) -> list[Sample]:
-    """Metrics of topics and of those who read them, as the broker tells them now."""
-    found: list[Sample] = []
+    """Query the broker for the metrics of topics and consumer groups."""
+    offsets: list[Sample] = []
     if broker.state in ("up", "external"):
         with suppress(Error):
-            found = await asyncio.to_thread(lambda: _offsets(broker.place()))
+            offsets = await asyncio.to_thread(lambda: _offsets(broker.place()))
     declared = [("headworks_topic_as_declared", {"topic": name}, name not in topics.faults) for name in topics.specs]
     return [
-        ("headworks_broker_up", {}, bool(found) or broker.state == "up"),
+        ("headworks_broker_up", {}, bool(offsets) or broker.state == "up"),
         ("headworks_broker_restarts_total", {}, broker.process.restarts),
         *declared,
-        *found,
+        *offsets,
     ]
 
 
-def _offsets(place: ClusterAddress) -> list[Sample]:
-    """In a thread: offsets and lags."""
+def _offsets(address: ClusterAddress) -> list[Sample]:
+    """Fetch end offsets and consumer lag. Blocking."""
     from headworks.streams.client import group_offsets
     from headworks.streams.client.connect import connect
     from headworks.streams.client.interface import END
 
-    with connect(place, 0.0) as cluster:
-        places = [(name, part.number) for name, topic in cluster.topics().items() for part in topic.partitions]
-        ends, _ = cluster.offsets_and_damage([place for place in places if not place[0].startswith("__")], END)
+    with connect(address, 0.0) as cluster:
+        partitions = [(name, part.number) for name, topic in cluster.topics().items() for part in topic.partitions]
+        ends, _ = cluster.offsets_and_damage(
+            [partition for partition in partitions if not partition[0].startswith("__")], END
+        )
         lags = group_offsets.lags(cluster, group_offsets.readers(cluster))
-    found: list[Sample] = []
+    metric_samples: list[Sample] = []
     for (topic, number), end in ends.items():
-        found.append(("headworks_topic_next_offset", {"topic": topic, "partition": str(number)}, end))
+        metric_samples.append(("headworks_topic_next_offset", {"topic": topic, "partition": str(number)}, end))
     for lag in lags:
         labels = {"group": lag.group, "topic": lag.topic, "partition": str(lag.partition)}
-        found.append(("headworks_group_lag_records", labels, lag.records))
-    return found
+        metric_samples.append(("headworks_group_lag_records", labels, lag.records))
+    return metric_samples

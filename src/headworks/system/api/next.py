@@ -1,4 +1,4 @@
-"""The next firings of schedules, for `hw next`. The arithmetic: `upcoming.py`."""
+"""Upcoming scheduled times, for `hw next`. They are computed in `upcoming.py`."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import is_set, number
 from headworks.system.api.upcoming import FIRINGS_MAX, TIME_MAX, Firing, Range, next_of_each, upcoming
 
-COUNT = 10  # unless the caller wants another number
-MOMENT_S = 1e-3  # a caller that names an instant means it too; a range of schedules begins behind its first
+COUNT = 10  # default
+MOMENT_S = 1e-3  # makes `since` inclusive, because a `Range` excludes its start
 
 
 class Next(MergedResponse, frozen=True):
-    """Answer of GET /v1/next."""
+    """Response of GET /v1/next."""
 
     firings: list[Firing]
     schema: str = "hw.next/1"
 
     @classmethod
     def joined(cls, answers: Mapping[str, Next], here: str, query: Mapping[str, str]) -> Next:
-        """See `MergedResponse`."""
-        found = [structs.replace(one, node=node) for node, answer in answers.items() for one in answer.firings]
+        """Merge the nodes' firings by time and keep the first `count`."""
+        merged = [structs.replace(firing, node=node) for node, answer in answers.items() for firing in answer.firings]
         count = counted(query, "count")
-        return cls(sorted(found, key=attrgetter("at"))[: COUNT if count is None else count])
+        return cls(sorted(merged, key=attrgetter("at"))[: COUNT if count is None else count])
 
 
 @endpoint("GET", "/v1/next", query=("name*", "suppressed", "each"), numbers=("count", "since", "until"), anywhere=True)
@@ -40,14 +40,14 @@ async def firings(context: ApiContext, http: Http) -> Next:
     `each=1`: only the next one of each unit.
     """
     snapshot = await context.snapshot()
-    found = names.resolve_all(http.query_params.getlist("name"), snapshot.state.instances)
+    instances = names.resolve_all(http.query_params.getlist("name"), snapshot.state.instances)
     since = number(http, "since", snapshot.now.wall, TIME_MAX)
-    wanted = Range(
+    period = Range(
         since=since - MOMENT_S if "since" in http.query_params else since,
         until=number(http, "until", TIME_MAX, TIME_MAX),
         count=int(number(http, "count", COUNT, FIRINGS_MAX)),
-        units=frozenset(snapshot.state.instances[name].unit for name in found) if found else None,
+        units=frozenset(snapshot.state.instances[name].unit for name in instances) if instances else None,
         suppressed=is_set(http, "suppressed"),
     )
     find = next_of_each if is_set(http, "each") else upcoming
-    return Next(await asyncio.to_thread(find, snapshot.state, snapshot.now, wanted))
+    return Next(await asyncio.to_thread(find, snapshot.state, snapshot.now, period))

@@ -1,13 +1,12 @@
-"""Requests to other nodes: `hw restart api.2@edge-1`, on any node.
+"""Forwards changes to other nodes, so that `hw restart api.2@edge-1` works on any node.
 
-A name with `@` goes to that node, which decides what it means there. Other names mean units of this node, as if it were
-the only one, with one exception: an app that several nodes run together is one app, so its units are meant on all of
-them. `?node=edge-1` is for names without `@`, and for requests about all units; `?node=every` means all nodes that are
-up.
+A name with `@` is sent to that node, which resolves it. Other names refer to this node's units, except that the units
+of a cluster app are addressed on all its nodes. `?node=edge-1` applies to names without `@` and to requests for all
+units; `?node=every` selects all nodes that are up.
 
-Each node has to agree first, so a mistake or a node that is away changes nothing anywhere. The request has the same id
-on all of them; here it is called `ID@edge-1`, or `ID@edge-1+main`. Restarts proceed node by node:
-`core/cluster/restart_order.py`.
+Every node validates the request first, so an error or an unavailable node changes nothing anywhere. The request has the
+same ID on all nodes, and is reported here as `ID@edge-1` or `ID@edge-1+main`. Restarts proceed node by node
+(`core/cluster/restart_order.py`).
 """
 
 from __future__ import annotations
@@ -34,20 +33,20 @@ from headworks.system.api.requests import asked_by
 from headworks.system.nodes.peers import ALIVE, Question, decoded
 from headworks.system.replicas.guards import STOPPING_VERBS, protect_quorums
 
-ACCEPT_S = 60.0  # a node with thousands of units may need so long to write a request down
-AND = "+"  # between the nodes of one request
+ACCEPT_S = 60.0  # a node with thousands of units may take this long to commit a request
+AND = "+"  # separates the nodes in a request ID
 NAMED_MAX = 3
 Answer = dict[str, Any]
 
 
 async def answer(context: ApiContext, declared: Endpoint, http: Http) -> Any:
-    """What becomes of a change that a user of this node asks for."""
+    """Handle a local user's change, forwarding it to the nodes that it concerns."""
     data = await content(http)
     try:
         body = msgspec.json.decode(data, type=dict[str, Any])
         targets = msgspec.convert(body.get("targets", []), list[str])
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        return await declared.handler(context, _again(http, data))  # which says what is wrong
+        return await declared.handler(context, _again(http, data))  # the handler reports the error
     change = _Change(context, declared, http, body)
     words = await change.words(targets)
     if words.keys() <= {change.here} and not change.down:
@@ -56,7 +55,7 @@ async def answer(context: ApiContext, declared: Endpoint, http: Http) -> Any:
 
 
 def _again(http: Http, data: bytes, query: str = "") -> Http:
-    """The call with its body, which was read already."""
+    """Rebuild the request with a body that was already consumed."""
     messages = [{"type": "http.request", "body": data, "more_body": False}]
 
     async def receive() -> Any:
@@ -66,13 +65,13 @@ def _again(http: Http, data: bytes, query: str = "") -> Http:
 
 
 class _Change:
-    """One change, and what of it is for which node. `here`: the name of this one."""
+    """One change, split across the nodes that it concerns. `here` is the name of this node."""
 
     def __init__(self, context: ApiContext, declared: Endpoint, http: Http, body: Answer) -> None:
         assert context.nodes.identity is not None
         self.here = context.nodes.identity.name
         self._context, self._declared, self._http, self._body = context, declared, http, body
-        self.down = list[str]()  # nodes that would be concerned
+        self.down = list[str]()  # affected nodes that are down
         self._peers = context.nodes.peers
         self._named: set[str] = set()  # nodes that the user has named; other edge nodes may be skipped
         self._skipped: dict[str, Error] = {}
@@ -82,34 +81,34 @@ class _Change:
             node if node == EVERY else other_nodes.checked(context, node) for node in http.query_params.getlist("node")
         ]
 
-    # --- whom it is for
+    # --- selecting the nodes
 
     async def words(self, targets: Sequence[str]) -> dict[str, list[str]]:
-        """The names for each node; nothing when no other node is concerned."""
+        """Map each affected node to its target names. The result may be empty if only this node is affected."""
         self._named = {*self._nodes, *(split_node(target)[1] for target in targets)}
         if not targets:
             return {node: [] for node in (await self._responsive() if EVERY in self._nodes else self._nodes)}
         names.refuse_runs("change", targets)
-        found, wide = dict[str, list[str]](), list[tuple[str, str]]()
+        by_node, unresolved = dict[str, list[str]](), list[tuple[str, str]]()
         for target in targets:
             name, named = split_node(target)
             for node in [named] if named else self._nodes or [""]:
                 if node == EVERY or (not node and not self._is_here(name)):
-                    wide.append((name, node))
+                    unresolved.append((name, node))
                 else:
-                    found.setdefault(other_nodes.checked(self._context, node or self.here), []).append(name)
-        if wide:
+                    by_node.setdefault(other_nodes.checked(self._context, node or self.here), []).append(name)
+        if unresolved:
             known, missing = await other_nodes.known(self._context, self._up()[1:], self._was_unit)
-            for name, node in wide:
-                for place, one in self._places(known, name, is_everywhere=node == EVERY):
-                    found.setdefault(place, []).append(one)
+            for name, node in unresolved:
+                for target_node, resolved in self._places(known, name, is_everywhere=node == EVERY):
+                    by_node.setdefault(target_node, []).append(resolved)
             for node, error in missing.items():
                 if not self._skip(node, error):
                     raise _unchanged(error)
-        return {node: list(dict.fromkeys(some)) for node, some in found.items()}
+        return {node: list(dict.fromkeys(node_targets)) for node, node_targets in by_node.items()}
 
     def _up(self) -> list[str]:
-        """This node, and the others that are up as far as is known. The answer names those that are down."""
+        """Return this node and those believed to be up. The rest are recorded in `down` for the response."""
         members, others = self._context.nodes.members, self._context.nodes.peers.managed
         self.down = [name for name in others if members and not members.cut_off_at and not members.is_up(name)]
         return [self.here, *(name for name in others if name not in self.down)]
@@ -133,26 +132,26 @@ class _Change:
         return Unreachable(node, f"{reason} did not receive the request", self._peers.is_edge(node))
 
     def _is_here(self, name: str) -> bool:
-        """Whether a name means a unit that only this node has."""
+        """Whether a name refers to a unit that exists only on this node."""
         try:
             return not self._is_shared(names.resolve(name, self._context.controller.state.instances, self._was_unit)[0])
         except NotFound:
             return False
 
     def _is_shared(self, name: str) -> bool:
-        """Whether several nodes run the app of this unit together."""
+        """Whether the unit belongs to a cluster app."""
         return self._context.nodes.apps is not None and self._context.nodes.apps.registry.is_shared(app_of(name))
 
     def _places(self, known: names.Names, name: str, *, is_everywhere: bool) -> list[tuple[str, str]]:
-        """On which nodes a name means something, and what. Raises NotFound when the caller has to name the node."""
-        found = known.resolve(name)
-        if not is_everywhere and not self._is_shared(found[0]):
-            hint = f"matches on other nodes: {', '.join(map(short, found[:NAMED_MAX]))}"
+        """Resolve a name to pairs of node and name. Raises NotFound if the user must specify the node."""
+        matches = known.resolve(name)
+        if not is_everywhere and not self._is_shared(matches[0]):
+            hint = f"matches on other nodes: {', '.join(map(short, matches[:NAMED_MAX]))}"
             raise NotFound(f"cannot find {name!r} on this node", hint=hint, code="no_such_unit")
-        meant = (split_node(unit_of(one) if number_of(name) is None else one) for one in found)
-        return [(node or self.here, one) for one, node in meant]
+        pairs = (split_node(unit_of(match) if number_of(name) is None else match) for match in matches)
+        return [(node or self.here, match) for match, node in pairs]
 
-    # --- having it done
+    # --- executing the change
 
     def _body_for(self, node: str, targets: Sequence[str]) -> Answer:
         body = {**self._body, "targets": targets} if targets else self._body
@@ -161,17 +160,17 @@ class _Change:
         return body
 
     async def own(self, targets: Sequence[str], query: str = "") -> Any:
-        """What this node makes of its part."""
+        """Run the handler on this node for its targets."""
         data = msgspec.json.encode(self._body_for(self.here, targets))
         return await self._declared.handler(self._context, _again(self._http, data, query))
 
     async def everywhere(self, words: Mapping[str, Sequence[str]]) -> Answer:
-        """What other nodes make of theirs."""
+        """Validate the change on all affected nodes, then submit it and merge the responses."""
         if "verb" in self._body:
             self._body.setdefault("id", f"r-{secrets.token_hex(5)}")
         checked = await self._ask_nodes(words, "check=1")
         agreed = {node: response for node, response in checked.items() if not self._skip(node, response)} or checked
-        selected = {node: one for node, one in agreed.items() if not _selects_nothing(one)}
+        selected = {node: result for node, result in agreed.items() if not _selects_nothing(result)}
         for error in (selected or agreed).values():
             if isinstance(error, Error):
                 raise _unchanged(error)
@@ -182,9 +181,11 @@ class _Change:
             targets = {node: part["targets"] for node, part in selected.items() if not isinstance(part, Error)}
             servers = {node: units for node, units in targets.items() if not self._peers.is_edge(node)}
             self._predecessors = predecessors(servers, self.here)  # edge nodes may not query other nodes
-        answers = await self._ask_nodes({node: some for node, some in words.items() if node in selected})
-        failed = [one.message for one in answers.values() if isinstance(one, Error)]
-        if failed:  # although they had agreed
+        answers = await self._ask_nodes(
+            {node: node_targets for node, node_targets in words.items() if node in selected}
+        )
+        failed = [result.message for result in answers.values() if isinstance(result, Error)]
+        if failed:  # despite passing the check
             id = on_node(str(self._body.get("id", "")), AND.join(sorted(answers)))
             hint = (
                 f"some nodes may still execute the request; check with `hw requests {id}`"
@@ -192,7 +193,7 @@ class _Change:
                 else "some nodes may still execute the request"
             )
             raise Unavailable("; ".join(failed), hint=hint, code=NODE_AWAY)
-        joined = merge_responses({node: one for node, one in answers.items() if not isinstance(one, Error)})
+        joined = merge_responses({node: result for node, result in answers.items() if not isinstance(result, Error)})
         missing = [self._not_delivered(node) for node in self.down]
         if self._misses_edge_units(joined.get("targets", ())):
             joined["incomplete"] = True
@@ -212,9 +213,9 @@ class _Change:
         return any(unit_of(split_node(target)[0]) in assigned for target in targets)
 
     async def _ask_nodes(self, words: Mapping[str, Sequence[str]], query: str = "") -> dict[str, Answer | Error]:
-        """What each node says to its part."""
-        found = await asyncio.gather(*(self._ask_node(node, some, query) for node, some in words.items()))
-        return dict(zip(words, found, strict=True))
+        """Send each node its targets, and return the responses or errors."""
+        responses = await asyncio.gather(*(self._ask_node(node, targets, query) for node, targets in words.items()))
+        return dict(zip(words, responses, strict=True))
 
     async def _ask_node(self, node: str, targets: Sequence[str], query: str) -> Answer | Error:
         try:
@@ -225,8 +226,8 @@ class _Change:
             body = {name: value for name, value in self._body_for(node, targets).items() if name != "by"}
             data = msgspec.json.encode(body)
             path = self._declared.path + (f"?{query}" if query else "")
-            told = await self._context.nodes.peers.ask_patiently(node, Question("POST", path, data, by), ACCEPT_S)
-            answered: Answer = decoded(node, told, dict[str, Any])
+            response = await self._context.nodes.peers.ask_patiently(node, Question("POST", path, data, by), ACCEPT_S)
+            answered: Answer = decoded(node, response, dict[str, Any])
             return answered
         except Error as error:
             return error
@@ -238,42 +239,42 @@ def _selects_nothing(answer: Answer | Error) -> bool:
 
 
 def _unchanged(error: Error) -> Error:
-    """The same error, which says that no node has done anything."""
+    """Copy the error, adding the hint that no node was changed."""
     same = from_dict(error.to_dict())
     same.hint = "\n".join(filter(None, [error.hint, "nothing was changed on any node"]))
     return same
 
 
-# --- answers of several nodes as one
+# --- merging responses
 
 
 def merge_responses(answers: Mapping[str, Answer]) -> Answer:
-    """One answer from those of several nodes: a request, or lists of something."""
+    """Merge the nodes' responses, which are either a request or lists."""
     first, *_ = answers.values()
     if "verb" in first:
         return _joined_request(answers)
     if "requests" in first:
-        parts = {node: one["requests"][0] for node, one in answers.items()}
+        parts = {node: response["requests"][0] for node, response in answers.items()}
         return {**first, "requests": [_joined_request(parts)]}
     return {
-        name: [entry for one in answers.values() for entry in one[name]] if isinstance(value, list) else value
+        name: [entry for response in answers.values() for entry in response[name]] if isinstance(value, list) else value
         for name, value in first.items()
     }
 
 
 def _joined_request(answers: Mapping[str, Answer]) -> Answer:
-    """A request that several nodes have. It is over when it is over on all of them."""
+    """Merge the nodes' copies of a request. It is finished once it has finished on all of them."""
     first, *_ = answers.values()
-    statuses = {one["status"] for one in answers.values()}
+    statuses = {request["status"] for request in answers.values()}
     status = next((status for status in ("open", "failed") if status in statuses), "done")
     nodes = AND.join(sorted(answers))
     return {
         **first,
         "id": on_node(split_node(first["id"])[0], nodes),
         "status": status,
-        "targets": [name for one in answers.values() for name in one["targets"]],
-        "runs": {name: run for one in answers.values() for name, run in one["runs"].items()},
-        "result": "; ".join(one["result"] for one in answers.values() if one["result"]),
-        "ended_at": max((one["ended_at"] or 0.0 for one in answers.values()), default=0.0) or None,
-        **{name: sum(one[name] for one in answers.values()) for name in ("ended", "failed", "taken_back")},
+        "targets": [name for request in answers.values() for name in request["targets"]],
+        "runs": {name: run for request in answers.values() for name, run in request["runs"].items()},
+        "result": "; ".join(request["result"] for request in answers.values() if request["result"]),
+        "ended_at": max((request["ended_at"] or 0.0 for request in answers.values()), default=0.0) or None,
+        **{name: sum(request[name] for request in answers.values()) for name in ("ended", "failed", "taken_back")},
     }

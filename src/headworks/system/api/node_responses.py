@@ -1,7 +1,7 @@
-"""Answers for other nodes: names say on which node they are, and secrets are taken out.
+"""Prepares responses for other nodes, by qualifying names with this node's name and redacting secrets.
 
-Users of the calling node may see less there than here, and their console knows no secrets of this node. So no other
-node gets any. What programs have written stays as it is otherwise.
+Users of the calling node may have fewer privileges, and its console cannot redact this node's secrets, so these never
+leave the node. Program output is otherwise unchanged.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from headworks.names import app_of, on_node
 from headworks.system.api.context import ApiContext
 
 NAMED = {"run", "unit", "instance", "about", "output_of", "id"}  # fields with the name of a unit, an instance or a run
-OF_PROGRAMS = {"output", "stderr", "lines", "arguments"}  # fields with what programs have written or get
-EVENT = {"about", "text", "kind"}  # what only an event has …
-REQUEST = {"id", "verb", "targets"}  # … only a request …
-UNIT = {"app", "name", "instance", "wanted"}  # … and only an entry of `hw.ps/1`
-OF_FILES = "spec"  # a field with what users have written
+OF_PROGRAMS = {"output", "stderr", "lines", "arguments"}  # fields with program output or arguments
+EVENT = {"about", "text", "kind"}  # fields that identify an event …
+REQUEST = {"id", "verb", "targets"}  # … a request …
+UNIT = {"app", "name", "instance", "wanted"}  # … and an entry of `hw.ps/1`
+OF_FILES = "spec"  # the field with user-written configuration
 _NAME = re.compile(r"[\w-]+/[\w-]+(?:\.\d+)?(?:#\d+)?", re.ASCII)
 
 
 async def for_node(context: ApiContext, answer: Any, status: int) -> Response:
-    """An answer as another node gets it."""
+    """Build the redacted and qualified response for another node."""
     assert context.nodes.identity is not None
     known, secrets, settings = context.controller.state.instances, context.secrets, hasattr(answer, OF_FILES)
     marks = Marks(context.nodes.identity.name, {app_of(name) for name in known})
@@ -44,7 +44,7 @@ async def for_node(context: ApiContext, answer: Any, status: int) -> Response:
 
 
 class Marks:
-    """Adds the name of this node to the names of its units. `apps`: those that it has."""
+    """Appends this node's name to the names of its units. `apps` lists the node's apps."""
 
     def __init__(self, node: str, apps: Iterable[str]) -> None:
         self._node = node
@@ -54,7 +54,7 @@ class Marks:
         )
 
     def marked(self, value: Any, field: str = "") -> Any:
-        """The value with marked names. `field`: where it stands."""
+        """Return the value with qualified names. `field` is the key that holds it."""
         if isinstance(value, str):
             if "/" not in value:
                 return on_node(value, self._node) if field == "request" and value else value
@@ -62,12 +62,12 @@ class Marks:
                 return on_node(value, self._node)
             return value if field in OF_PROGRAMS else self._in_text.sub(rf"\g<0>@{self._node}", value)
         if isinstance(value, list | tuple):
-            return [self.marked(one, field) for one in value]
+            return [self.marked(item, field) for item in value]
         if isinstance(value, dict) and field != OF_FILES:
             if field in OF_PROGRAMS:
-                return {name: self.marked(one, name if name in NAMED else field) for name, one in value.items()}
-            marked = {self.marked(name): self.marked(one, name) for name, one in value.items()}
-            if value.keys() >= EVENT and marked["about"] == value["about"]:  # `platform`, `storage:/var`, an id
+                return {name: self.marked(item, name if name in NAMED else field) for name, item in value.items()}
+            marked = {self.marked(name): self.marked(item, name) for name, item in value.items()}
+            if value.keys() >= EVENT and marked["about"] == value["about"]:  # `platform`, `storage:/var`, an ID
                 about = marked["about"] = on_node(value["about"], self._node)
                 marked["text"] = re.sub(f"^{re.escape(value['about'])}(?![\\w-])", about, marked["text"])
             elif value.keys() >= REQUEST:

@@ -1,7 +1,7 @@
-"""The nodes of the platform, for `hw node`, and the place of the store that they share, for `hw store move`.
+"""Cluster membership, for `hw node`, and the location of the cluster store, for `hw store move`.
 
-Other nodes may call what is declared with `nodes=True`, on the listener of `system/nodes/listener.py`; a machine that
-wants to join may call what has `guests=True`. What all this does: `system/nodes/membership.py`.
+Other nodes may call endpoints with `nodes=True` through `system/nodes/listener.py`, and joining machines those with
+`guests=True`. The implementation is in `system/nodes/membership.py`.
 """
 
 from __future__ import annotations
@@ -39,8 +39,10 @@ BODY_BYTES_MAX = 64 * 1024
 
 
 class NodeShape(msgspec.Struct, frozen=True):
-    """A node. `state` is `unknown` while the shared store cannot be reached. `here`: this one answers. `draining`: an
-    operator empties it. `refuses`: why it keeps an earlier share of the apps.
+    """A node. `state` is `unknown` while the cluster store is unreachable.
+
+    `here`: it is the responding node. `draining`: an operator is draining it. `refuses`: why it keeps an earlier
+    assignment.
     """
 
     name: str
@@ -59,9 +61,10 @@ class NodeShape(msgspec.Struct, frozen=True):
 
 
 class NodeList(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/nodes; empty on a platform of one node. `warning`: why this node is cut off. `store`: the
-    server with the store that they share, if no node keeps it. `topics`: the node that stores the topics, once
-    they are needed.
+    """Response of GET /v1/nodes; empty outside a cluster.
+
+    `warning`: why this node is disconnected. `store`: the cluster store's server, unless a node hosts it. `topics`: the
+    node that stores the topics, once they are needed.
     """
 
     platform: str
@@ -88,7 +91,7 @@ class SetupRequest(msgspec.Struct, frozen=True):
 
 
 class InvitationShape(msgspec.Struct, frozen=True):
-    """An invitation. `command` is what to type on the other machine; `word` is its secret part."""
+    """An invitation. `command` is to be run on the other machine, and `word` is its join token."""
 
     platform: str
     node: str
@@ -106,7 +109,7 @@ class JoinBody(Settings, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class AddressBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of PUT /v1/nodes/address. `first`: where the first node is now."""
+    """Body of PUT /v1/nodes/address. `first` is the new address of the first node."""
 
     address: str = ""
     listen: str = ""
@@ -128,19 +131,23 @@ class LabelsBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 @endpoint("GET", "/v1/nodes", nodes=True, edges=True)
 async def nodes(context: ApiContext, http: Http) -> NodeList:
     """List nodes and their status."""
-    found, several = _listed(context.nodes), context.nodes.apps
+    listing, cluster = _listed(context.nodes), context.nodes.apps
     if (edge := calling_edge(http)) is not None:
-        return NodeList(found.platform, [node for node in found.nodes if not node.edge or node.name == edge])
-    reports = await several.reports() if several is not None else {}
-    refuses = {name: one.refuses for name, one in reports.items()}
-    listed = [msgspec.structs.replace(one, refuses=refuses.get(one.name, "")) for one in found.nodes]
-    known = context.broker.topic_place
-    topics = known.node if known.is_needed and listed and not (context.broker.external or known.kafka) else ""
-    return msgspec.structs.replace(found, nodes=listed, topics=topics)
+        return NodeList(listing.platform, [node for node in listing.nodes if not node.edge or node.name == edge])
+    reports = await cluster.reports() if cluster is not None else {}
+    refuses = {name: report.refuses for name, report in reports.items()}
+    listed = [msgspec.structs.replace(shape, refuses=refuses.get(shape.name, "")) for shape in listing.nodes]
+    topic_location = context.broker.topic_place
+    topics = (
+        topic_location.node
+        if topic_location.is_needed and listed and not (context.broker.external or topic_location.kafka)
+        else ""
+    )
+    return msgspec.structs.replace(listing, nodes=listed, topics=topics)
 
 
 def removal(own: Nodes) -> str:
-    """That this node was removed, if so."""
+    """Return the warning that this node was removed, or an empty string."""
     text = f"this node was removed from {own.removed_from}; its units keep running, and it can rejoin"
     return text if own.removed_from else ""
 
@@ -151,8 +158,8 @@ def _listed(own: Nodes) -> NodeList:
     if own.identity is None or own.members is None:
         return NodeList("", [], own.trouble)
     warning = own.trouble or own.store_trouble() or own.members.trouble
-    place = own.shared_store.place if own.shared_store is not None else None
-    server = str(place) if place is not None and place.address else ""
+    location = own.shared_store.place if own.shared_store is not None else None
+    server = str(location) if location is not None and location.address else ""
     return NodeList(own.identity.platform, list(_shapes(own)), warning, server)
 
 
@@ -188,11 +195,20 @@ async def invite(context: ApiContext, http: Http) -> InvitationShape:
     body, by = await body_of(http, NewInvitation, BODY_BYTES_MAX), await caller_of(http)
     if body.setup:
         await asyncio.to_thread(manifest, Path(body.setup))  # fail now if this process cannot read the files
-    made = await context.nodes.invite(body, by, edge=body.edge)
+    invitation = await context.nodes.invite(body, by, edge=body.edge)
     if body.setup:
-        await admission.permit_download(_shared(context).store, made.token.hex(), admission.Invited(by, body.setup))
-    command = f"hw node join {made.word}"
-    return InvitationShape(made.platform, made.node, made.address, made.word, command, round(time.time() + VALID_S, 3))
+        await admission.permit_download(
+            _shared(context).store, invitation.token.hex(), admission.Invited(by, body.setup)
+        )
+    command = f"hw node join {invitation.word}"
+    return InvitationShape(
+        invitation.platform,
+        invitation.node,
+        invitation.address,
+        invitation.word,
+        command,
+        round(time.time() + VALID_S, 3),
+    )
 
 
 @endpoint("POST", "/v1/nodes/setup", body=SetupRequest, guests=True)
@@ -226,7 +242,7 @@ async def add_node(context: ApiContext, http: Http) -> Admitted:
 
 
 def _inviting(context: ApiContext) -> Nodes:
-    """This node, if it can take in others."""
+    """Return the membership, or raise if this node cannot admit others."""
     if context.nodes.identity is None:
         raise Refused(
             "cannot perform this operation: this platform is not part of a cluster", hint=ONE_NODE, code="not_first"
@@ -291,8 +307,10 @@ async def remove(context: ApiContext, http: Http) -> NodeList:
 
 
 class NewPlace(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of PUT /v1/nodes/store. `address`: as `engines: {store: …}`; `embedded` means this node. `replace`: remove a
-    store of another platform of this name there. `force`: also if a node cannot be reached to test the address.
+    """Body of PUT /v1/nodes/store. `address` is as in `engines: {store: …}`, where `embedded` means this node.
+
+    `replace` overwrites the store of another platform with the same name. `force` proceeds even if a node cannot be
+    reached to test the address.
     """
 
     address: str
@@ -301,7 +319,7 @@ class NewPlace(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class StorePlaceShape(msgspec.Struct, frozen=True):
-    """Where the store is that all nodes share: on a server, or kept by a node. `warning`: about the server."""
+    """The location of the cluster store: a server's `address` or a `node`. `warning` concerns the server."""
 
     address: str
     node: str
@@ -387,11 +405,11 @@ async def confirm_location(context: ApiContext, http: Http) -> ConfirmedLocation
     """Get the location of the cluster store after checking that it is available and not being moved."""
     shared = _store_node(context).cluster_store
     async with shared.moving:
-        state, place = await state_of(shared.follower.engine), shared.place
-    if state.seal is not None or state.number != place.number:
+        state, location = await state_of(shared.follower.engine), shared.place
+    if state.seal is not None or state.number != location.number:
         message = "cannot locate the cluster store: a move is in progress"
         raise Conflict(message, hint="try again in a few seconds", code="store_moving")
-    return ConfirmedLocation(place.number, place.address, place.node)
+    return ConfirmedLocation(location.number, location.address, location.node)
 
 
 @endpoint("POST", f"{STORE_PATH}/recovery")

@@ -1,6 +1,6 @@
-"""Other nodes: how calls of the API are passed on to them, and how their answers are read.
+"""Forwards API requests to other nodes and decodes their responses.
 
-Who calls this: `all_nodes.py` for questions, `node_requests.py` for changes.
+Used by `all_nodes.py` for queries and `node_requests.py` for changes.
 """
 
 from __future__ import annotations
@@ -24,30 +24,30 @@ _PARAMETER = re.compile(r"{\w+(?::\w+)?}")
 
 
 class NodeResponses(msgspec.Struct, frozen=True):
-    """What some nodes have answered, and why others have not."""
+    """The responses of some nodes, and the errors of the others."""
 
     found: dict[str, Any]
     missing: dict[str, Error]
 
 
 class _NameList(msgspec.Struct):
-    """What is needed of `GET /v1/units?names=1`."""
+    """The relevant part of the response to `GET /v1/units?names=1`."""
 
     names: list[str]
 
 
 def path_of(declared: str, name: str) -> str:
-    """The path of an endpoint with this name in it."""
+    """Substitute the name into an endpoint's path."""
     return _PARAMETER.sub(lambda _: quote(name, safe=""), declared)
 
 
 def target(path: str, query: Query) -> str:
-    """A path with its query, as it is sent."""
+    """Return the request target for a path and query."""
     return f"{path}?{urlencode(query)}" if query else path
 
 
 def checked(context: ApiContext, node: str) -> str:
-    """This node, if there is one of this name."""
+    """Return the node name, or raise if it is unknown or not accessible from here."""
     assert context.nodes.identity is not None
     if node != context.nodes.identity.name and node not in context.nodes.peers.managed:
         require_server(context.nodes.identity, f"access {node[:80]}")
@@ -56,23 +56,23 @@ def checked(context: ApiContext, node: str) -> str:
 
 
 async def ask(context: ApiContext, path: str, queries: Mapping[str, Query], shape: Any) -> NodeResponses:
-    """Ask some nodes the same, each with a query of its own."""
+    """Send a GET to several nodes, each with its own query."""
     questions = {node: Question("GET", target(path, query)) for node, query in queries.items()}
-    found, missing = dict[str, Any](), dict[str, Error]()
+    responses, missing = dict[str, Any](), dict[str, Error]()
     for node, answer in (await context.nodes.peers.ask_all(questions)).items():
         try:
-            found[node] = decoded(node, answer, shape)
+            responses[node] = decoded(node, answer, shape)
         except Error as error:
             missing[node] = error
-    return NodeResponses(found, missing)
+    return NodeResponses(responses, missing)
 
 
 async def known(
     context: ApiContext, nodes: Iterable[str], was_unit: Callable[[str], bool] = never
 ) -> tuple[Names, dict[str, Error]]:
-    """The names of all instances here and on these nodes, and which of them have not told theirs."""
+    """Collect the instance names of this node and the given ones, and the errors of nodes that did not respond."""
     assert context.nodes.identity is not None
     answers = await ask(context, "/v1/units", {node: [("names", 1)] for node in nodes}, _NameList)
-    others = [on_node(split_node(name)[0], node) for node, one in answers.found.items() for name in one.names]
+    others = [on_node(split_node(name)[0], node) for node, listing in answers.found.items() for name in listing.names]
     names = Names([*context.controller.state.instances, *others], was_unit, context.nodes.identity.name)
     return names, answers.missing

@@ -1,5 +1,6 @@
-"""Output of this node as a stream, for `hw logs` on another one. `host/output/stream.py` reads and sends it, in a
-process of its own for each reader; secrets are taken out there.
+"""Streams this node's output to `hw logs` on another node.
+
+`host/output/stream.py` reads, redacts and encodes it, in a separate process for each client.
 """
 
 from __future__ import annotations
@@ -37,8 +38,8 @@ async def output(context: ApiContext, http: Http) -> StreamingResponse:
     if len(_readers) >= READERS_MAX:
         raise Unavailable(f"cannot stream output to more than {READERS_MAX} clients at once", hint="try again later")
     written = dict.fromkeys(await asyncio.to_thread(instances, Path(context.home)))
-    found = names.resolve_all(body.names, {**written, **dict.fromkeys(context.controller.state.instances)})
-    chosen = [name for name in found if body.follow or name in written]
+    matches = names.resolve_all(body.names, {**written, **dict.fromkeys(context.controller.state.instances)})
+    chosen = [name for name in matches if body.follow or name in written]
     redactor = await asyncio.to_thread(context.secrets.redactor)
     task = StreamTask(
         **{**msgspec.structs.asdict(body), "names": chosen},
@@ -55,7 +56,7 @@ async def output(context: ApiContext, http: Http) -> StreamingResponse:
 
 
 async def _sent(context: ApiContext, task: StreamTask) -> AsyncIterator[bytes]:
-    """What the process writes, until it ends, its reader is gone, or other secrets have to be taken out."""
+    """Relay the subprocess's frames until it exits, the client disconnects, or a new secret requires a restart."""
     command = [sys.executable, "-X", "utf8", "-m", "headworks.host.output.stream"]
     process = await asyncio.create_subprocess_exec(
         *command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, limit=PART_BYTES
@@ -65,8 +66,8 @@ async def _sent(context: ApiContext, task: StreamTask) -> AsyncIterator[bytes]:
     try:
         process.stdin.write(msgspec.json.encode(task) + b"\n")
         while part := await _read_frame(process.stdout):
-            known = context.secrets
-            redactor = known.latest if known.is_fresh else await asyncio.to_thread(known.redactor)
+            secrets = context.secrets
+            redactor = secrets.latest if secrets.is_fresh else await asyncio.to_thread(secrets.redactor)
             if set(task.secrets).issuperset(redactor.secrets):
                 yield part
                 continue

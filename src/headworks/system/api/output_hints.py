@@ -1,6 +1,6 @@
-"""Output hints: what the last lines of a program that failed mean, and what helps. For `hw why` and the console.
+"""Interprets the last output of a failed program and suggests a fix, for `hw why` and the console.
 
-Only messages count that mean the same in every language and library; all others speak for themselves.
+Only messages that mean the same in every language and library are recognized.
 """
 
 from __future__ import annotations
@@ -54,11 +54,11 @@ _SENTENCES: tuple[tuple[str, Callable[[UnitSpec], str]], ...] = (
 
 
 async def hint(output: Sequence[str], spec: UnitSpec | None) -> str:
-    """What the newest telling line means; empty when there is none."""
+    """Explain the newest recognized line, or return an empty string."""
     for line in reversed(output):
-        if found := _NO_MODULE.match(line):
+        if match := _NO_MODULE.match(line):
             which = "`python3` and `pip` come from your shell, while `python` uses the Headworks environment"
-            return f"the Python package `{found[1]}` was not found; {which}"
+            return f"the Python package `{match[1]}` was not found; {which}"
         if spec is None:
             continue
         if _PORT_TAKEN.search(line):
@@ -76,10 +76,12 @@ async def hint(output: Sequence[str], spec: UnitSpec | None) -> str:
 
 
 def port_of(output: Sequence[str], spec: UnitSpec) -> int:
-    """The port on which a program wanted to listen: it names it, or is asked there whether it is ready; 0: unknown."""
+    """Return the port that a program tried to bind, from its output or its probes, or 0 if unknown."""
     for line in reversed(output):
-        if _PORT_TAKEN.search(line) and (found := _PORT.findall(line)):
-            return int(found[-1][0] or found[-1][1])  # the first may be the number of a line
+        if _PORT_TAKEN.search(line) and (matches := _PORT.findall(line)):
+            return int(matches[-1][0] or matches[-1][1])  # the first match may be a line number
     probes = [probe for probe in (spec.ready.probe, spec.health) if isinstance(probe, Probe)]
-    asked = [re.search(r":(\d+)(?:/|$)|^(\d+)$", probe.target) for probe in probes if isinstance(probe.target, str)]
-    return next((int(found[1] or found[2]) for found in asked if found), 0)
+    probe_ports = [
+        re.search(r":(\d+)(?:/|$)|^(\d+)$", probe.target) for probe in probes if isinstance(probe.target, str)
+    ]
+    return next((int(match[1] or match[2]) for match in probe_ports if match), 0)

@@ -1,6 +1,6 @@
-"""Pauses: which schedules and triggers are paused, by whom, since when and why. For the banner of the console.
+"""Lists the paused schedules and triggers with user, time and reason, for the console's banner.
 
-What a pause means: `core/supervision/start_blockers.py`.
+The effect of a pause is defined in `core/supervision/start_blockers.py`.
 """
 
 from __future__ import annotations
@@ -16,12 +16,13 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.schedule import scheduled_units
 
-UNITS_MAX = 10_000  # named
+UNITS_MAX = 10_000  # listed by name
 
 
 class PauseShape(msgspec.Struct, frozen=True):
-    """Units that were paused together. `until`: null for a pause that only `hw resume` ends. `everything`: all units
-    with schedules or triggers were paused at once.
+    """Units that were paused together. `until` is null if only `hw resume` ends the pause.
+
+    `everything`: all units with schedules or triggers were paused at once.
     """
 
     by: str
@@ -33,7 +34,7 @@ class PauseShape(msgspec.Struct, frozen=True):
 
 
 class Pauses(MergedResponse, frozen=True):
-    """Answer of GET /v1/pauses. `scheduled`: so many units have schedules or triggers."""
+    """Response of GET /v1/pauses. `scheduled` counts the units with schedules or triggers."""
 
     pauses: list[PauseShape]
     scheduled: int
@@ -41,9 +42,9 @@ class Pauses(MergedResponse, frozen=True):
 
     @classmethod
     def joined(cls, answers: Mapping[str, Pauses], here: str, query: Mapping[str, str]) -> Pauses:
-        """See `MergedResponse`."""
-        found = [pause for one in answers.values() for pause in one.pauses]
-        return cls(found, sum(one.scheduled for one in answers.values()))
+        """Concatenate the nodes' pauses and add up their counts."""
+        merged = [pause for response in answers.values() for pause in response.pauses]
+        return cls(merged, sum(response.scheduled for response in answers.values()))
 
 
 @endpoint("GET", "/v1/pauses", anywhere=True)
@@ -54,15 +55,15 @@ async def pauses(context: ApiContext, http: Http) -> Pauses:
 
 
 def pauses_in(state: State, now: float) -> list[PauseShape]:
-    """All pauses, the one of all units first, then the newest."""
-    found: dict[tuple[Pause, float], list[str]] = {}
+    """Return all pauses: platform-wide ones first, then newest first."""
+    units_by_pause: dict[tuple[Pause, float], list[str]] = {}
     for spec in scheduled_units(state)[:UNITS_MAX]:
-        memory = state.trigger_states.get(spec.full_name)
-        if memory is not None and memory.paused_until is not None and memory.paused_until > now:
-            pause = memory.pause or Pause("", 0.0)  # by an earlier version, which did not note it
-            found.setdefault((pause, memory.paused_until), []).append(spec.full_name)
+        trigger_state = state.trigger_states.get(spec.full_name)
+        if trigger_state is not None and trigger_state.paused_until is not None and trigger_state.paused_until > now:
+            pause = trigger_state.pause or Pause("", 0.0)  # earlier versions did not record the details
+            units_by_pause.setdefault((pause, trigger_state.paused_until), []).append(spec.full_name)
     shapes = [
-        PauseShape(one.by, one.at, None if until >= NEVER else until, one.reason, one.everything, units)
-        for (one, until), units in found.items()
+        PauseShape(pause.by, pause.at, None if until >= NEVER else until, pause.reason, pause.everything, units)
+        for (pause, until), units in units_by_pause.items()
     ]
-    return sorted(shapes, key=lambda one: (not one.everything, -one.at))
+    return sorted(shapes, key=lambda shape: (not shape.everything, -shape.at))

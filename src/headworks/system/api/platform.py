@@ -42,7 +42,7 @@ NONE: Any = msgspec.field(default_factory=list)
 
 
 class FailedOutput(msgspec.Struct, frozen=True):
-    """The last lines of the run that tells why an instance does not work."""
+    """The last output of the run that explains an instance's failure."""
 
     instance: str
     run: str
@@ -50,7 +50,7 @@ class FailedOutput(msgspec.Struct, frozen=True):
 
 
 class Platform(MergedResponse, frozen=True):
-    """Answer of GET /v1/platform. `instances`: how many each node has, in answers of several."""
+    """Response of GET /v1/platform. In a merged response, `instances` has the count for each node."""
 
     platform: str | None
     home: str
@@ -63,28 +63,28 @@ class Platform(MergedResponse, frozen=True):
     root: str
     platform_start: int
     counts: dict[str, int]  # instances by `found`
-    unmet: list[str]  # wanted ≠ found, in words
+    unmet: list[str]  # instances that are not in their desired state, with the reason
     store: dict[str, Any]
-    socket: str  # where units and people reach it
-    shared: dict[str, list[str]]  # what units share: names of tables, by app
+    socket: str  # the API socket
+    shared: dict[str, list[str]]  # names of the shared data tables, by app
     bootstrap: str = ""  # where Kafka clients connect: the embedded broker or a cluster
-    stopped: list[str] = NONE  # services that start with the platform, but were stopped by a person
-    topics_trouble: str = ""  # why topics cannot be used as declared, a line for each; empty when all is well
-    cluster: str = ""  # an external Kafka cluster: asked (not known yet), reached or away
-    topics_warning: str = ""  # what may go wrong with topics in a cluster
+    stopped: list[str] = NONE  # services that start with the platform, but were stopped by a user
+    topics_trouble: str = ""  # why topics cannot be used as declared, one line per topic
+    cluster: str = ""  # an external Kafka cluster: `asked` (pending), `reached` or `away`
+    topics_warning: str = ""  # risks to the topics in a cluster
     topics_pending: bool = False  # declared topics have yet to be created or changed
-    damages: list[dict[str, str]] = NONE  # on the disk: `text` says what is lost, `fix` what to do
+    damages: list[dict[str, str]] = NONE  # corruption on disk: `text` describes the loss, `fix` the remedy
     without_node: list[str] = NONE  # instances that no node can take; `upgrades` has the reasons
     output: list[FailedOutput] = NONE  # of instances in `unmet` that do not wait for others
-    machine: list[str] = NONE  # what is wrong with the machine: `hw health`
-    upgrades: list[str] = NONE  # those on their way, and what was rolled back
-    shared_store: str = ""  # why the store that all nodes share cannot be used, and what waits
+    machine: list[str] = NONE  # machine problems, as in `hw health`
+    upgrades: list[str] = NONE  # deployments in progress and rollbacks
+    shared_store: str = ""  # why the cluster store is unavailable, and what that blocks
     instances: dict[str, int] | msgspec.UnsetType = msgspec.UNSET
     pools: list[PoolShape] = NONE
     skipped: list[str] = NONE  # tasks with `skip: true`
     stage_problems: list[str] = NONE  # not in `unmet`: a cut uplink must not fail a start, a deploy or an upgrade
     stage_warnings: list[str] = NONE
-    store_unreachable: bool = False  # a node cannot reach the shared store; `shared_store` has the details
+    store_unreachable: bool = False  # a node cannot reach the cluster store; `shared_store` has the details
     faults: list[Fault] = NONE  # problems that the state of no unit reveals
     data_warnings: list[str] = NONE  # overdue backups and unfinished service upgrades
     offsite: list[OffsiteSummary] = NONE  # for each node with `backup:`
@@ -95,15 +95,15 @@ class Platform(MergedResponse, frozen=True):
 
     @classmethod
     def joined(cls, answers: Mapping[str, Platform], here: str, query: Mapping[str, str]) -> Platform:
-        """See `MergedResponse`. What there is one of on each node, such as the home, is that of the first."""
+        """Merge the nodes' status. Per-node fields, such as the home, come from the first response."""
         counts, troubles = Counter[str](), list[str]()
-        for node, one in answers.items():
-            counts.update(one.counts)
-            if node != here and one.store["trouble"]:
-                troubles.append(f"{node} cannot persist its state: {one.store['trouble']}")
+        for node, response in answers.items():
+            counts.update(response.counts)
+            if node != here and response.store["trouble"]:
+                troubles.append(f"{node} cannot persist its state: {response.store['trouble']}")
 
         def of_all_nodes(texts: Callable[[Platform], Iterable[str]]) -> list[str]:
-            return [on_the_node(text, node, here) for node, one in answers.items() for text in texts(one)]
+            return [on_the_node(text, node, here) for node, response in answers.items() for text in texts(response)]
 
         return msgspec.structs.replace(
             next(iter(answers.values())),
@@ -113,39 +113,43 @@ class Platform(MergedResponse, frozen=True):
             store_unreachable=any(answer.store_unreachable for answer in answers.values()),
             faults=merge_faults({node: answer.faults for node, answer in answers.items()}, here),
             conditions=merge_conditions({node: answer.conditions for node, answer in answers.items()}, here),
-            unmet=[text for one in answers.values() for text in one.unmet],
-            stage_problems=[text for one in answers.values() for text in one.stage_problems],
+            unmet=[text for response in answers.values() for text in response.unmet],
+            stage_problems=[text for response in answers.values() for text in response.stage_problems],
             stage_warnings=[text for answer in answers.values() for text in answer.stage_warnings],
             data_warnings=of_all_nodes(lambda answer: answer.data_warnings),
             offsite=[
                 msgspec.structs.replace(item, node=node) for node, answer in answers.items() for item in answer.offsite
             ],
-            stopped=[name for one in answers.values() for name in one.stopped],
-            skipped=sorted({name for one in answers.values() for name in one.skipped}),
-            topics_trouble="\n".join(of_all_nodes(lambda one: one.topics_trouble.splitlines())),
+            stopped=[name for response in answers.values() for name in response.stopped],
+            skipped=sorted({name for response in answers.values() for name in response.skipped}),
+            topics_trouble="\n".join(of_all_nodes(lambda response: response.topics_trouble.splitlines())),
             damages=[
                 {**damage, "text": on_the_node(damage["text"], node, here)}
-                for node, one in answers.items()
-                for damage in one.damages
+                for node, response in answers.items()
+                for damage in response.damages
             ],
-            output=[output for one in answers.values() for output in one.output],
-            machine=[*troubles, *of_all_nodes(lambda one: one.machine)],
-            upgrades=list(dict.fromkeys(text for one in answers.values() for text in one.upgrades)),
-            shared_store=next(iter(of_all_nodes(lambda one: filter(None, [one.shared_store]))), ""),
-            instances={node: sum(one.counts.values()) for node, one in answers.items()},
-            pools=[msgspec.structs.replace(pool, node=node) for node, one in answers.items() for pool in one.pools],
+            output=[output for response in answers.values() for output in response.output],
+            machine=[*troubles, *of_all_nodes(lambda response: response.machine)],
+            upgrades=list(dict.fromkeys(text for response in answers.values() for text in response.upgrades)),
+            shared_store=next(iter(of_all_nodes(lambda response: filter(None, [response.shared_store]))), ""),
+            instances={node: sum(response.counts.values()) for node, response in answers.items()},
+            pools=[
+                msgspec.structs.replace(pool, node=node)
+                for node, response in answers.items()
+                for pool in response.pools
+            ],
         )
 
 
 @endpoint("GET", "/v1/platform", anywhere=True)
 async def platform(context: ApiContext, http: Http) -> Platform:
     """Get a summary of the platform's status."""
-    context.version.keep_launcher()  # each `hw up` asks this after it has written the settings of boot
+    context.version.keep_launcher()  # each `hw up` requests this after writing boot's settings
     await context.boot_connection.refresh()
     snapshot, conditions = await context.survey.inspect()
     state, spec = snapshot.state, snapshot.state.spec
     offsite = offsite_settings(spec)
-    # Together: in a busy process each of these waits some milliseconds for its thread.
+    # Run these concurrently: in a busy process, each waits several milliseconds for a thread.
     status, (shared, bootstrap), upgrades = await asyncio.gather(
         context.store.status(),
         asyncio.to_thread(lambda: (_shared(context), context.broker.bootstrap())),
@@ -215,8 +219,8 @@ async def _failed_output(http: Http, context: ApiContext, snapshot: Snapshot, na
     instances = (snapshot.state.instances[name] for name in names)
     runs = (explanations.failed_run(snapshot, instance) for instance in instances if instance.status not in WAIT)
     chosen = list(islice(filter(None, runs), OUTPUT_OF_MAX))
-    found = await asyncio.gather(*(run_output(http, context.home, run) for run in chosen))
-    return [FailedOutput(instance_of(run), run, lines) for run, lines in zip(chosen, found, strict=True) if lines]
+    outputs = await asyncio.gather(*(run_output(http, context.home, run) for run in chosen))
+    return [FailedOutput(instance_of(run), run, lines) for run, lines in zip(chosen, outputs, strict=True) if lines]
 
 
 def _shared(context: ApiContext) -> dict[str, list[str]]:
@@ -236,8 +240,10 @@ def unmet_names(conditions: Iterable[Condition]) -> list[str]:
 
 
 def stopped(snapshot: Snapshot) -> list[str]:
-    """Services that start with the platform, but were stopped by a person: they stay stopped at the next start."""
+    """Return the services that start with the platform but were stopped by a user. They stay stopped on restart."""
     units = snapshot.state.spec.units if snapshot.state.spec is not None else {}
     starting = {name for name, spec in units.items() if spec.kind == "service" and OnStart() in spec.triggers}
-    found = snapshot.state.instances.values()
-    return sorted(one.name for one in found if not one.up and not one.held and one.unit in starting)
+    instances = snapshot.state.instances.values()
+    return sorted(
+        instance.name for instance in instances if not instance.up and not instance.held and instance.unit in starting
+    )

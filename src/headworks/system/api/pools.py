@@ -1,6 +1,6 @@
-"""Pools as users see them: in `hw status`, and in the sentences of `hw why`. Pure.
+"""Describes pools for `hw status` (`platform.py`) and `hw why` (`explanations.py`). Pure.
 
-Who calls this: `platform.py`, `explanations.py`. What is decided: `core/scheduling/pools.py`.
+Slots are allocated in `core/scheduling/pools.py`.
 """
 
 from __future__ import annotations
@@ -13,12 +13,13 @@ from headworks.core.scheduling import pools
 from headworks.model.pools import PoolUse
 from headworks.model.state import Instance, State
 
-NAMED_MAX = 5  # runs, and instances that wait
+NAMED_MAX = 5  # runs and waiting instances listed
 
 
 class PoolShape(msgspec.Struct, frozen=True):
-    """One pool of one node. `runs` and `next`: the first five of those that are `used` and `waiting`. `declared` is
-    false when only a deployed app names it: then it has one slot.
+    """A pool on one node. `runs` and `next` list the first five of `used` and `waiting`.
+
+    `declared` is false if only a deployed app refers to the pool, which then has one slot.
     """
 
     name: str
@@ -28,7 +29,7 @@ class PoolShape(msgspec.Struct, frozen=True):
     runs: list[str]
     next: list[str]
     declared: bool = True
-    node: str | msgspec.UnsetType = msgspec.UNSET  # in answers of several nodes
+    node: str | msgspec.UnsetType = msgspec.UNSET  # set in merged responses
 
 
 def pool_shapes(state: State) -> list[PoolShape]:
@@ -45,13 +46,13 @@ def _shape(state: State, name: str, use: PoolUse) -> PoolShape:
 
 
 def awaited_pool(state: State, instance: Instance) -> PoolShape | None:
-    """The pool for whose slot an instance waits."""
+    """Return the pool in which an instance is waiting for a slot, if any."""
     pool = pools.pool_of(state, instance)
     return _shape(state, pool, state.pools[pool]) if pool in state.pools and pools.is_queued(instance, pool) else None
 
 
 def about_pool(state: State, instance: Instance) -> list[str]:
-    """Who has the slots that an instance waits for, or which slot it has itself."""
+    """Describe the runs that hold the slots an instance is waiting for, or the slot that it holds."""
     if (pool := awaited_pool(state, instance)) is None:
         name = instance.run.pool if instance.run is not None else ""
         if instance.run is None or (use := state.pools.get(name)) is None:
@@ -59,14 +60,16 @@ def about_pool(state: State, instance: Instance) -> list[str]:
         others = f" ({len(use.waiting)} waiting)" if use.waiting else ""
         return [f"{instance.run.id} holds a slot in pool {name}{others}"]
     more = f" and {pool.used - len(pool.runs)} more" if pool.used > len(pool.runs) else ""
-    told = [f"the pool has {pool.slots} slot{'' if pool.slots == 1 else 's'}, used by {', '.join(pool.runs)}{more}"]
+    sentences = [
+        f"the pool has {pool.slots} slot{'' if pool.slots == 1 else 's'}, used by {', '.join(pool.runs)}{more}"
+    ]
     if not pool.declared:
-        told.append(f"the pool is not declared in this node's platform.yaml; add `pools: {{{pool.name}: NUMBER}}`")
-    return told
+        sentences.append(f"the pool is not declared in this node's platform.yaml; add `pools: {{{pool.name}: NUMBER}}`")
+    return sentences
 
 
 def turn_in_pool(state: State, instance: Instance) -> str:
-    """When an instance gets its slot; empty when it does not wait for one."""
+    """Describe an instance's position in its pool's queue, or return an empty string if it is not queued."""
     if (pool := awaited_pool(state, instance)) is None:
         return ""
     ahead = pools.ahead_of(state, instance, pool.name)

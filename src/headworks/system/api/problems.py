@@ -1,6 +1,6 @@
-"""Problems: what is not as it should be, each cause once, with what waits for it. For the console and for people.
+"""Lists problems by root cause, with the instances that each one blocks, for the console and users.
 
-One broken unit is one problem, however many units wait for it. The sentences are those of `hw why` (`explanations.py`).
+A broken unit is one problem, however many units depend on it. The text is that of `hw why` (`explanations.py`).
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ from headworks.system.api.snapshot import Snapshot, is_deploying
 from headworks.system.api.units import unit_shape
 
 PROBLEMS_MAX = 50
-EXPLAINED_MAX = 10  # with their last output
-WAITING_MAX = 20  # named for each problem
+EXPLAINED_MAX = 10  # problems that include their last output
+WAITING_MAX = 20  # listed per problem
 LOOKED_AT_MAX = 10_000  # instances
 
 
@@ -44,8 +44,9 @@ class WaitingUnit(msgspec.Struct, frozen=True):
 
 
 class Problem(msgspec.Struct, frozen=True):
-    """A unit that is not as it should be, or that keeps others from running. `instance`: the one that is explained, of
-    `instances` in the same trouble. The other fields are those of `hw.why/1`.
+    """A unit that is not in its desired state, or that blocks others.
+
+    `instance` is the one explained, out of `instances` with the same problem. The other fields are as in `hw.why/1`.
     """
 
     instance: str
@@ -64,11 +65,11 @@ class Problem(msgspec.Struct, frozen=True):
     output_of: str = ""
     output: list[str] = []
     cause: str = ""
-    alert: AlertShape | None = None  # once people were told
+    alert: AlertShape | None = None  # once an alert was raised
 
 
 class PlatformProblem(msgspec.Struct, frozen=True):
-    """Something that concerns the whole platform. `fix`: what to do; `try`: a command that tells more."""
+    """A platform-wide problem. `fix` is the remedy, and `try` a command that shows more detail."""
 
     text: str
     fix: str = ""
@@ -82,8 +83,10 @@ class PlatformProblem(msgspec.Struct, frozen=True):
 
 
 class Problems(MergedResponse, frozen=True):
-    """Answer of GET /v1/problems. `count`: all problems with units; `unmet`: all instances that are not as wanted;
-    `upgrades`: those that are on their way or were rolled back; `version`: of Headworks.
+    """Response of GET /v1/problems.
+
+    `count` is the total number of unit problems, and `unmet` that of instances not in their desired state. `upgrades`
+    describes deployments in progress and rollbacks. `version` is the Headworks version.
     """
 
     platform: list[PlatformProblem]
@@ -98,7 +101,7 @@ class Problems(MergedResponse, frozen=True):
 
     @classmethod
     def joined(cls, answers: Mapping[str, Problems], here: str, query: Mapping[str, str]) -> Problems:
-        """See `MergedResponse`."""
+        """Merge the nodes' problems, listing each cluster-wide one once."""
         platform: dict[str, PlatformProblem] = {}
         for node, answer in answers.items():
             for problem in answer.platform:
@@ -112,7 +115,7 @@ class Problems(MergedResponse, frozen=True):
                     platform[text] = msgspec.structs.replace(problem, text=text, try_=command, id=id, node=node)
         return cls(
             list(platform.values()),
-            [one for answer in answers.values() for one in answer.problems][:PROBLEMS_MAX],
+            [unit_problem for answer in answers.values() for unit_problem in answer.problems][:PROBLEMS_MAX],
             sum(answer.count for answer in answers.values()),
             sum(answer.unmet for answer in answers.values()),
             list(dict.fromkeys(text for answer in answers.values() for text in answer.upgrades)),
@@ -127,33 +130,40 @@ async def problems(context: ApiContext, http: Http) -> Problems:
     snapshot, conditions = await context.survey.inspect()
     unmet = unmet_names(conditions)
     causes = await asyncio.to_thread(_causes, snapshot, unmet[:LOOKED_AT_MAX])
-    found = [_problem(snapshot, names, waiting) for names, waiting in list(causes.values())[:PROBLEMS_MAX]]
-    for number, one in enumerate(found[:EXPLAINED_MAX]):
-        run = explanations.diagnostic_run(snapshot, one.instance)
+    listed = [_problem(snapshot, names, waiting) for names, waiting in list(causes.values())[:PROBLEMS_MAX]]
+    for number, problem in enumerate(listed[:EXPLAINED_MAX]):
+        run = explanations.diagnostic_run(snapshot, problem.instance)
         if run and (output := await run_output(http, context.home, run)):
             cause = await hint(output, snapshot.state.unit(instance_of(run)))
-            found[number] = msgspec.structs.replace(one, output_of=run, output=output, cause=cause)
-    own, upgrades = list(islice(_of_platform(conditions), CONDITIONS_MAX)), await upgrade_notes(context, snapshot)
+            listed[number] = msgspec.structs.replace(problem, output_of=run, output=output, cause=cause)
+    platform_problems, upgrades = (
+        list(islice(_of_platform(conditions), CONDITIONS_MAX)),
+        await upgrade_notes(context, snapshot),
+    )
     return Problems(
-        own, found, len(causes), len(unmet), upgrades, headworks.__version__, redundancy=redundancy_of(context)
+        platform_problems,
+        listed,
+        len(causes),
+        len(unmet),
+        upgrades,
+        headworks.__version__,
+        redundancy=redundancy_of(context),
     )
 
 
 def _causes(snapshot: Snapshot, unmet: list[str]) -> dict[str, tuple[list[str], list[str]]]:
-    """By unit: its instances that are the cause of a problem, and those that wait for them. Units for which others wait
-    come first.
-    """
-    found: dict[str, tuple[list[str], list[str]]] = {}
+    """Map each unit to its root-cause instances and the instances that they block. Blocking units come first."""
+    by_unit: dict[str, tuple[list[str], list[str]]] = {}
     for name in unmet:
         if is_deploying(snapshot, snapshot.state.instances[name]):
             continue
         cause = explanations.original_cause(snapshot, name)
-        names, waiting = found.setdefault(unit_of(cause), ([], []))
+        names, waiting = by_unit.setdefault(unit_of(cause), ([], []))
         if cause not in names:
             names.append(cause)
         if cause != name:
             waiting.append(name)
-    return dict(sorted(found.items(), key=lambda one: (not one[1][1], one[0])))
+    return dict(sorted(by_unit.items(), key=lambda entry: (not entry[1][1], entry[0])))
 
 
 def _problem(snapshot: Snapshot, names: list[str], waiting: list[str]) -> Problem:

@@ -1,4 +1,4 @@
-"""Pushes: what the platform tells running units. How they are kept: `system/unit_data/pushes.py`."""
+"""Endpoints for sending messages to running units. `system/unit_data/pushes.py` stores them."""
 
 from __future__ import annotations
 
@@ -31,21 +31,21 @@ class NewPush(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PushSent(msgspec.Struct, frozen=True):
-    """A push and the run that it goes to."""
+    """A push and its recipient."""
 
     run: str
     push: Push
 
 
 class PushesSent(msgspec.Struct, frozen=True):
-    """Answer of POST /v1/pushes."""
+    """Response of POST /v1/pushes."""
 
     sent: list[PushSent]
     schema: str = "hw.pushes-sent/1"
 
 
 class PushList(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/self/pushes. `next`: give it as `after` for what follows."""
+    """Response of GET /v1/self/pushes. Pass `next` as `after` to continue."""
 
     pushes: list[Push]
     next: int
@@ -65,16 +65,16 @@ async def push(context: ApiContext, http: Http) -> PushesSent:
             f"cannot send the message: `targets` must list units, and `kind` must have 1 to {KIND_MAX} characters"
         )
     names.refuse_runs("send to", body.targets)
-    found = names.resolve_all(body.targets, state.instances, partial(was_unit, context.home))
-    instances = [state.instances[name] for name in found]
+    matches = names.resolve_all(body.targets, state.instances, partial(was_unit, context.home))
+    instances = [state.instances[name] for name in matches]
     runs = [instance.run.id for instance in instances if instance.run is not None]
     if not runs:
         raise Conflict("cannot send the message: none of the target units is running", code="not_running")
     if is_set(http, "check"):
         return PushesSent([])
     id, sent = secrets.token_hex(6), Sent(body.kind, context.clock.now().wall, body.data, await caller_of(http))
-    given = await asyncio.gather(*(context.unit_data.pushes.send(run, id, sent) for run in runs))
-    return PushesSent([PushSent(run, one) for run, one in zip(runs, given, strict=True)])
+    stored = await asyncio.gather(*(context.unit_data.pushes.send(run, id, sent) for run in runs))
+    return PushesSent([PushSent(run, message) for run, message in zip(runs, stored, strict=True)])
 
 
 @endpoint("GET", "/v1/self/pushes", numbers=("after", "wait"))
@@ -84,8 +84,8 @@ async def pushes(context: ApiContext, http: Http) -> PushList:
 
     async def poll() -> PushList:
         run = context.unit_data.run_of(me)
-        found = context.unit_data.pushes.after(context.controller.state, run, after, context.clock.now())
-        return PushList(found, found[-1].seq if found else after)
+        pending = context.unit_data.pushes.after(context.controller.state, run, after, context.clock.now())
+        return PushList(pending, pending[-1].seq if pending else after)
 
     return await long_poll(
         context, http, lambda: context.unit_data.pushes.changed(me.run), poll, lambda answer: answer.pushes

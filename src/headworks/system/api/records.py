@@ -1,10 +1,10 @@
-"""Records over HTTP: how much each topic holds and how fast it grows, who reads it, and the records themselves.
+"""Endpoints for the size, rate and consumers of topics, and for their records.
 
     GET /v1/records                       all topics, with rates and the lag of their readers
-    GET /v1/records/plc.raw?key=pump-*    records, the newest first
-    GET /v1/records/plc.raw/0/17          the value of one record, byte by byte
+    GET /v1/records/plc.raw?key=pump-*    records, newest first
+    GET /v1/records/plc.raw/0/17          the raw value of one record
 
-Programs that process records use the Kafka protocol; this is for people and dashboards. `hw topic` shows the same.
+These serve users and dashboards, like `hw topic`. Programs that process records use the Kafka protocol.
 """
 
 from __future__ import annotations
@@ -44,14 +44,14 @@ RATE_S = 60.0
 TOPICS_MAX = 200
 RECORDS_MAX = 500
 READERS_MAX = 200  # listed for each topic
-SHOWN_BYTES = 4096  # of a value; the call for one record has all of it
+SHOWN_BYTES = 4096  # of a value; the single-record endpoint returns all of it
 TIME_MAX = 4e9
-ALL_ASKED_MAX = 200  # groups of an external cluster; of more it is remembered which topics they read …
-REMEMBERED_S = 30.0  # … for so long
+ALL_ASKED_MAX = 200  # with more groups in an external cluster, their topics are cached …
+REMEMBERED_S = 30.0  # … for this long
 
 
 class TopicUse(msgspec.Struct, frozen=True):
-    """What a topic holds. `rate`: new records a second in the last minute."""
+    """A topic's size and consumers. `rate` is in records per second over the last minute."""
 
     name: str
     partitions: int
@@ -60,11 +60,11 @@ class TopicUse(msgspec.Struct, frozen=True):
     readers: list[Reader]
     declared: bool = False
     fault: str = ""
-    groups: int = 0  # that read it; `readers` has the 200 that are furthest behind
+    groups: int = 0  # total number; `readers` lists the 200 with the most lag
 
 
 class TopicUses(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/records. `count`: all topics that fit; at most 200 are listed."""
+    """Response of GET /v1/records. `count` is the total number of matching topics; at most 200 are listed."""
 
     topics: list[TopicUse]
     count: int
@@ -72,8 +72,9 @@ class TopicUses(msgspec.Struct, frozen=True):
 
 
 class RecordShape(msgspec.Struct, frozen=True):
-    """A record. `value` is cut after 4 kB; `size` is that of all of it. `base64` names what is no text.
-    `fault`: why the value cannot be decoded.
+    """A record. `value` is truncated to 4 kB, and `size` is its full length.
+
+    `base64` lists the fields that are binary and therefore encoded. `fault`: why the value cannot be decoded.
     """
 
     partition: int
@@ -88,7 +89,7 @@ class RecordShape(msgspec.Struct, frozen=True):
 
 
 class RecordPage(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/records/{topic}. `left`: offsets that were not looked at yet; `cursor` continues there."""
+    """Response of GET /v1/records/{topic}. `left` counts the unsearched offsets; pass `cursor` to continue."""
 
     topic: str
     records: list[RecordShape]
@@ -98,8 +99,10 @@ class RecordPage(msgspec.Struct, frozen=True):
 
 
 class GroupTopics:
-    """Which groups read the topics of a page. The embedded broker says so. Kafka tells it only with the offsets of all
-    groups, so with many groups that is remembered: a page asks only for its readers, and for groups that are new.
+    """Finds the consumer groups of the topics on a page.
+
+    The embedded broker reports them directly. Kafka requires fetching the offsets of all groups, so with many groups
+    the mapping is cached, and a page queries only its own consumers and new groups.
     """
 
     def __init__(self) -> None:
@@ -107,7 +110,7 @@ class GroupTopics:
         self._asked_all_at = -REMEMBERED_S
 
     def lags(self, client: KafkaClient, topics: Collection[str]) -> list[Lag]:
-        """Of all groups that read one of these topics, and perhaps of others. In any thread."""
+        """Return the lag of all groups that consume these topics, and possibly of others. Callable from any thread."""
         from headworks.streams.client import group_offsets
         from headworks.streams.declared_readers import is_internal
 
@@ -115,15 +118,15 @@ class GroupTopics:
             return group_offsets.lags(client, [name for name in exact if not is_internal(name)])
         names, now = group_offsets.readers(client), time.monotonic()
         asks_all = len(names) <= ALL_ASKED_MAX or now - self._asked_all_at > REMEMBERED_S
-        known = {} if asks_all else self._topics
-        asked = [name for name in names if not known.get(name) or not known[name].isdisjoint(topics)]
-        found = group_offsets.lags(client, asked)
+        cached = {} if asks_all else self._topics
+        queried = [name for name in names if not cached.get(name) or not cached[name].isdisjoint(topics)]
+        group_lags = group_offsets.lags(client, queried)
         read: dict[str, set[str]] = {}
-        for lag in found:
+        for lag in group_lags:
             read.setdefault(lag.group, set()).add(lag.topic)
-        self._topics = known | read
+        self._topics = cached | read
         self._asked_all_at = now if asks_all else self._asked_all_at
-        return found
+        return group_lags
 
 
 _group_topics = GroupTopics()
@@ -145,24 +148,24 @@ async def uses(context: ApiContext, http: Http) -> TopicUses:
     def is_wanted(name: str) -> bool:
         return word in name and not name.startswith("__") and (shows_all or not is_reserved(name))
 
-    there, count = await with_client(context, lambda client: _uses(client, is_wanted, by_lag=by_lag))
+    existing, count = await with_client(context, lambda client: _uses(client, is_wanted, by_lag=by_lag))
     state = context.controller.state
-    found = [
+    rows = [
         replace(
-            one,
-            readers=[described(state, reader, one.rate) for reader in one.readers],
-            declared=one.name in specs,
-            fault=faults.get(one.name, ""),
+            use,
+            readers=[described(state, reader, use.rate) for reader in use.readers],
+            declared=use.name in specs,
+            fault=faults.get(use.name, ""),
         )
-        for one in there
+        for use in existing
     ]
-    missing = sorted(specs.keys() - {one.name for one in there}) if count <= TOPICS_MAX else []
-    found += [
+    missing = sorted(specs.keys() - {use.name for use in existing}) if count <= TOPICS_MAX else []
+    rows += [
         TopicUse(name, 0, 0, 0.0, [], True, faults.get(name) or "the topic does not exist yet")
         for name in missing
         if is_wanted(name)
     ]
-    return TopicUses(found, max(count, len(found)))
+    return TopicUses(rows, max(count, len(rows)))
 
 
 @endpoint(
@@ -185,8 +188,8 @@ async def records(context: ApiContext, http: Http) -> RecordPage:
         search = _search(client, topic, http)
         search.test = test
         search.view = (lambda record: _redacted(record, redactor)) if redactor else None
-        found = search.page(client, limit)
-        return RecordPage(topic, [_shape(one) for one in found], search.left, _cursor(search))
+        matches = search.page(client, limit)
+        return RecordPage(topic, [_shape(match) for match in matches], search.left, _cursor(search))
 
     return await with_client(context, read_topic)
 
@@ -198,23 +201,24 @@ async def value(context: ApiContext, http: Http) -> Response:
     topic, partition, offset = (http.path_params[name] for name in ("topic", "partition", "offset"))
 
     def read_topic(client: KafkaClient) -> Record | None:
-        place = (topic, partition)
-        if place not in partitions_of(client, topic) or not _has(client, place, offset):
+        topic_partition = (topic, partition)
+        if topic_partition not in partitions_of(client, topic) or not _has(client, topic_partition, offset):
             return None
-        there = (one for batch in client.fetch({place: offset}) for one in batch.records)  # batches are fetched whole
-        return next((one for one in there if one.offset == offset), None)
+        # A fetch returns whole batches.
+        fetched = (candidate for batch in client.fetch({topic_partition: offset}) for candidate in batch.records)
+        return next((candidate for candidate in fetched if candidate.offset == offset), None)
 
-    found = await with_client(context, read_topic)
-    if found is None:
+    record = await with_client(context, read_topic)
+    if record is None:
         raise NotFound(f"cannot find record {offset} of {topic}-{partition}", code="no_such_record")
     name = f"{topic}-{partition}-{offset}"
     headers = {"content-disposition": f'attachment; filename="{name}"'}
-    data = _redacted(found, redactor).value if redactor else found.value
+    data = _redacted(record, redactor).value if redactor else record.value
     return Response(data or b"", media_type="application/octet-stream", headers=headers)
 
 
 async def with_client(context: ApiContext, look: Callable[[KafkaClient], T]) -> T:
-    """What `look` finds out about topics, in a thread."""
+    """Connect to the broker and call `look` with the client, in a thread."""
     broker = context.broker
     if broker.state not in ("up", "external"):
         trouble = await asyncio.to_thread(broker.trouble)
@@ -230,21 +234,21 @@ async def with_client(context: ApiContext, look: Callable[[KafkaClient], T]) -> 
 
 
 def _uses(client: KafkaClient, is_wanted: Callable[[str], bool], *, by_lag: bool = False) -> tuple[list[TopicUse], int]:
-    """The first topics that are wanted, by name or by lag, and how many there are."""
+    """Return the first matching topics, by name or by lag, and the total number of matches."""
     from headworks.streams.client.embedded import EmbeddedClient
     from headworks.streams.client.interface import COUNT, END, START
 
-    there = {name: one for name, one in client.topics().items() if is_wanted(name)}
-    lags = _group_topics.lags(client, set(there if by_lag else sorted(there)[:TOPICS_MAX]))
+    topics = {name: topic for name, topic in client.topics().items() if is_wanted(name)}
+    lags = _group_topics.lags(client, set(topics if by_lag else sorted(topics)[:TOPICS_MAX]))
     largest = _largest_lags(lags) if by_lag else {}
-    shown = sorted(there, key=lambda name: (-largest.get(name, 0), name))[:TOPICS_MAX]
-    places = [(name, part.number) for name in shown for part in there[name].partitions]
-    ends, _ = client.offsets_and_damage(places, END)
+    shown = sorted(topics, key=lambda name: (-largest.get(name, 0), name))[:TOPICS_MAX]
+    partitions = [(name, part.number) for name in shown for part in topics[name].partitions]
+    ends, _ = client.offsets_and_damage(partitions, END)
     if isinstance(client, EmbeddedClient):
-        counts, _ = client.offsets_and_damage(places, COUNT)
+        counts, _ = client.offsets_and_damage(partitions, COUNT)
     else:  # offsets also count transaction markers and compacted records
-        starts, _ = client.offsets_and_damage(places, START)
-        counts = {place: end - starts.get(place, end) for place, end in ends.items()}
+        starts, _ = client.offsets_and_damage(partitions, START)
+        counts = {partition: end - starts.get(partition, end) for partition, end in ends.items()}
     rates = rates_of(client, ends)
     behind: dict[str, dict[str, int]] = {name: {} for name in shown}
     for lag in lags:
@@ -252,82 +256,91 @@ def _uses(client: KafkaClient, is_wanted: Callable[[str], bool], *, by_lag: bool
             groups[lag.group] = groups.get(lag.group, 0) + lag.records
     listed = {name: heapq.nlargest(READERS_MAX, groups, key=groups.__getitem__) for name, groups in behind.items()}
     members = client.count_all_members(sorted({group for groups in listed.values() for group in groups}))
-    found = []
+    rows = []
     for name in shown:
-        own = [place for place in places if place[0] == name and place in ends]
-        found.append(
+        own = [partition for partition in partitions if partition[0] == name and partition in ends]
+        rows.append(
             TopicUse(
                 name,
-                len(there[name].partitions),
-                sum(counts.get(place, 0) for place in own),
+                len(topics[name].partitions),
+                sum(counts.get(partition, 0) for partition in own),
                 rates.get(name, 0.0),
                 [Reader(group, behind[name][group], members.get(group, 0)) for group in sorted(listed[name])],
                 groups=len(behind[name]),
             )
         )
-    return found, len(there)
+    return rows, len(topics)
 
 
 def rates_of(client: KafkaClient, ends: Mapping[TopicPartition, int]) -> dict[str, float]:
-    """By topic: new records a second in the last minute. `ends`: of its partitions."""
+    """Return each topic's records per second over the last minute, given its partitions' end offsets."""
     before, _ = client.offsets_and_damage(list(ends), int((time.time() - RATE_S) * 1000))
     new: dict[str, int] = {}
-    for place, end in ends.items():
-        new[place[0]] = new.get(place[0], 0) + end - min(before.get(place, end), end)
+    for partition, end in ends.items():
+        new[partition[0]] = new.get(partition[0], 0) + end - min(before.get(partition, end), end)
     return {topic: round(count / RATE_S, 2) for topic, count in new.items()}
 
 
 def _largest_lags(lags: Iterable[Lag]) -> dict[str, int]:
-    """By topic: how far the slowest of its groups is behind."""
+    """Return the lag of each topic's slowest group."""
     sums: dict[tuple[str, str], int] = {}
     for lag in lags:
         sums[lag.topic, lag.group] = sums.get((lag.topic, lag.group), 0) + lag.records
-    return {topic: records for (topic, _), records in sorted(sums.items(), key=lambda one: one[1])}
+    return {topic: records for (topic, _), records in sorted(sums.items(), key=lambda entry: entry[1])}
 
 
 def partitions_of(client: KafkaClient, topic: str) -> list[TopicPartition]:
     """The partitions of a topic; NotFound when there is no such topic."""
-    there = client.topics()
-    if topic not in there:
+    topics = client.topics()
+    if topic not in topics:
         raise NotFound(f"cannot find the topic {topic}", hint="list topics with `hw topic ls`", code="no_such_topic")
-    return [(topic, part.number) for part in there[topic].partitions]
+    return [(topic, part.number) for part in topics[topic].partitions]
 
 
-def _has(client: KafkaClient, place: TopicPartition, offset: int) -> bool:
+def _has(client: KafkaClient, partition: TopicPartition, offset: int) -> bool:
     from headworks.streams.client.interface import END, START
 
-    return client.offsets([place], START)[place] <= offset < client.offsets([place], END)[place]
+    return client.offsets([partition], START)[partition] <= offset < client.offsets([partition], END)[partition]
 
 
 def _search(client: KafkaClient, topic: str, http: Http) -> Search:
-    """Where to look, as the parameters say."""
+    """Build the search from the query parameters."""
     from headworks.streams.client.interface import END, START
 
-    query, places = http.query_params, partitions_of(client, topic)
+    query, partitions = http.query_params, partitions_of(client, topic)
     if "partition" in query:
-        places = [place for place in places if place[1] == number(http, "partition", 0, 2**31)]
+        partitions = [
+            topic_partition
+            for topic_partition in partitions
+            if topic_partition[1] == number(http, "partition", 0, 2**31)
+        ]
     backwards = query.get("from", "end") != "start" and "since" not in query
-    starts, ends = client.offsets(places, START), client.offsets(places, END)
+    starts, ends = client.offsets(partitions, START), client.offsets(partitions, END)
     if "since" in query:
-        starts = client.offsets(places, int(number(http, "since", 0, TIME_MAX) * 1000))
+        starts = client.offsets(partitions, int(number(http, "since", 0, TIME_MAX) * 1000))
     if "until" in query:
-        ends = client.offsets(places, int(number(http, "until", TIME_MAX, TIME_MAX) * 1000))
-    ranges = {place: (starts[place], max(starts[place], ends[place])) for place in places}
+        ends = client.offsets(partitions, int(number(http, "until", TIME_MAX, TIME_MAX) * 1000))
+    ranges = {
+        topic_partition: (starts[topic_partition], max(starts[topic_partition], ends[topic_partition]))
+        for topic_partition in partitions
+    }
     for partition, at in _places(query.get("cursor", "")):
-        place = (topic, partition)
-        if place in ranges:
-            start, end = ranges[place]
-            ranges[place] = (start, max(start, min(at, end))) if backwards else (min(max(at, start), end), end)
+        topic_partition = (topic, partition)
+        if topic_partition in ranges:
+            start, end = ranges[topic_partition]
+            ranges[topic_partition] = (
+                (start, max(start, min(at, end))) if backwards else (min(max(at, start), end), end)
+            )
     return Search(ranges, backwards)
 
 
 def _cursor(search: Search) -> str:
-    return ",".join(f"{place[1]}:{span[1 if search.backwards else 0]}" for place, span in search.ranges.items())
+    return ",".join(f"{partition[1]}:{span[1 if search.backwards else 0]}" for partition, span in search.ranges.items())
 
 
 def _places(cursor: str) -> list[tuple[int, int]]:
     try:
-        return [(int(one.partition(":")[0]), int(one.partition(":")[2])) for one in cursor.split(",") if one]
+        return [(int(pair.partition(":")[0]), int(pair.partition(":")[2])) for pair in cursor.split(",") if pair]
     except ValueError as error:
         raise Refused(f"cannot use cursor={cursor[:100]!r}", hint="pass the cursor from a previous response") from error
 
@@ -352,17 +365,20 @@ def _test(key: str, where: str) -> Test | None:
 
 
 def _redacted(record: Record, redactor: Redactor) -> Record:
-    """A record without secrets, also within what is no text."""
+    """Redact the known secrets in a record, including its binary parts."""
     key, value, headers = record.key, record.value, record.headers
     return record._replace(
         key=None if key is None else redactor.known_bytes(key),
         value=None if value is None else redactor.known_bytes(value),
-        headers=tuple((name, None if one is None else redactor.known_bytes(one)) for name, one in headers),
+        headers=tuple(
+            (name, None if header_value is None else redactor.known_bytes(header_value))
+            for name, header_value in headers
+        ),
     )
 
 
-def _shape(found: Found) -> RecordShape:
-    partition, record = found
+def _shape(match: Found) -> RecordShape:
+    partition, record = match
     (key, is_key), (data, is_data) = _text(record.key), _text(record.value)
     binary: list[Literal["key", "value"]] = [*(() if is_key else ("key",)), *(() if is_data else ("value",))]
     headers = [(name, _text(content)[0] or "") for name, content in record.headers]
@@ -371,7 +387,7 @@ def _shape(found: Found) -> RecordShape:
 
 
 def _text(data: bytes | None) -> tuple[str | None, bool]:
-    """The first part of a value as text, and whether it is text; else in base64."""
+    """Return the start of a value as text or base64, and whether it is text."""
     if data is None:
         return None, True
     try:

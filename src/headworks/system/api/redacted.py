@@ -1,8 +1,7 @@
-"""Answers without secrets, for viewers of the console and for files that leave the machine: `redacted=1`. Other nodes
-get no others.
+"""Redacted responses (`redacted=1`), for console viewers and files that leave the machine. Mandatory for other nodes.
 
-Secrets are taken out before anything is searched. Otherwise a filter would tell them letter by letter: by what it
-finds, by how much that is, and by where the answer ends.
+Secrets are removed before any search. Otherwise a filter could reveal them character by character, through the matches,
+their number, or where the response ends.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from headworks.system.api.request_body import calling_node, is_set
 
 
 async def redactor_for(context: ApiContext, http: Http) -> Redactor | None:
-    """What takes secrets out of this answer; None when it may have them."""
+    """Return the redactor for this response, or None if it may contain secrets."""
     secrets = context.secrets
     if not is_set(http, "redacted") and calling_node(http) is None:
         return None

@@ -1,6 +1,7 @@
-"""What an upgrade or a rollback would do, wave by wave, for `hw upgrade` and `hw rollback`.
+"""Plans an upgrade or rollback wave by wave, for `hw upgrade` and `hw rollback`.
 
-It says the same as `hw plan` does for a file (`config/planning.py`), except that the name of the release is no change.
+The plan matches that of `hw plan` for a file (`config/planning.py`), except that a new release name alone is not a
+change.
 """
 
 from __future__ import annotations
@@ -16,22 +17,25 @@ from headworks.model.specs import PlatformSpec, UnitSpec
 
 
 def plan_waves(old: Units, new: Units, *, runs_tasks: bool = False) -> Iterator[tuple[int, list[Change]]]:
-    """The sequence number of each wave, and what happens to its units. Waves without a change are left out."""
+    """Yield the sequence number and changes of each wave that changes anything."""
     before = {name: _as_in(unit, new.get(name)) for name, unit in old.items()}
     planned = plan(PlatformSpec("", before), PlatformSpec("", dict(new)))
     numbers = sequences(old, new)
     for wave, number in enumerate(waves(old, new)):
-        here = [one for one in planned.changes if numbers[one.unit] == number]
-        changes = [_as_planned(one, new.get(one.unit)) for one in here if one.step != "none"]
+        in_wave = [change for change in planned.changes if numbers[change.unit] == number]
+        changes = [_as_planned(change, new.get(change.unit)) for change in in_wave if change.step != "none"]
         if runs_tasks:
             due = changed_units(old, new, wave)
-            changes = [_run_once(one) if one.unit in due and is_release_task(new[one.unit]) else one for one in changes]
+            changes = [
+                _run_once(change) if change.unit in due and is_release_task(new[change.unit]) else change
+                for change in changes
+            ]
         if changes:
             yield number, changes
 
 
 def _as_planned(change: Change, unit: UnitSpec | None) -> Change:
-    """A unit with `restart: false` runs on."""
+    """Show a restart as a reload for a unit with `restart: false`, which keeps running."""
     if unit is None or change.step != "restart" or restarts(unit):
         return change
     return msgspec.structs.replace(change, step="reload", why=(*change.why, "takes effect at the next start"))
@@ -42,7 +46,7 @@ def _run_once(change: Change) -> Change:
 
 
 def _as_in(unit: UnitSpec, newer: UnitSpec | None) -> UnitSpec:
-    """The unit with the version of the new release, if its files are the same there."""
+    """Give the unit the new release's version if its files are unchanged."""
     if newer is None or newer.content != unit.content:
         return unit
     return msgspec.structs.replace(unit, version=newer.version)

@@ -1,4 +1,4 @@
-"""What is on record about an instance. The file: `system/unit_data/reports.py`."""
+"""Endpoints for an instance's reports. `system/unit_data/reports.py` maintains the file."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from headworks.system.unit_data.reports import Reports, read, reported
 @endpoint("GET", "/v1/reports/{name:path}")
 async def reports(context: ApiContext, http: Http) -> Reports:
     """List an instance's reports."""
-    found = names.resolve(http.path_params["name"], context.controller.state.instances)
-    if len(found) > 1:
+    matches = names.resolve(http.path_params["name"], context.controller.state.instances)
+    if len(matches) > 1:
         raise Refused(
-            "cannot show the reports of several instances at once", hint=f"specify one of {', '.join(found[:8])}"
+            "cannot show the reports of several instances at once", hint=f"specify one of {', '.join(matches[:8])}"
         )
-    return await asyncio.to_thread(read, context.unit_data.reporter.path(found[0]))
+    return await asyncio.to_thread(read, context.unit_data.reporter.path(matches[0]))
 
 
 @endpoint("GET", "/v1/self/reports")
@@ -36,6 +36,6 @@ async def report(context: ApiContext, http: Http) -> StoredId:
     """Store a report of arbitrary bytes. `id` is an idempotency key."""
     me = unit_of(context, http)
     data = await content(http, REPORT_BYTES_MAX)
-    one = reported(data, me.run, context.clock.now().wall, http.query_params.get("id", "")[:100])
-    await context.unit_data.reporter.write(me.instance, one)
-    return StoredId(one.id)
+    entry = reported(data, me.run, context.clock.now().wall, http.query_params.get("id", "")[:100])
+    await context.unit_data.reporter.write(me.instance, entry)
+    return StoredId(entry.id)

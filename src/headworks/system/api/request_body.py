@@ -1,4 +1,4 @@
-"""Bodies: what comes with a request to the API, in its body and its query, and who sent it."""
+"""Helpers for reading a request's body and query parameters, and for identifying its sender."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from headworks.system.unit_data.unit_data import CallingRun
 T = TypeVar("T")
 BODY_BYTES_MAX = 32 << 20
 BODY_S_MAX = 30.0
-WAIT_S_MAX = 300.0  # how long an answer may be held back for a caller that waits
-_users: dict[str, str] = {}  # their names, by uid
+WAIT_S_MAX = 300.0  # maximum duration of a long poll
+_users: dict[str, str] = {}  # user names by UID
 
 
 async def content(http: Http, bytes_max: int = BODY_BYTES_MAX) -> bytes:
-    """The bytes that came with a request."""
+    """Read the request body, with limits on size and time."""
     data = bytearray()
     try:
         async with asyncio.timeout(BODY_S_MAX):
@@ -38,12 +38,12 @@ async def content(http: Http, bytes_max: int = BODY_BYTES_MAX) -> bytes:
 
 
 async def body_of(http: Http, shape: type[T], bytes_max: int = BODY_BYTES_MAX) -> T:
-    """The body of a request, in the shape that it must have."""
+    """Read the request body and decode it as `shape`."""
     return read_as(shape, await content(http, bytes_max))
 
 
 def read_as(shape: type[T], data: bytes) -> T:
-    """These bytes in this shape; Refused when they do not fit."""
+    """Decode JSON as `shape`, or raise Refused."""
     try:
         return msgspec.json.decode(data, type=shape)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -53,7 +53,7 @@ def read_as(shape: type[T], data: bytes) -> T:
 
 
 def number(http: Http, name: str, default: float, most: float) -> float:
-    """A number among the query's parameters. Seconds may say so: `wait=30s`."""
+    """Return a numeric query parameter, capped at `most`. A trailing `s` is allowed, as in `wait=30s`."""
     text = http.query_params.get(name)
     if text is None:
         return default
@@ -67,23 +67,23 @@ def number(http: Http, name: str, default: float, most: float) -> float:
 
 
 def is_set(http: Http, name: str) -> bool:
-    """Whether the query has this switch: `all=1`."""
+    """Whether a boolean query parameter is set, as in `all=1`."""
     return http.query_params.get(name) not in (None, "0")
 
 
 def is_for_units(path: str) -> bool:
-    """Whether units call this, and prove with their token who they are."""
+    """Whether the path belongs to the unit API, which authenticates by token."""
     return path.startswith("/v1/self")
 
 
 def unit_of(context: ApiContext, http: HTTPConnection) -> CallingRun:
-    """The run whose token came along; Denied without one."""
+    """Return the run that owns the request's bearer token, or raise Denied."""
     scheme, _, token = http.headers.get("authorization", "").partition(" ")
     return context.unit_data.tokens.run_with(token.strip() if scheme.lower() == "bearer" else "")
 
 
 def calling_node(http: Http) -> str | None:
-    """The node that calls; None for a user of this one."""
+    """Return the name of the calling node, or None for a local user."""
     kind, _, name = ("" if http.client is None else http.client.host).partition(":")
     return name if kind in ("node", "edge") else None
 
@@ -95,16 +95,14 @@ def calling_edge(connection: HTTPConnection) -> str | None:
 
 
 async def caller_of(http: Http) -> str:
-    """The caller, for the record: the name of a user, or `uid 1234` when the machine knows no name for it. A user of
-    another node is `ann@edge-1`.
-    """
+    """Return the caller's name for the history: a user name, `uid 1234`, or `ann@edge-1` for another node's user."""
     if http.client is None:
         return "nobody"
     if (node := calling_node(http)) is not None:
         return f"{unquote(http.headers.get(ASKED_BY, ''))}@{node}"
     uid = http.client.host.removeprefix("uid:")
     if uid not in _users:
-        _users[uid] = await asyncio.to_thread(_user, uid)  # names may be kept on another machine
+        _users[uid] = await asyncio.to_thread(_user, uid)  # the lookup may go over the network
     return _users[uid]
 
 

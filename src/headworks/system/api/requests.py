@@ -1,11 +1,11 @@
-"""Requests: every change that was asked for, also those that the loop has forgotten, and those to sessions.
+"""Endpoints for submitting and listing requests, including old ones and those to sessions.
 
-A request becomes an event for the loop, and the answer goes out when that is committed: what was acknowledged is not
-forgotten. It may be sent again with the same id; it is the same request.
+A request becomes an event for the loop, and the response is sent only after its commit, so an acknowledged request is
+durable. Resending it with the same ID is idempotent.
 
-The newest are in the state; all of them are in the journal `runtime/system/requests`, until they are archived
-(`archives.py`). Requests to a session are in that session's own journal; they are shown in the same form, so that a
-chain can be followed from one to the other.
+Recent requests are in the state. All are in the journal `runtime/system/requests` until they are archived
+(`archives.py`). Requests to a session are in that session's journal, and are shown in the same form so that a chain can
+be followed across both.
 """
 
 from __future__ import annotations
@@ -53,12 +53,12 @@ BY_CHARS_MAX = 100
 
 
 class NewRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/requests. The same `id` again is the same request.
+    """Body of POST /v1/requests. `id` is an idempotency key.
 
-    `parent`: the request that this one follows from, with its own `ancestors` and `ttl` when it is not one of ours.
-    `deadline_s`: given up when it is not over by then. `labels` and `app` select units as `hw restart --label` does:
-    of `targets`, or of all when these are empty. `by`: who asks, when a program such as the console passes it on.
-    `{"everything": true}` in the `args`, without targets: what `--all` means for this verb.
+    `parent` is the request that caused this one; if this platform does not have it, pass its `ancestors` and `ttl` too.
+    The request is abandoned if it has not finished after `deadline_s`. `labels` and `app` filter `targets`, or all
+    units if that is empty, like `hw restart --label`. `by` is the user on whose behalf a program such as the console
+    sends the request. `{"everything": true}` in `args`, without targets, is the verb's `--all`.
     """
 
     verb: Verb
@@ -75,19 +75,21 @@ class NewRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Requests(MergedResponse, frozen=True):
-    """Answer of GET /v1/requests, and of one request: then there is one."""
+    """Response of GET /v1/requests, and of GET /v1/requests/{id} with a single entry."""
 
     requests: list[Request]
     schema: str = "hw.requests/1"
 
     @classmethod
     def joined(cls, answers: Mapping[str, Requests], here: str, query: Mapping[str, str]) -> Requests:
-        """See `MergedResponse`."""
-        return cls(sorted((request for one in answers.values() for request in one.requests), key=attrgetter("at")))
+        """Merge the nodes' requests by time."""
+        return cls(
+            sorted((request for response in answers.values() for request in response.requests), key=attrgetter("at"))
+        )
 
 
 class TargetResult(msgspec.Struct, frozen=True):
-    """What has become of one target."""
+    """The outcome for one target."""
 
     instance: str
     status: Literal["open", "done", "failed"]
@@ -95,14 +97,14 @@ class TargetResult(msgspec.Struct, frozen=True):
 
 
 class TargetResults(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/requests/{id}/targets."""
+    """Response of GET /v1/requests/{id}/targets."""
 
     targets: list[TargetResult]
     schema: str = "hw.request.targets/1"
 
 
 class SessionRequest(msgspec.Struct, frozen=True):
-    """A request to a session, in the form of the others. `args` holds the `line` that was typed or planned."""
+    """A request to a session, in the same form as other requests. `args` holds the typed or scheduled `line`."""
 
     id: str
     args: dict[str, str]
@@ -124,61 +126,61 @@ async def requests(context: ApiContext, http: Http) -> Requests:
 
     The newest is the last one.
     """
-    known: dict[str, Request] = {}
+    by_id: dict[str, Request] = {}
     home, only_open = Path(context.home), is_set(http, "open")
     if is_set(http, "all"):
-        known.update(await asyncio.to_thread(_old, home / Layout.REQUESTS))
-    known.update(context.controller.state.requests)
-    found: list[Any] = [each for each in known.values() if each.status == "open" or not only_open]
+        by_id.update(await asyncio.to_thread(_old, home / Layout.REQUESTS))
+    by_id.update(context.controller.state.requests)
+    listed: list[Any] = [candidate for candidate in by_id.values() if candidate.status == "open" or not only_open]
     if is_set(http, "sessions"):
-        theirs = await asyncio.to_thread(lambda: list(_of_sessions(home / Layout.SESSIONS_FOLDER)))
-        found += [each for each in theirs if each.status in ("open", "waiting") or not only_open]
-    return Requests(sorted(found, key=lambda one: one.at))
+        of_sessions = await asyncio.to_thread(lambda: list(_of_sessions(home / Layout.SESSIONS_FOLDER)))
+        listed += [candidate for candidate in of_sessions if candidate.status in ("open", "waiting") or not only_open]
+    return Requests(sorted(listed, key=lambda entry: entry.at))
 
 
-def _old(folder: Path) -> dict[str, Request]:
-    """The newest requests of a journal, as each was in the end."""
-    found: dict[str, Request] = {}
+def _old(directory: Path) -> dict[str, Request]:
+    """Return the final state of the newest requests in a journal."""
+    by_id: dict[str, Request] = {}
     try:
-        for record in records(folder):
-            one = msgspec.json.decode(record.value or b"{}", type=Request)
-            found.pop(one.id, None)
-            found[one.id] = one
-            if len(found) > OLD_MAX:
-                del found[next(iter(found))]
-    except NotFound:  # some were archived while we read them
-        return _old(folder)
-    return found
+        for record in records(directory):
+            stored = msgspec.json.decode(record.value or b"{}", type=Request)
+            by_id.pop(stored.id, None)
+            by_id[stored.id] = stored
+            if len(by_id) > OLD_MAX:
+                del by_id[next(iter(by_id))]
+    except NotFound:  # some were archived during the read
+        return _old(directory)
+    return by_id
 
 
-def _of_sessions(folder: Path) -> Iterator[SessionRequest]:
-    for session in folder.glob("*"):
-        for one in entries(session / "requests").values():
-            more = {
-                name: one[name] for name in ("id", "at", "status", "result", "ended_at", "parent", "ancestors", "ttl")
+def _of_sessions(directory: Path) -> Iterator[SessionRequest]:
+    for session in directory.glob("*"):
+        for entry in entries(session / "requests").values():
+            fields = {
+                name: entry[name] for name in ("id", "at", "status", "result", "ended_at", "parent", "ancestors", "ttl")
             }
-            yield SessionRequest(args={"line": one["do"]}, by=f"session {session.name}: {one['by']}", **more)
+            yield SessionRequest(args={"line": entry["do"]}, by=f"session {session.name}: {entry['by']}", **fields)
 
 
-async def _forgotten(context: ApiContext, id: str) -> Any:
-    """A request that the state has forgotten, or one to a session."""
-    found = await asyncio.to_thread(_find, Path(context.home), id)
-    if found is None:
+async def _from_journals(context: ApiContext, id: str) -> Any:
+    """Look up a request that is no longer in the state, or one to a session."""
+    stored = await asyncio.to_thread(_find, Path(context.home), id)
+    if stored is None:
         hint = "list requests with `hw requests --all`; older ones may be archived (`hw archive --list`)"
         raise NotFound(f"cannot find the request {id!r}", hint=hint, code="no_such_request")
-    return found
+    return stored
 
 
 def _find(home: Path, id: str) -> Any:
     sessions = home / Layout.SESSIONS_FOLDER
-    if id.partition("-")[0] in [folder.name for folder in sessions.glob("*")]:  # compared, for any text may come here
-        return next((one for one in _of_sessions(sessions) if one.id == id), None)
+    if id.partition("-")[0] in [entry.name for entry in sessions.glob("*")]:  # compared, as the ID is untrusted
+        return next((stored for stored in _of_sessions(sessions) if stored.id == id), None)
     with JournalReader(home / Layout.REQUESTS) as reader:
         for block in reader.backward():
             values = [record.value or b"{}" for batch in block for record in unpack(batch.data)]
             for value in reversed(values):
-                if id.encode() in value and (one := msgspec.json.decode(value, type=Request)).id == id:
-                    return one
+                if id.encode() in value and (stored := msgspec.json.decode(value, type=Request)).id == id:
+                    return stored
     return None
 
 
@@ -187,15 +189,17 @@ async def request(context: ApiContext, http: Http) -> Requests:
     """Get a request; `wait` blocks until it finishes."""
     name = http.path_params["id"]
     wait_s = number(http, "wait", 0, WAIT_S_MAX)
-    if (several := context.nodes.apps) is not None and (found := await several.registry.request(name, wait_s)):
-        return Requests([found])
-    known = context.controller.state.requests.get(name)
-    if known is None:
-        return Requests([await _forgotten(context, name)])
+    if (cluster := context.nodes.apps) is not None and (
+        cluster_request := await cluster.registry.request(name, wait_s)
+    ):
+        return Requests([cluster_request])
+    current = context.controller.state.requests.get(name)
+    if current is None:
+        return Requests([await _from_journals(context, name)])
     if wait_s:
         with suppress(TimeoutError):
             await context.controller.until(lambda state: _is_over(state, name), wait_s)
-    return Requests([context.controller.state.requests.get(name, known)])
+    return Requests([context.controller.state.requests.get(name, current)])
 
 
 @endpoint("GET", "/v1/requests/{id}/targets", anywhere=True)
@@ -205,8 +209,8 @@ async def target_results(context: ApiContext, http: Http) -> TargetResults:
     if name not in state.requests:
         hint = "details are kept only for recent requests; see `hw requests --all` for older results"
         raise NotFound(f"cannot find the request {name!r}", hint=hint, code="no_such_request")
-    found = operator_requests.results(state, state.requests[name])
-    return TargetResults([_target_result(target, answer) for target, answer in found.items()])
+    results = operator_requests.results(state, state.requests[name])
+    return TargetResults([_target_result(target, answer) for target, answer in results.items()])
 
 
 def _target_result(target: str, answer: tuple[bool, str] | None) -> TargetResult:
@@ -253,7 +257,9 @@ async def ask(context: ApiContext, http: Http) -> Request:
         targets = names.resolve_all(words, state.instances, partial(was_unit, context.home))
         now = context.clock.now()
         limits = {**request_chain(state, body.parent, body.ttl, body.ancestors), "deadline_at": _deadline(body, now)}
-        request, had = await input_for(context, Request(name, body.verb, targets, by, now.wall, body.args, **limits))
+        request, run_input = await input_for(
+            context, Request(name, body.verb, targets, by, now.wall, body.args, **limits)
+        )
         _check_restart_order(context, request)
         validate.check_request(state, request, now)
         await check_restart(context.installation, state, body.verb, targets)
@@ -262,7 +268,7 @@ async def ask(context: ApiContext, http: Http) -> Request:
             return request
         if body.verb == "unhold" and context.nodes.apps is not None:
             await context.nodes.apps.share.override_hold(targets)
-        state = await committed(context, Requested(request, had), lambda state: name in state.requests)
+        state = await committed(context, Requested(request, run_input), lambda state: name in state.requests)
         if body.verb in ("hold", "unhold", "stop", "start", "restart") and context.nodes.apps is not None:
             await context.nodes.apps.share.publish_holds()
     return state.requests[name]
@@ -275,18 +281,18 @@ def _check_restart_order(context: ApiContext, request: Request) -> None:
 
 
 def asked_by(text: str, chars_max: int = BY_CHARS_MAX) -> str:
-    """The name, or another text, that a program passes on, in one line."""
-    return " ".join("".join(sign if sign.isprintable() else " " for sign in text[:chars_max]).split())
+    """Truncate a client-supplied name or other text, and reduce it to one printable line."""
+    return " ".join("".join(char if char.isprintable() else " " for char in text[:chars_max]).split())
 
 
 def _everything(state: State, verb: str) -> list[str]:
-    """The units whose schedules or triggers can be paused now, or resumed."""
-    paused = {name for name, one in state.trigger_states.items() if one.paused_until is not None}
-    found = [spec.full_name for spec in scheduled_units(state) if verb == "pause" or spec.full_name in paused]
-    if not found:
-        told = "no unit has a schedule or trigger" if verb == "pause" else "no schedule is paused"
-        raise NotFound(f"cannot {verb}: {told}", code="nothing_selected")
-    return found
+    """Return the units whose schedules or triggers can currently be paused or resumed."""
+    paused = {name for name, trigger_state in state.trigger_states.items() if trigger_state.paused_until is not None}
+    units = [spec.full_name for spec in scheduled_units(state) if verb == "pause" or spec.full_name in paused]
+    if not units:
+        reason = "no unit has a schedule or trigger" if verb == "pause" else "no schedule is paused"
+        raise NotFound(f"cannot {verb}: {reason}", code="nothing_selected")
+    return units
 
 
 async def _selected(context: ApiContext, body: NewRequest, choice: Selector) -> list[str]:
@@ -294,11 +300,11 @@ async def _selected(context: ApiContext, body: NewRequest, choice: Selector) -> 
     units = snapshot.state.spec.units if snapshot.state.spec is not None else {}
     instances = msgspec.to_builtins(list_units(snapshot).units)
     candidates = Candidates(instances, units, snapshot.now.wall, partial(was_unit, context.home))
-    found = selection.targets(body.verb, body.targets, choice, candidates)
-    if not found:
-        told = f"no running service has {choice}" if any(choice) else "no applicable units"
-        raise NotFound(f"cannot {body.verb}: {told}", code="nothing_selected")
-    return found
+    targets = selection.targets(body.verb, body.targets, choice, candidates)
+    if not targets:
+        reason = f"no running service has {choice}" if any(choice) else "no applicable units"
+        raise NotFound(f"cannot {body.verb}: {reason}", code="nothing_selected")
+    return targets
 
 
 def _deadline(ask: NewRequest, now: Now) -> float | None:
@@ -308,7 +314,7 @@ def _deadline(ask: NewRequest, now: Now) -> float | None:
 
 
 async def committed(context: ApiContext, event: Event, done: Callable[[State], bool]) -> State:
-    """Tell the loop an event, and return the state in which it is written down."""
+    """Submit an event to the loop, and return the state in which it is committed."""
     validate.check_format(event, context.store.limits, context.home)
     try:
         return await context.controller.ask(event, done, COMMIT_S_MAX)

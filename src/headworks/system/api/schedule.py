@@ -1,8 +1,7 @@
-"""The schedule: what ran, what did not and why, and what comes, on a common time axis. For the console.
+"""A timeline of past, skipped and upcoming runs, for the console.
 
-The past is read from the history, the future calculated by `upcoming.py`. A unit that runs every second has thousands
-of runs in a day; so the time is divided into slots, and runs of a unit with the same result in the same slot are
-counted together.
+Past runs come from the history, and upcoming ones from `upcoming.py`. A unit may run thousands of times a day, so the
+range is divided into slots, and a unit's runs with the same result in the same slot are aggregated.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ RANGE_S_MAX = 7 * 86_400.0
 SLOTS = 240  # the axis is a few hundred pixels wide
 EVENTS_MAX = 50_000
 UNITS_MAX = 200
-FIRINGS_MAX = 60  # of one unit; behind them the page shows that more follow
+FIRINGS_MAX = 60  # per unit; the page indicates that more follow
 ENDS = {"RunEnded": "done", "RunFailed": "failed", "RunStopped": "stopped"}
 KINDS = frozenset({*ENDS, "ScheduleSkipped", "StartDropped"})
 
@@ -39,8 +38,9 @@ Result = Literal["done", "failed", "stopped", "skipped", "running"]
 
 
 class PastRun(msgspec.Struct, frozen=True):
-    """A run, or a planned time that started none. `count`: so many of the same kind, the first at `at`, the last over
-    at `until`. `run` and `text` are those of the last.
+    """A run, or a scheduled time that was skipped.
+
+    An aggregate of `count` similar ones starts at `at` and ends at `until`, with the `run` and `text` of the last.
     """
 
     at: float
@@ -52,7 +52,7 @@ class PastRun(msgspec.Struct, frozen=True):
 
 
 class PlannedRun(msgspec.Struct, frozen=True):
-    """A coming instant of a schedule; `suppressed` says why nothing will happen."""
+    """An upcoming scheduled time. `suppressed` is the reason why it will not start a run."""
 
     at: float
     trigger: str
@@ -60,7 +60,7 @@ class PlannedRun(msgspec.Struct, frozen=True):
 
 
 class UnitSchedule(msgspec.Struct, frozen=True):
-    """One unit. `more_at`: from then on it has further planned runs that are not listed."""
+    """One unit's timeline. Further planned runs from `more_at` on are not listed."""
 
     unit: str
     past: list[PastRun]
@@ -69,9 +69,9 @@ class UnitSchedule(msgspec.Struct, frozen=True):
 
 
 class Schedule(MergedResponse, frozen=True):
-    """Answer of GET /v1/schedule. `count`: all units with schedules that fit; at most 200 are listed.
+    """Response of GET /v1/schedule.
 
-    `known_since`: the history is complete from then on.
+    `count` is the total number of matching units; at most 200 are listed. The history is complete from `known_since`.
     """
 
     since: float
@@ -83,10 +83,10 @@ class Schedule(MergedResponse, frozen=True):
 
     @classmethod
     def joined(cls, answers: Mapping[str, Schedule], here: str, query: Mapping[str, str]) -> Schedule:
-        """See `MergedResponse`."""
+        """Merge the nodes' timelines, sorted by unit."""
         parts = list(answers.values())
-        units = sorted((row for one in parts for row in one.units), key=lambda row: row.unit)[:UNITS_MAX]
-        count, known_since = sum(one.count for one in parts), max(one.known_since for one in parts)
+        units = sorted((row for part in parts for row in part.units), key=lambda row: row.unit)[:UNITS_MAX]
+        count, known_since = sum(part.count for part in parts), max(part.known_since for part in parts)
         return cls(parts[0].since, parts[0].until, units, count, known_since)
 
 
@@ -112,57 +112,55 @@ async def schedule(context: ApiContext, http: Http) -> Schedule:
         return event.kind in KINDS and event.at >= since and unit_of(event.about) in names
 
     await context.history.wait_until_readable()
-    found = await context.history.latest(EVENTS_MAX, wanted, since=since)
-    events = [entry.note for entry in found]
-    known_since = events[0].at if found.more and events else now if found.more else since
+    entries = await context.history.latest(EVENTS_MAX, wanted, since=since)
+    events = [entry.note for entry in entries]
+    known_since = events[0].at if entries.more and events else now if entries.more else since
     units = await asyncio.to_thread(_rows, snapshot, shown, events, (since, until))
     return Schedule(since, until, units, len(specs), known_since)
 
 
 def scheduled_units(state: State) -> list[UnitSpec]:
-    """Units that something other than the start of the platform or a user starts, by name."""
+    """Return the units with a trigger other than platform start or a manual one, sorted by name."""
     specs = state.spec.units.values() if state.spec is not None else ()
-    found = [spec for spec in specs if any(not isinstance(one, Manual | OnStart) for one in spec.triggers)]
-    return sorted(found, key=lambda spec: spec.full_name)
+    scheduled = [spec for spec in specs if any(not isinstance(trigger, Manual | OnStart) for trigger in spec.triggers)]
+    return sorted(scheduled, key=lambda spec: spec.full_name)
 
 
 def _rows(
     snapshot: Snapshot, specs: Iterable[UnitSpec], events: Iterable[HistoryEvent], between: tuple[float, float]
 ) -> list[UnitSchedule]:
-    """In a thread."""
+    """Build each unit's timeline. Runs in a thread."""
     by_unit: dict[str, list[HistoryEvent]] = {}
     for event in events:
         by_unit.setdefault(unit_of(event.about), []).append(event)
-    found = []
+    rows = []
     for spec in specs:
         name, since = spec.full_name, max(between[0], snapshot.now.wall)
-        slot_s = max(1.0, float(round((between[1] - between[0]) / SLOTS)))  # the same when the page asks again
+        slot_s = max(1.0, float(round((between[1] - between[0]) / SLOTS)))  # rounded, so it is stable across polls
         ended = past_runs(by_unit.get(name, ()), slot_s)
-        wanted = Range(since, between[1], FIRINGS_MAX + 1, frozenset({name}), suppressed=True)
-        firings = upcoming(snapshot.state, snapshot.now, wanted) if since < between[1] else []
-        planned = [PlannedRun(one.at, one.trigger, one.suppressed) for one in firings[:FIRINGS_MAX]]
+        period = Range(since, between[1], FIRINGS_MAX + 1, frozenset({name}), suppressed=True)
+        firings = upcoming(snapshot.state, snapshot.now, period) if since < between[1] else []
+        planned = [PlannedRun(firing.at, firing.trigger, firing.suppressed) for firing in firings[:FIRINGS_MAX]]
         more_at = firings[FIRINGS_MAX].at if len(firings) > FIRINGS_MAX else None
-        found.append(UnitSchedule(name, [*ended, *_running(snapshot, spec)], planned, more_at))
-    return found
+        rows.append(UnitSchedule(name, [*ended, *_running(snapshot, spec)], planned, more_at))
+    return rows
 
 
 def past_runs(events: Sequence[HistoryEvent] | tuple[()], slot_s: float) -> list[PastRun]:
-    """The runs that ended, and what was left out, with neighbours of the same kind in one slot counted together.
-    Planned times that were left out for different reasons stay apart.
-    """
-    found: list[PastRun] = []
-    newest: dict[tuple[str, str, int], int] = {}  # by result, reason and slot: where it is in `found`
+    """Aggregate finished and skipped runs by result and slot. Skips with different reasons stay separate."""
+    runs: list[PastRun] = []
+    newest: dict[tuple[str, str, int], int] = {}  # by result, reason and slot: the index in `runs`
     for event in events:
-        one = _past_run(event)
-        key = (one.result, one.text if one.result == "skipped" and not one.run else "", int(one.at // slot_s))
-        if (place := newest.get(key)) is None:
-            newest[key] = len(found)
-            found.append(one)
+        past = _past_run(event)
+        key = (past.result, past.text if past.result == "skipped" and not past.run else "", int(past.at // slot_s))
+        if (index := newest.get(key)) is None:
+            newest[key] = len(runs)
+            runs.append(past)
         else:
-            first = found[place]
-            count = first.count + one.count
-            found[place] = msgspec.structs.replace(one, at=min(first.at, one.at), count=count)
-    return sorted(found, key=lambda one: one.at)
+            first = runs[index]
+            count = first.count + past.count
+            runs[index] = msgspec.structs.replace(past, at=min(first.at, past.at), count=count)
+    return sorted(runs, key=lambda past: past.at)
 
 
 def _past_run(event: HistoryEvent) -> PastRun:

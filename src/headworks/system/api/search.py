@@ -1,4 +1,4 @@
-"""Search in the output of all units, for clients that have no files. The search itself: `host/output/search.py`."""
+"""Searches the output of all units, for clients without access to the files. See `host/output/search.py`."""
 
 from __future__ import annotations
 
@@ -29,8 +29,10 @@ async def search(context: ApiContext, http: Http) -> LogSearch:
     search is answered in parts: continue with the `cursor` of the answer.
     """
     query, home = http.query_params, Path(context.home)
-    wanted = part_query(query.get("find"), query.get("stream"), query.get("level"), await redactor_for(context, http))
+    log_query = part_query(
+        query.get("find"), query.get("stream"), query.get("level"), await redactor_for(context, http)
+    )
     word = query.get("filter", "").lower()
-    found = [name for name in context.controller.state.instances if word in names.short(name).lower()]
+    instances = [name for name in context.controller.state.instances if word in names.short(name).lower()]
     limit, cursor = int(number(http, "limit", 5, PART_LINES_MAX)), query.get("cursor", "")
-    return await in_thread(http, lambda: search_logs(home, found, wanted, cursor=cursor, limit=limit), wanted)
+    return await in_thread(http, lambda: search_logs(home, instances, log_query, cursor=cursor, limit=limit), log_query)

@@ -1,9 +1,9 @@
-"""What a unit says about itself, and who it is: `/v1/self`, for shells and programs that say little.
+"""`/v1/self`: a unit's identity and self-reports, for shell scripts and programs that send few messages.
 
     curl --unix-socket "$HEADWORKS_SOCKET" -H "Authorization: Bearer $HEADWORKS_TOKEN" http://hw/v1/self
 
-Each answer comes when what it says is written down. The same as messages: `channel.py`. What else units may call below
-/v1/self is in the module of its resource.
+A readiness report is acknowledged once it is committed. `channel.py` is the WebSocket equivalent. The other endpoints
+below /v1/self are in the modules of their resources.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ NODE_START_S = 30.0  # the API is served before this node connects to its cluste
 
 
 class Self(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/self: who the token says you are."""
+    """Response of GET /v1/self: the run that owns the token."""
 
     run: str
     instance: str
@@ -47,8 +47,10 @@ class Self(msgspec.Struct, frozen=True):
 
 
 class OwnStage(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/self/stage. `wiring`: by consumer group, the topic that each stage of the chain should read.
-    `writers`: the same for the stages of all apps that write to a topic, with "" for a source that is not a topic.
+    """Response of GET /v1/self/stage.
+
+    `wiring` maps the consumer group of each stage in the chain to the topic that it should read. `writers` does the
+    same for the stages of all apps that write to a topic, with "" for a source that is not a topic.
     """
 
     wiring: dict[str, str]
@@ -58,7 +60,7 @@ class OwnStage(msgspec.Struct, frozen=True):
 
 
 class Done(msgspec.Struct, frozen=True):
-    """Answer to something that was said. `heeded` is false when the unit's spec has another check."""
+    """Acknowledges a report. `heeded` is false if the unit's spec uses a different check."""
 
     heeded: bool = True
 
@@ -75,8 +77,8 @@ async def about(context: ApiContext, http: Http) -> Self:
     """Identify the run that owns the token."""
     me = unit_of(context, http)
     run, state = context.unit_data.run_of(me), context.controller.state
-    mine = state.instances.get(me.instance)
-    spec = state.spec_of(mine) if mine is not None else None
+    instance = state.instances.get(me.instance)
+    spec = state.spec_of(instance) if instance is not None else None
     return Self(
         run=me.run,
         instance=me.instance,
@@ -92,8 +94,8 @@ async def about(context: ApiContext, http: Http) -> Self:
 async def stage(context: ApiContext, http: Http) -> OwnStage:
     """Get the current configuration of the calling stage's chain."""
     state = context.controller.state
-    mine = state.instances.get(unit_of(context, http).instance)
-    spec = state.spec_of(mine) if mine is not None else None
+    instance = state.instances.get(unit_of(context, http).instance)
+    spec = state.spec_of(instance) if instance is not None else None
     if spec is None or spec.stage is None:
         raise NotFound("cannot look up the stage configuration: this unit is not currently a stage")
     return OwnStage(spec.stage.wiring, _topic_writers(state), _stage_home(context, spec))
@@ -198,6 +200,6 @@ async def status(context: ApiContext, http: Http) -> Done:
 async def health(context: ApiContext, http: Http) -> Done:
     """Report the calling run's health, which counts as a health check result."""
     me = unit_of(context, http)
-    said = await body_of(http, Health, 10_000)
-    context.unit_data.health(me, said.ok, said.detail)
+    body = await body_of(http, Health, 10_000)
+    context.unit_data.health(me, body.ok, body.detail)
     return Done()

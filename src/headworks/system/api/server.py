@@ -1,9 +1,9 @@
-"""Server: the web server on the sockets of `sockets.py`.
+"""The HTTP server on the sockets of `sockets.py`.
 
-Each request carries the uid of its sender, as the kernel tells it; what a client says about itself counts for nothing.
-Other nodes are named by their certificates: `system/nodes/listener.py` accepts them, and has a server of its own.
+Each request carries its sender's UID from the peer credentials; a client's own claims are never trusted. Other nodes
+are identified by their certificates: `system/nodes/listener.py` accepts them for a separate server.
 
-Read next: `headworks/http_server.py`, the part that the console uses as well; `application.py`, the application.
+Read next: `headworks/http_server.py` (the base, shared with the console) and `application.py`.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from headworks.http_server import HttpProtocol, HttpServer
 from headworks.sockets import BACKLOG
 
 CONNECTIONS_MAX = 500
-ACCEPTED_AT_ONCE = 20  # so the first of many that waited in the queue are answered before the last are accepted
+ACCEPTED_AT_ONCE = 20  # so that the first of many queued clients are served before the last are accepted
 MESSAGE_BYTES_MAX = 64 * 1024  # of a WebSocket client
 CALLER = "caller"  # an attribute of TLS connections
-ABOUT_TO_ASK_S = 0.02  # at the end, for clients that were accepted just now and whose request is on its way
+ABOUT_TO_ASK_S = 0.02  # delay at shutdown, for the requests of clients that have just connected
 
 
 def _peer(transport: Any) -> tuple[str, int] | None:
@@ -39,7 +39,7 @@ def _peer(transport: Any) -> tuple[str, int] | None:
 
 
 def _is_gone(transport: Any) -> bool:
-    """Whether the client has hung up already."""
+    """Whether the client has already disconnected."""
     return polling.is_hung_up(transport.get_extra_info("socket"))
 
 
@@ -49,14 +49,14 @@ class _WebSocket(WebSocketsSansIOProtocol):
         self.client = _peer(transport)
 
     async def send(self, message: Any) -> None:
-        """Raise as soon as the client has gone: otherwise each further message would be a line in the log."""
+        """Raise once the client has disconnected, or uvicorn would log a line for every further message."""
         if message["type"] == "websocket.send" and self.transport.is_closing():
             raise ClientDisconnected
         await super().send(message)
 
 
 class _Http(HttpProtocol):
-    silent: dict[_Http, None]  # connections that have not asked anything yet, the oldest first; set by Server
+    silent: dict[_Http, None]  # connections without a request yet, oldest first; set by Server
 
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
@@ -64,7 +64,7 @@ class _Http(HttpProtocol):
         if len(self.connections) > CONNECTIONS_MAX and self._are_too_many():
             next(iter(self.silent), self).transport.abort()
         self.silent[self] = None
-        if _is_gone(transport):  # it gave up while it waited in the queue, and counts on nothing being done
+        if _is_gone(transport):  # it gave up while queued, and assumes that its request was not executed
             transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -72,8 +72,8 @@ class _Http(HttpProtocol):
         self.silent.pop(self, None)
 
     def _are_too_many(self) -> bool:
-        """WebSockets do not count here: each unit may have one."""
-        return sum(isinstance(each, _Http) for each in self.connections) > CONNECTIONS_MAX
+        """Check the limit without counting WebSockets, because each unit may hold one."""
+        return sum(isinstance(connection, _Http) for connection in self.connections) > CONNECTIONS_MAX
 
     def handle_websocket_upgrade(self, event: Any) -> None:
         super().handle_websocket_upgrade(event)
@@ -86,30 +86,32 @@ class _Http(HttpProtocol):
 
 
 class Server(HttpServer):
-    """Serves an application on sockets that are bound already."""
+    """Serves an application on sockets that are already bound."""
 
     def __init__(self, app: Any, message_bytes_max: int = MESSAGE_BYTES_MAX) -> None:
         super().__init__(app, _Http, _WebSocket, ws_max_size=message_bytes_max, ws_per_message_deflate=False)
         self._silent: dict[_Http, None] = {}
 
     async def listen(self, sock: socket.socket, backlog: int = ACCEPTED_AT_ONCE) -> None:
-        """Serve on this socket from now on."""
+        """Start serving on the socket."""
         await super().listen(sock, backlog)
-        sock.listen(BACKLOG)  # asyncio has taken the other number for the length of the queue, too
+        sock.listen(BACKLOG)  # asyncio has also used `backlog` as the queue length
 
     def adopt(self, transport: Any, caller: str) -> None:
-        """Answer a client on a TLS connection that was accepted elsewhere."""
+        """Serve a TLS connection that was accepted elsewhere."""
         setattr(transport.get_extra_info("ssl_object"), CALLER, caller)
         http = self._protocol()
         transport.set_protocol(http)
         http.connection_made(transport)
 
     def disconnect(self, caller: str, after_s: float) -> None:
-        """End the connections that a client has now, after a while."""
-        found = {one for one in self._state.connections if getattr(one, "client", None) == (caller, 0)}
+        """Abort the caller's current connections after a delay."""
+        current = {
+            candidate for candidate in self._state.connections if getattr(candidate, "client", None) == (caller, 0)
+        }
 
         def end() -> None:
-            for connection in found & self._state.connections:
+            for connection in current & self._state.connections:
                 connection.transport.abort()
 
         asyncio.get_running_loop().call_later(after_s, end)
@@ -121,7 +123,7 @@ class Server(HttpServer):
         return http
 
     async def close(self) -> None:
-        """Take no more, give what is under way a moment, then hang up."""
+        """Stop accepting, allow pending requests a moment, then close all connections."""
         self.stop_listening()
         await asyncio.sleep(ABOUT_TO_ASK_S)
         await super().close()

@@ -48,7 +48,7 @@ class ServiceList(MergedResponse, frozen=True):
 
     @classmethod
     def joined(cls, answers: Mapping[str, ServiceList], here: str, query: Mapping[str, str]) -> ServiceList:
-        """See `MergedResponse`."""
+        """Concatenate the nodes' lists, labelling each row with its node."""
         return cls(
             [msgspec.structs.replace(row, node=node) for node in answers for row in answers[node].services],
             [msgspec.structs.replace(row, node=node) for node in answers for row in answers[node].offsite],

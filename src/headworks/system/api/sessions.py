@@ -1,7 +1,7 @@
-"""Sessions over HTTP: one is opened for each terminal, and asked for its data.
+"""Endpoints for opening a session per terminal and reading its data.
 
-A session's own data can be read with its token only; what it publishes is a value like others (`sessions/<id>/<name>`)
-and can be read by all users. Their processes: `system/processes/sessions.py`.
+A session's private data requires its token. What it publishes are ordinary values (`sessions/<id>/<name>`), which all
+users can read. `system/processes/sessions.py` manages the processes.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from headworks.system.processes.sessions import SESSION, About, about, folder_of
 
 
 class NewSession(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/sessions: the process at the terminal, and the tick at which it was started."""
+    """Body of POST /v1/sessions: the PID of the terminal's client process, and its start time in clock ticks."""
 
     pid: int
     start: int
     terminal: str = ""
-    id: str | None = None  # one that has crashed …
+    id: str | None = None  # to resume a crashed session …
     token: str = ""  # … with its token
 
 
@@ -49,14 +49,14 @@ class SessionShape(msgspec.Struct, frozen=True):
 
 
 class Sessions(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/sessions."""
+    """Response of GET /v1/sessions."""
 
     sessions: list[SessionShape]
     schema: str = "hw.sessions/1"
 
 
 class Opened(msgspec.Struct, frozen=True):
-    """Answer of POST /v1/sessions. The session listens at `socket`, soon."""
+    """Response of POST /v1/sessions. The session will shortly listen on `socket`."""
 
     id: str
     token: str
@@ -65,15 +65,15 @@ class Opened(msgspec.Struct, frozen=True):
 
 
 class OwnData(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/sessions/{id}/data."""
+    """Response of GET /v1/sessions/{id}/data."""
 
     id: str
     data: dict[str, Any]
     schema: str = "hw.session.data/1"
 
 
-def _prove(context: ApiContext, id: str, given: str) -> None:
-    """Denied unless this is the session's own token."""
+def _check_token(context: ApiContext, id: str, given: str) -> None:
+    """Raise Denied unless the token is the session's."""
     if not hmac.compare_digest(given, context.installation.token(f"{SESSION}{id}")):
         raise Denied(
             f"cannot access the data of session {id}: it is private to that session",
@@ -85,22 +85,24 @@ def _prove(context: ApiContext, id: str, given: str) -> None:
 @endpoint("GET", "/v1/sessions", query=("all",))
 async def sessions(context: ApiContext, http: Http) -> Sessions:
     """List interactive sessions; `all=1` includes closed ones."""
-    folder = Path(context.home) / Layout.SESSIONS_FOLDER
-    return Sessions(await asyncio.to_thread(_listed, folder, is_set(http, "all")))
+    directory = Path(context.home) / Layout.SESSIONS_FOLDER
+    return Sessions(await asyncio.to_thread(_listed, directory, is_set(http, "all")))
 
 
-def _listed(folder: Path, ended_too: bool) -> list[SessionShape]:
-    found = []
-    for one in folder.glob("*"):
-        known, pid = about(one), running_pid(one / "pid")
-        if known is None or (pid is None and not ended_too):
+def _listed(directory: Path, ended_too: bool) -> list[SessionShape]:
+    shapes = []
+    for path in directory.glob("*"):
+        metadata, pid = about(path), running_pid(path / "pid")
+        if metadata is None or (pid is None and not ended_too):
             continue
-        timers, triggers = (len(entries(one / name)) for name in ("scheduler", "triggers"))
-        alive, since_at = pid is not None, known.since_at
-        found.append(
-            SessionShape(known.id, known.by, known.terminal, since_at, known.number, alive, pid, timers, triggers)
+        timers, triggers = (len(entries(path / name)) for name in ("scheduler", "triggers"))
+        alive, since_at = pid is not None, metadata.since_at
+        shapes.append(
+            SessionShape(
+                metadata.id, metadata.by, metadata.terminal, since_at, metadata.number, alive, pid, timers, triggers
+            )
         )
-    return sorted(found, key=lambda shape: shape.since_at)
+    return sorted(shapes, key=lambda shape: shape.since_at)
 
 
 @endpoint("POST", "/v1/sessions", body=NewSession)
@@ -113,28 +115,28 @@ async def open_session(context: ApiContext, http: Http) -> Opened:
     if not is_running(body.pid, body.start):
         raise Refused("cannot open a session: the client process is not running", code="no_such_process")
     id = body.id or secrets.token_hex(3)
-    folder = folder_of(context.home, id)
+    directory = folder_of(context.home, id)
     if body.id is None:
         front = (body.pid, body.start)
-        known = About(id, await caller_of(http), body.terminal[:100], context.clock.now().wall, front)
-        await asyncio.to_thread(sweep, folder.parent)
+        metadata = About(id, await caller_of(http), body.terminal[:100], context.clock.now().wall, front)
+        await asyncio.to_thread(sweep, directory.parent)
     else:
-        _prove(context, id, body.token)
-        before = await asyncio.to_thread(about, folder)
-        if before is None or (folder / "ended").exists():
+        _check_token(context, id, body.token)
+        before = await asyncio.to_thread(about, directory)
+        if before is None or (directory / "ended").exists():
             raise Conflict(f"cannot resume session {id}: it has ended", code="session_ended")
-        known = msgspec.structs.replace(before, number=before.number + 1)
+        metadata = msgspec.structs.replace(before, number=before.number + 1)
     token = context.installation.token(f"{SESSION}{id}")
-    if not running_pid(folder / "pid"):
-        await start(context.boot_connection, context.home, known, token)
-    return Opened(id, token, str(folder / "sock"))
+    if not running_pid(directory / "pid"):
+        await start(context.boot_connection, context.home, metadata, token)
+    return Opened(id, token, str(directory / "sock"))
 
 
 @endpoint("GET", "/v1/sessions/{id}/data")
 async def own_data(context: ApiContext, http: Http) -> OwnData:
     """Get a session's private data. Requires the session's token."""
     id = http.path_params["id"]
-    folder = folder_of(context.home, id)
-    _prove(context, id, http.headers.get("authorization", "").partition(" ")[2].strip())
-    found = await asyncio.to_thread(entries, folder / "data")
-    return OwnData(id, {name: one["value"] for name, one in found.items()})
+    directory = folder_of(context.home, id)
+    _check_token(context, id, http.headers.get("authorization", "").partition(" ")[2].strip())
+    variables = await asyncio.to_thread(entries, directory / "data")
+    return OwnData(id, {name: entry["value"] for name, entry in variables.items()})

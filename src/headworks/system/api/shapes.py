@@ -1,7 +1,7 @@
-"""Answers that several resources share. All others stand beside the endpoint that gives them.
+"""Response types that several resources share. The others are defined next to their endpoints.
 
-Each answer to a question names its own schema (`hw.<noun>/<version>`), and fields are only ever added. Instants `_at`
-are seconds since the epoch on the wall clock, whatever clock they were measured on.
+Each query response declares its schema (`hw.<noun>/<version>`), and fields are only ever added. Fields that end in
+`_at` are wall-clock seconds since the epoch, whichever clock they were measured on.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import msgspec
 
 
 class ErrorShape(msgspec.Struct, frozen=True):
-    """Every error. `kind` says what to do (headworks/errors.py), `code` is a stable word."""
+    """An error response. `kind` is its category (headworks/errors.py), and `code` a stable identifier."""
 
     kind: str
     code: str
@@ -22,6 +22,6 @@ class ErrorShape(msgspec.Struct, frozen=True):
 
 
 class StoredId(msgspec.Struct, frozen=True):
-    """The name under which something was written down."""
+    """The ID under which an item was stored."""
 
     id: int | str

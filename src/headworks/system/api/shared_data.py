@@ -1,6 +1,6 @@
-"""Shared data: tables of records. Units write to the tables of their own app, and read those of all.
+"""Endpoints for shared data tables. Units can write the tables of their own app, and read those of any app.
 
-Bytes travel as text where they are UTF-8, else in base64 with the flag `base64`. How they are kept:
+Data is sent as text if it is valid UTF-8, otherwise as base64 with the flag `base64`. The tables are implemented in
 `system/unit_data/shared_data.py`.
 """
 
@@ -26,7 +26,7 @@ TABLE, RECORD = "/v1/self/shared/{table}", "/v1/self/shared/{table}/{record:int}
 
 
 class NewHeaders(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of PUT /v1/self/shared/{table}. What is left out stays; `expect` is the version that you have seen."""
+    """Body of PUT /v1/self/shared/{table}. Omitted fields are unchanged. `expect` is the expected headers version."""
 
     headers: list[str] | None = None
     max_records: int | None = None
@@ -45,7 +45,7 @@ class SharedRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class SharedLock(msgspec.Struct, frozen=True):
-    """Who has locked a record, and until when."""
+    """The holder and expiry of a record's lock."""
 
     record: int
     run: str
@@ -77,7 +77,7 @@ class SharedNames(msgspec.Struct, frozen=True):
 
 
 def _shape(app: str, name: str, head: Head, records: list[tuple[Item, bytes]]) -> Shared:
-    """A table as the API shows it."""
+    """Convert a table to its API representation."""
     locks = [SharedLock(id, lock.run, lock.until) for id, lock in head.locks.items()]
     return Shared(
         app=app,
@@ -192,7 +192,7 @@ async def lock(context: ApiContext, http: Http) -> StoredId:
 
 
 def _app(context: ApiContext, http: Http) -> str:
-    """The app whose tables are meant; for a unit its own, unless it says another."""
+    """Return the requested app. For a unit, the default is its own."""
     own = "" if "app" in http.path_params else unit_of(context, http).app
     app = http.path_params.get("app") or http.query_params.get("app", own)
     if app != own and not any(
@@ -203,7 +203,7 @@ def _app(context: ApiContext, http: Http) -> str:
 
 
 def _own(context: ApiContext, http: Http) -> str:
-    """As `_app`, for writing: Denied when it is the app of others."""
+    """Return the calling unit's app. Raises Denied if the request specifies another."""
     me = unit_of(context, http)
     if http.query_params.get("app", me.app) != me.app:
         raise Denied(f"cannot write to the shared data of {http.query_params['app']}: this unit belongs to {me.app}")

@@ -1,8 +1,8 @@
-"""Snapshot: the last committed state, with what answers need and a state does not hold. Pure.
+"""The last committed state, plus the volatile data that responses need. Pure.
 
-Instants in a state are on the steady clock; `Snapshot.wall` shows them on the wall clock of now.
+Times in the state are on the monotonic clock; `Snapshot.wall` converts them to the current wall clock.
 
-Next: `units.py`, `explanations.py` (`hw why`).
+Read next: `units.py`, `explanations.py` (`hw why`).
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ class Snapshot(Struct, frozen=True):
     boot_up: bool = True
     usage: Mapping[str, tuple[float | None, int]] = field(default_factory=dict)  # by run: CPU in percent, bytes
     dropped: Mapping[str, int] = field(default_factory=dict)  # by instance: bytes of output that were lost
-    trouble: str = ""  # why nothing can be written down; then the state is as it was when that began
-    gone: frozenset[str] = frozenset()  # runs of the state that have ended since
+    trouble: str = ""  # why commits are failing; the state is then frozen at the last one
+    gone: frozenset[str] = frozenset()  # runs in the state that have since exited
     cgroups: Mapping[str, CgroupUsage] = field(default_factory=dict)  # by run
 
     def cgroup_of(self, instance: Instance) -> CgroupUsage | None:
@@ -36,12 +36,12 @@ class Snapshot(Struct, frozen=True):
         return self.cgroups.get(instance.run.id) if instance.run is not None else None
 
     def wall(self, steady: float | None) -> float | None:
-        """A steady instant on the wall clock of now."""
+        """Convert a monotonic time to the current wall clock."""
         return None if steady is None else round(steady + self.now.wall - self.now.steady, 3)
 
 
 def found_of(snapshot: Snapshot, instance: Instance) -> Status:
-    """What is found, as far as that is known."""
+    """Return the instance's actual state, or UNKNOWN if its run cannot be confirmed."""
     run = instance.run
     return Status.UNKNOWN if run is not None and (not snapshot.boot_up or run.id in snapshot.gone) else instance.status
 
@@ -52,7 +52,7 @@ BROKEN = frozenset({Status.FAILED, Status.SKIPPED, Status.RETRYING})
 
 
 def is_met(instance: Instance, kind: str) -> bool:
-    """Whether what is found is what is wanted."""
+    """Whether the actual state matches the desired state."""
     if instance.held or not (instance.up or kind == "task"):
         return instance.run is None
     return instance.status not in BROKEN if kind == "task" else instance.status in UP
@@ -71,13 +71,13 @@ def is_deploying(snapshot: Snapshot, instance: Instance) -> bool:
 
 
 def why_late(state: State, instance: Instance) -> str:
-    """By when its task should have finished, and why it had not; empty when it is not late."""
+    """Describe the deadline that the task has missed and why, or return an empty string."""
     trigger_state = state.trigger_states.get(instance.unit)
     return trigger_state.late if trigger_state is not None else ""
 
 
 def why_idle(state: State, instance: Instance) -> str:
-    """Why the triggers of a task that may move start nothing on any node; empty if they do."""
+    """Return why the triggers of a movable task are inactive on all nodes, or an empty string."""
     spec, lease = state.unit(instance.unit), state.leases.get(instance.unit)
     if spec is None or spec.kind != "task" or not spec.leased or lease is None or lease.is_elsewhere:
         return ""
@@ -85,6 +85,6 @@ def why_idle(state: State, instance: Instance) -> str:
 
 
 def counts(snapshot: Snapshot) -> dict[str, int]:
-    """How many instances are in each state."""
-    found = Counter(found_of(snapshot, each) for each in snapshot.state.instances.values())
-    return {each.value: count for each, count in found.items()}
+    """Count the instances in each state."""
+    by_status = Counter(found_of(snapshot, instance) for instance in snapshot.state.instances.values())
+    return {status.value: count for status, count in by_status.items()}

@@ -1,12 +1,12 @@
-"""The API's sockets, on which users and units reach the system process.
+"""The listening sockets on which users and units reach the system process.
 
-They are open before the first unit starts, and stay open from one system process to the next: boot keeps a duplicate
-of each. A call that comes while no system process serves waits in the queue of the socket; the next process answers it.
+They open before the first unit starts and survive restarts of the system process, because boot holds a duplicate of
+each. A request that arrives during a restart waits in the listen queue for the next process.
 
-Boot keeps a socket under the inode number of its file. While a duplicate is open, the kernel gives that number to no
-other file. So a socket that clients cannot reach any more, because its file was removed or replaced, is not taken over.
+Boot indexes each socket by the inode number of its file, which the kernel cannot reuse while the duplicate is open. A
+socket whose file was removed or replaced is therefore never adopted.
 
-Who calls this: `assemble.py`. The web server on these sockets: `api/server.py`.
+Created by `assemble.py` and served by `api/server.py`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from headworks.sockets import listen
 from headworks.system.boot.messages import API_SOCKET
 from headworks.system.runs.spawn_request import Installation
 
-BOOT_S = 5.0  # a boot process that does not answer for so long keeps nothing for us
+BOOT_S = 5.0  # if boot does not respond in this time, assume that it holds no sockets
 LOOK_EVERY_S = 15.0
 
 
@@ -41,7 +41,7 @@ class ApiSocket(NamedTuple):
 
     @property
     def name(self) -> str:
-        """Its name in boot."""
+        """The name under which boot holds the socket."""
         return f"{API_SOCKET}{self.path.stat().st_ino}"
 
 
@@ -50,15 +50,15 @@ class ApiSockets:
 
     def __init__(self, installation: Installation) -> None:
         self._home = installation.home
-        kept = self._held_by_boot()
-        self.open = [_open(self._home, Path(installation.socket), 0o600, kept)]
+        held = self._held_by_boot()
+        self.open = [_open(self._home, Path(installation.socket), 0o600, held)]
         path = Path(installation.open_socket)  # for containers and, under root, for units with their own user
         path.parent.mkdir(mode=0o711, exist_ok=True)
-        self.open.append(_open(self._home, path, 0o666 if os.getuid() == 0 else 0o600, kept))
-        self._lost = kept - {door.name for door in self.open}  # their files were removed or replaced
+        self.open.append(_open(self._home, path, 0o666 if os.getuid() == 0 else 0o600, held))
+        self._lost = held - {api_socket.name for api_socket in self.open}  # their files were removed or replaced
 
     def _held_by_boot(self) -> set[str]:
-        """What boot keeps of an earlier system process."""
+        """Return the names of the sockets that boot holds from an earlier system process."""
         with suppress(Error):
             return {
                 name for name in ask(self._home, "list", timeout_s=BOOT_S)["listeners"] if name.startswith(API_SOCKET)
@@ -66,48 +66,49 @@ class ApiSockets:
         return set()
 
     async def boot_seen(self, boot: BootClient, alive: set[str]) -> None:
-        """A new connection: boot keeps these sockets from now on."""
-        with suppress(Error, OSError):  # without it, calls are refused while this process is replaced
+        """Hand duplicates of the sockets to boot after connecting to it."""
+        with suppress(Error, OSError):  # on failure, connections are refused during a restart
             if not (await boot.call("hello")).get("cloexec"):
-                return  # an older one, whose units would inherit them
-            for door in self.open:
-                with door.sock.dup() as duplicate:
-                    await asyncio.to_thread(return_listener, self._home, door.name, duplicate)
+                return  # an older boot, whose units would inherit them
+            for api_socket in self.open:
+                with api_socket.sock.dup() as duplicate:
+                    await asyncio.to_thread(return_listener, self._home, api_socket.name, duplicate)
             while self._lost:
                 await boot.call("unlisten", name=self._lost.pop())
 
     async def restore_files(
         self, serve: Callable[[socket.socket], Awaitable[None]], every_s: float = LOOK_EVERY_S
     ) -> None:
-        """Listen again whenever the file of a socket was removed, as cleaners of temporary files do.
+        """Recreate a socket whenever its file is removed, for example by a temporary file cleaner.
 
-        Boot gets a duplicate only with the next connection to it; without one, the next process opens a new socket.
+        Boot receives the duplicate only on the next connection to it. Failing that, the next process opens a new
+        socket.
         """
         while True:
             await asyncio.sleep(every_s)
-            for place, (path, _, mode) in enumerate(self.open):
+            for index, (path, _, mode) in enumerate(self.open):
                 if not os.path.lexists(path):
-                    with suppress(OSError):  # as when the home is gone: boot ends the platform then
-                        self.open[place] = ApiSocket(path, listen(str(path), mode), mode)
-                        await serve(self.open[place].sock)
+                    with suppress(OSError):  # for example, the home is gone; boot then stops the platform
+                        self.open[index] = ApiSocket(path, listen(str(path), mode), mode)
+                        await serve(self.open[index].sock)
                         log(f"{path} was removed; recreating it")
 
     def close(self) -> None:
-        """This process serves no longer. The files stay for the next one, unless the platform ends."""
-        for door in self.open:
-            door.sock.close()
-        with suppress(Error):  # without boot there is no next one
+        """Close the sockets. Their files remain for the next process, unless the platform is shutting down."""
+        for api_socket in self.open:
+            api_socket.sock.close()
+        with suppress(Error):  # without boot, there is no next process
             if not ask(self._home, "hello", timeout_s=BOOT_S)["closing"]:
                 return
-        for door in self.open:
-            files.remove(door.path)
+        for api_socket in self.open:
+            files.remove(api_socket.path)
 
 
-def _open(home: str, path: Path, mode: int, kept: set[str]) -> ApiSocket:
-    """The socket that boot keeps for this file, or a new one."""
+def _open(home: str, path: Path, mode: int, held: set[str]) -> ApiSocket:
+    """Adopt the socket that boot holds for this file, or open a new one."""
     with suppress(Error, OSError):
         name = f"{API_SOCKET}{path.stat().st_ino}"
-        if name in kept:
+        if name in held:
             sock = take_listener(home, name)
             sock.setblocking(False)
             return ApiSocket(path, sock, mode)

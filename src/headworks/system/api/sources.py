@@ -1,6 +1,6 @@
-"""Sources of releases: what nodes send each other, and what came of them here.
+"""Endpoints for sending release sources to other nodes, and for reporting the result of their preparation.
 
-A node fetches a source to prepare a release itself: `operations/releases/fetching.py`, which calls all of this.
+They are called by `operations/releases/fetching.py`, which fetches a source and prepares the release locally.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ GRANT_S = 2.0  # an edge node may have learned of a release from a faster server
 
 
 class RefusedRelease(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/apps/{app}/sources/refused: why this node cannot prepare a release. `again`: not yet."""
+    """Body of POST /v1/apps/{app}/sources/refused: why this node cannot prepare a release. `again`: retry later."""
 
     number: int
     reason: str
@@ -38,7 +38,7 @@ class RefusedRelease(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Prepared(msgspec.Struct, frozen=True):
-    """Answer about a release that this node could run, or not."""
+    """Acknowledges a report on the preparation of a release."""
 
     app: str
     release: int

@@ -1,6 +1,6 @@
-"""Stages: for each target whether it can be reached, and what waits for it, as the running stages have said last.
+"""The reachability and backlog of each stage target, as last reported by the running stages.
 
-Who says it: `stage/__main__.py`, over the units' channel. Who shows it: `hw status`, `hw topic lag`, `metrics.py`.
+`stage/__main__.py` reports them over the unit channel. `hw status`, `hw topic lag` and `metrics.py` show them.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ METRICS = {
 
 
 class Stages(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/stages: the targets by instance."""
+    """Response of GET /v1/stages: the targets by instance."""
 
     stages: dict[str, list[TargetState]]
     schema: str = "hw.stages/1"
@@ -87,8 +87,16 @@ def samples(context: ApiContext) -> Iterator[Sample]:
     """The metrics of all targets."""
     now = context.clock.now().wall
     for instance, targets in context.unit_data.stage_targets().items():
-        for one in targets:
-            age_s = max(0.0, now - one.since) if one.since else 0.0
-            values = (not one.problem, one.waiting, age_s, one.delivered, one.dead, one.late, one.lost)
+        for target in targets:
+            age_s = max(0.0, now - target.since) if target.since else 0.0
+            values = (
+                not target.problem,
+                target.waiting,
+                age_s,
+                target.delivered,
+                target.dead,
+                target.late,
+                target.lost,
+            )
             for name, value in zip(METRICS, values, strict=True):
-                yield name, {"instance": instance, "target": one.target}, value
+                yield name, {"instance": instance, "target": target.target}, value

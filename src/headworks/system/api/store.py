@@ -1,14 +1,14 @@
-"""The store over HTTP: entries of one's own, below `/user`. Triggers of the kind `change` wait for them.
+"""Endpoints for the store. Users keep their entries below `/user`, where `change` triggers can watch them.
 
     curl … -X PUT --data-binary @bread.json http://hw/v1/store/user/recipes/bread
     curl … http://hw/v1/store/user/recipes/bread
 
-All entries can be read, for they hold no secrets; only the platform writes its own.
+All entries are readable, because they hold no secrets, but only the platform writes its own.
 
-Each node has a store of its own. What stands below `/shared` is the store that all nodes share: an entry below
-`/shared/user` is the same on each of them.
+Each node has its own store. Keys below `/shared` are in the cluster store, so an entry below `/shared/user` is the same
+on every node.
 
-The store itself: `headworks/store/`. Who hears of a change: `system/triggers/store_changes.py`.
+Read next: `headworks/store/` (the store), `system/triggers/store_changes.py` (the triggers).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from headworks.system.loop.large_entries import is_chunked, joined, prefix_of
 
 OWN = "/user/"
 SHARED = "/shared"
-ENTRIES_MAX = 10_000  # of one answer; `more` says that there are others
+ENTRIES_MAX = 10_000  # per response; `more` indicates truncation
 PAGE = 200  # entries whose values are in memory at once
 
 
@@ -39,7 +39,7 @@ class EntryShape(msgspec.Struct, frozen=True):
 
 
 class Entries(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/store. `more`: there are others behind the last one; ask with its key as `after`."""
+    """Response of GET /v1/store. If `more` is true, pass the last key as `after` to continue."""
 
     entries: list[EntryShape]
     more: bool = False
@@ -69,7 +69,7 @@ def _own_key(http: Http) -> str:
 
 
 def store_with(context: ApiContext, key: str) -> tuple[Store, str]:
-    """The store that has an entry, and what its keys begin with here but not there."""
+    """Return the store that holds a key, and the prefix under which the API mounts that store."""
     if f"{key}/".startswith(f"{SHARED}/") and context.nodes.shared is not None:
         return context.nodes.shared, SHARED
     if key.startswith(SHARED + OWN):
@@ -82,14 +82,14 @@ async def entries(context: ApiContext, http: Http) -> Entries:
     """List store keys under `prefix`."""
     prefix, after = http.query_params.get("prefix", OWN).rstrip("/"), http.query_params.get("after")
     store, root = store_with(context, _checked(prefix) if prefix else "/")
-    place, last = prefix.removeprefix(root) or "/", after.removeprefix(root) if after is not None else None
-    found: list[EntryShape] = []
+    store_prefix, last = prefix.removeprefix(root) or "/", after.removeprefix(root) if after is not None else None
+    shapes: list[EntryShape] = []
     more = True
-    while more and len(found) < ENTRIES_MAX:
-        page = await store.list(place, limit=PAGE, after=last)
-        found += [_shape(entry, root) for entry in page.entries]
+    while more and len(shapes) < ENTRIES_MAX:
+        page = await store.list(store_prefix, limit=PAGE, after=last)
+        shapes += [_shape(entry, root) for entry in page.entries]
         more, last = page.more, page.entries[-1].key if page.entries else last
-    return Entries(found, more)
+    return Entries(shapes, more)
 
 
 @endpoint("GET", "/v1/store/{key:path}")
@@ -105,12 +105,12 @@ async def read(context: ApiContext, http: Http) -> Response:
         raise NotFound(f"cannot find the entry {key}", hint="list entries with `hw store ls`", code="no_such_entry")
     value = entry.value
     if is_chunked(value) and not key.startswith(OWN) and not root:
-        entry, value = await _whole(context.store, key)
+        entry, value = await _read_chunked(context.store, key)
     return Response(value, media_type="application/octet-stream", headers={"etag": f'"{entry.mod_rev}"'})
 
 
-async def _whole(store: Store, key: str) -> tuple[Entry, bytes]:
-    """An entry that is kept in chunks, as it is at one moment."""
+async def _read_chunked(store: Store, key: str) -> tuple[Entry, bytes]:
+    """Read a chunked entry in one transaction."""
     got, listed = (await store.txn((), (Get(key), List(prefix_of(key))))).results
     assert isinstance(got, GetResult) and isinstance(listed, ListResult)
     if got.entry is None:

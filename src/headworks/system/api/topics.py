@@ -1,7 +1,6 @@
-"""Topics over HTTP: where records live, on which node, and how the declared topics are.
+"""Endpoints for the location of the topics and the state of the declared ones. Records use the Kafka protocol.
 
-The broker: `system/processes/broker.py`. Its topics: `system/processes/declared_topics.py`. Records use the Kafka
-protocol.
+Read next: `system/processes/broker.py`, `system/processes/declared_topics.py`.
 """
 
 from __future__ import annotations
@@ -28,21 +27,23 @@ NAMES_MAX = 5
 
 
 class Topics(msgspec.Struct, frozen=True):
-    """Answer of GET and POST /v1/topics, and of GET /v1/self/topics. `faults`: by topic, why it is not as declared.
-    A run whose app is being upgraded gets `topics` as its own release declares them, and in `other` those of the other.
+    """Response of GET and POST /v1/topics, and of GET /v1/self/topics.
+
+    `faults` explains, by topic, how it differs from its declaration. During a deployment, a run receives its own
+    release's declarations in `topics`, and those of the other release in `other`.
     """
 
     bootstrap: str
     engine: str
-    broker: str  # off, starting, up, or external: a cluster that others look after, or another node
+    broker: str  # off, starting, up, or external: an external Kafka cluster or another node
     restarts: int
     faults: dict[str, str]
     topics: dict[str, TopicSpec]
     trouble: str = ""  # why the embedded broker does not start
     away: str = ""  # why an external cluster cannot be used
     other: dict[str, TopicSpec] = {}
-    node: str = ""  # that stores them, if it is another one
-    links: dict[str, str] = {}  # by address on this machine: the other node whose topics are behind it
+    node: str = ""  # that stores the topics, if it is not this one
+    links: dict[str, str] = {}  # by local address: the node whose topics it proxies
     schema: str = "hw.topics/1"
 
 
@@ -50,24 +51,26 @@ class Topics(msgspec.Struct, frozen=True):
 async def topics(context: ApiContext, http: Http) -> Topics:
     """Get the broker's location and the declared topics."""
     broker, declared = context.broker, context.topics
-    place = await asyncio.to_thread(broker.bootstrap)
+    bootstrap = await asyncio.to_thread(broker.bootstrap)
     trouble, faults = await asyncio.to_thread(lambda: (broker.trouble(), declared.faults_now()))
     state, restarts, node = broker.state, broker.process.restarts, broker.topic_place.node * broker.is_elsewhere
-    found = Topics(place, broker.engine, state, restarts, faults, declared.specs, trouble, declared.away, node=node)
-    link, storing = place if node else broker.topic_place.shared_address, broker.topic_place.node
+    response = Topics(
+        bootstrap, broker.engine, state, restarts, faults, declared.specs, trouble, declared.away, node=node
+    )
+    link, storing = bootstrap if node else broker.topic_place.shared_address, broker.topic_place.node
     return msgspec.structs.replace(
-        found, links={link: storing} if link and storing and not broker.topic_place.kafka else {}
+        response, links={link: storing} if link and storing and not broker.topic_place.kafka else {}
     )
 
 
 @endpoint("GET", "/v1/self/topics")
 async def own_topics(context: ApiContext, http: Http) -> Topics:
     """Get the broker's location and the topics as declared by the calling run's release."""
-    found, me = await topics(context, http), unit_of(context, http)
+    response, me = await topics(context, http), unit_of(context, http)
     instance = context.controller.state.instances.get(me.instance)
     version = instance.run.version if instance is not None and instance.run is not None else ""
     own, other = topics_by_release(context.controller.state, me.app, version)
-    return msgspec.structs.replace(found, topics={**found.topics, **own}, other=other)
+    return msgspec.structs.replace(response, topics={**response.topics, **own}, other=other)
 
 
 @endpoint("POST", "/v1/topics")
@@ -81,8 +84,10 @@ async def start(context: ApiContext, http: Http) -> Topics:
 
 
 class NodeTopicsShape(msgspec.Struct, frozen=True):
-    """`node` stores the topics; empty while none is chosen. `role`: what this node, `here`, does. `own`: the nodes that
-    keep topics of their own. `unused`: topics with records on the disk of this node, which it does not use.
+    """The location of the topics. `node` stores them, and is empty until one is chosen.
+
+    `role` is that of this node, `here`. `own` lists the nodes that keep local topics, and `unused` the topics that have
+    records on this node's disk but are not in use.
     """
 
     node: str
@@ -96,7 +101,7 @@ class NodeTopicsShape(msgspec.Struct, frozen=True):
 
 
 class NodeTopicsBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of PUT /v1/nodes/topics. `yes`: also if records are left behind."""
+    """Body of PUT /v1/nodes/topics. `yes` confirms that records may be left behind."""
 
     use: Literal["own", "shared", "here"]
     yes: bool = False
@@ -107,16 +112,16 @@ async def storing_node(context: ApiContext, http: Http) -> NodeTopicsShape:
     """Show which node stores the cluster's topics, and which topics this node uses."""
     shared = _shared(context)
     await shared.update()
-    known = context.broker.topic_place
-    unused = await _with_records(context) if known.role == "uses" else []
+    location = context.broker.topic_place
+    unused = await _with_records(context) if location.role == "uses" else []
     return NodeTopicsShape(
-        known.node,
-        known.here,
-        known.role,
+        location.node,
+        location.here,
+        location.role,
         shared.with_own_topics(),
         unused,
         context.broker.away,
-        known.kafka.service if known.kafka else "",
+        location.kafka.service if location.kafka else "",
     )
 
 
@@ -124,32 +129,34 @@ async def storing_node(context: ApiContext, http: Http) -> NodeTopicsShape:
 async def choose(context: ApiContext, http: Http) -> NodeTopicsShape:
     """Choose whether this node keeps local topics, uses the cluster's topics, or stores them."""
     shared, body = _shared(context), await body_of(http, NodeTopicsBody, BODY_BYTES_MAX)
-    await shared.update()  # it may have joined just now
-    known = context.broker.topic_place
-    if context.broker.is_paused or (known.kafka and body.use == "here"):
+    await shared.update()  # the node may have just joined
+    location = context.broker.topic_place
+    if context.broker.is_paused or (location.kafka and body.use == "here"):
         raise Refused(
             "cannot choose a node for the topics: they are managed by `hw topic migrate`", hint="nothing was changed"
         )
     if body.use == "here":
-        if known.role != "stores" and known.is_needed and not body.yes:
-            text = f"cannot store the topics on {known.here}: the records on {known.node} would be left behind"
+        if location.role != "stores" and location.is_needed and not body.yes:
+            text = f"cannot store the topics on {location.here}: the records on {location.node} would be left behind"
             raise _needs_yes(text)
         await shared.store_here()
         return await storing_node(context, http)
-    if body.use == "shared" and known.role == "own" and not body.yes and (names := await _with_records(context)):
+    if body.use == "shared" and location.role == "own" and not body.yes and (names := await _with_records(context)):
         named = ", ".join(names[:NAMES_MAX]) + " and more" * (len(names) > NAMES_MAX)
-        raise _needs_yes(f"cannot use the shared topics on {known.here}: its records of {named} would be left behind")
+        raise _needs_yes(
+            f"cannot use the shared topics on {location.here}: its records of {named} would be left behind"
+        )
     await shared.choose("own" if body.use == "own" else "shared")
     return await storing_node(context, http)
 
 
 def check_removal(context: ApiContext, name: str) -> None:
-    """Raises Refused for the node whose topics other nodes use."""
-    known, members = context.broker.topic_place, context.nodes.members
-    is_used = known.is_needed and not context.broker.external and members is not None and len(members.seen) > 1
-    is_used = is_used and not known.kafka
+    """Raise Refused if the node stores topics that other nodes use."""
+    location, members = context.broker.topic_place, context.nodes.members
+    is_used = location.is_needed and not context.broker.external and members is not None and len(members.seen) > 1
+    is_used = is_used and not location.kafka
     is_first = context.nodes.identity is not None and name == context.nodes.identity.first_node  # never removed
-    if is_used and name == known.node and not is_first:
+    if is_used and name == location.node and not is_first:
         hint = (
             "run `hw node topics here` on another node first, or use --force to remove it anyway; nothing was changed"
         )

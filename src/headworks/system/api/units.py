@@ -1,6 +1,6 @@
 """Units and their instances, for `hw ps`, `hw status NAME` and live views.
 
-The functions below the endpoints are pure: the same `Snapshot` gives the same answer.
+The functions below the endpoints are pure functions of a `Snapshot`.
 """
 
 from __future__ import annotations
@@ -32,13 +32,15 @@ from headworks.system.api.upcoming import Firing, Range, upcoming
 
 
 class Units(MergedResponse, frozen=True):
-    """Answer of GET /v1/units. `count`: so many fit, of which `units` may be a part; `counts`: so many of each kind
-    that `show` takes fit the rest.
+    """Response of GET /v1/units.
+
+    `count` is the total number of matches, of which `units` may be one page. `counts` has, for each value of `show`,
+    the number of instances that match the other filters.
     """
 
     platform: str | None
     units: list[UnitShape]
-    trouble: str = ""  # why nothing can be written down now; until then it is shown as it was before
+    trouble: str = ""  # why commits are failing; the data is then from the last one
     count: int = 0
     counts: dict[str, int] = msgspec.field(default_factory=dict)
     names: list[str] = msgspec.field(default_factory=list)  # with `names=1`, in place of `units`
@@ -46,39 +48,39 @@ class Units(MergedResponse, frozen=True):
 
     @classmethod
     def joined(cls, answers: Mapping[str, Units], here: str, query: Mapping[str, str]) -> Units:
-        """See `MergedResponse`. Each node has filtered its own units."""
+        """Merge, sort and paginate the units, which each node has already filtered."""
         units = [
             ListedUnit(structs.replace(unit, node=node, here=node == here))
-            for node, one in answers.items()
-            for unit in one.units
+            for node, response in answers.items()
+            for unit in response.units
         ]
         chosen, _ = select(units, UnitQuery(sort=query.get("sort", "name")))
         part = slice(
             offset := counted(query, "offset") or 0,
             None if (limit := counted(query, "limit")) is None else offset + limit,
         )
-        names = sorted((name for one in answers.values() for name in one.names), key=_order)
+        names = sorted((name for response in answers.values() for name in response.names), key=_order)
         counts = Counter[str]()
-        for one in answers.values():
-            counts.update(one.counts)
+        for response in answers.values():
+            counts.update(response.counts)
         return cls(
-            next((one.platform for one in answers.values() if one.platform), None),
-            [one.unit for one in chosen[part]],
+            next((response.platform for response in answers.values() if response.platform), None),
+            [listed.unit for listed in chosen[part]],
             trouble=joined_trouble(answers, here),
-            count=sum(one.count for one in answers.values()),
+            count=sum(response.count for response in answers.values()),
             counts=dict(counts),
             names=names[part],
         )
 
     @classmethod
     def part_of(cls, query: Mapping[str, str]) -> dict[str, Any]:
-        """See `MergedResponse`. What is on a page of all may be on the first pages of one node."""
+        """Request all pages up to the current one from each node, because any of them may end up on the merged page."""
         limit = counted(query, "limit")
         return {"offset": 0} if limit is None else {"offset": 0, "limit": (counted(query, "offset") or 0) + limit}
 
 
 class RunShape(msgspec.Struct, frozen=True):
-    """One run, living or ended."""
+    """An active or finished run."""
 
     id: str
     cause: str
@@ -90,24 +92,24 @@ class RunShape(msgspec.Struct, frozen=True):
     ended_at: float | None = None
     ran_s: float | None = None
     ok: bool | None = None
-    end: str | None = None  # in words
+    end: str | None = None  # description of the exit
     exit: ExitShape | None = None
-    request: str | None = None  # that it was started for
+    request: str | None = None  # that started the run
     arguments: list[str] = []  # that were added to its command
-    skipped: bool = False  # no program was started: its task had `skip`
+    skipped: bool = False  # no program was started, because the task had `skip`
 
 
 class InstanceShape(msgspec.Struct, frozen=True):
-    """One instance with what is known of its runs."""
+    """An instance with its current and last run."""
 
     unit: UnitShape
     run: RunShape | None
     last: RunShape | None
-    waiting: list[str]  # starts that were asked for, in words
+    waiting: list[str]  # causes of the pending starts
 
 
 class UnitDetail(MergedResponse, frozen=True):
-    """Answer of GET /v1/units/{name}."""
+    """Response of GET /v1/units/{name}."""
 
     name: str
     spec: UnitSpec | None
@@ -120,17 +122,17 @@ class UnitDetail(MergedResponse, frozen=True):
 
     @classmethod
     def joined(cls, answers: Mapping[str, UnitDetail], here: str, query: Mapping[str, str]) -> UnitDetail:
-        """See `MergedResponse`. The configuration is that of the first node."""
+        """Merge the nodes' instances. The configuration is taken from the first response."""
         first = next(iter(answers.values()))
         return structs.replace(
             first,
             instances=[
-                structs.replace(each, unit=structs.replace(each.unit, node=node, here=node == here))
-                for node, one in answers.items()
-                for each in one.instances
+                structs.replace(instance, unit=structs.replace(instance.unit, node=node, here=node == here))
+                for node, response in answers.items()
+                for instance in response.instances
             ],
-            next=sorted((each for one in answers.values() for each in one.next), key=attrgetter("at")),
-            stderr=[line for one in answers.values() for line in one.stderr],
+            next=sorted((firing for response in answers.values() for firing in response.next), key=attrgetter("at")),
+            stderr=[line for response in answers.values() for line in response.stderr],
             trouble=joined_trouble(answers, here),
         )
 
@@ -151,27 +153,27 @@ async def units(context: ApiContext, http: Http) -> Units:
     nothing is searched either. `model/unit_list.py` has all kinds and orders.
     """
     query = http.query_params
-    wanted = UnitQuery(query.get("filter", ""), query.get("show", "all"), query.get("sort", "name"))
-    wanted.check()
+    unit_query = UnitQuery(query.get("filter", ""), query.get("show", "all"), query.get("sort", "name"))
+    unit_query.check()
     only_names = is_set(http, "names")
     is_brief = only_names or is_set(http, "brief") or query.get("limit") == "0"
     snapshot = await context.snapshot(usage=not is_brief, of=query.getlist("name"))
     state = snapshot.state
-    found = names.resolve_all(words, state.instances) if (words := query.getlist("name")) else None
+    matches = names.resolve_all(words, state.instances) if (words := query.getlist("name")) else None
     choice = Selector(tuple(query.getlist("label")), query.get("app"))
     if any(choice):
-        specs = {name: state.unit(name) for name in (state.instances if found is None else found)}
-        found = tuple(name for name, spec in specs.items() if choice.fits(name, spec.labels if spec else {}))
-    answer = list_units(snapshot, found)
+        specs = {name: state.unit(name) for name in (state.instances if matches is None else matches)}
+        matches = tuple(name for name, spec in specs.items() if choice.fits(name, spec.labels if spec else {}))
+    answer = list_units(snapshot, matches)
     redactor = await redactor_for(context, http)
     shown = answer.units if redactor is None else [with_texts(unit, redactor.known) for unit in answer.units]
-    chosen, counts = select([ListedUnit(unit) for unit in shown], wanted)
+    chosen, counts = select([ListedUnit(unit) for unit in shown], unit_query)
     offset = int(number(http, "offset", 0, len(chosen)))
     part = chosen[offset : offset + int(number(http, "limit", len(chosen), len(chosen)))]
     return msgspec.structs.replace(
         answer,
-        units=[] if only_names else [one.unit for one in part],
-        names=[one.name for one in part] if only_names else [],
+        units=[] if only_names else [listed.unit for listed in part],
+        names=[listed.name for listed in part] if only_names else [],
         count=len(chosen),
         counts=counts,
     )
@@ -185,23 +187,23 @@ async def unit(context: ApiContext, http: Http) -> UnitDetail:
     """
     is_brief = is_set(http, "brief")
     snapshot = await context.snapshot(usage=not is_brief, of=[http.path_params["name"]])
-    found = names.resolve(http.path_params["name"], snapshot.state.instances)
-    full_name = snapshot.state.instances[found[0]].unit
+    matches = names.resolve(http.path_params["name"], snapshot.state.instances)
+    full_name = snapshot.state.instances[matches[0]].unit
     spec = snapshot.state.unit(full_name)
-    wanted = Range(snapshot.now.wall, count=5, units=frozenset({full_name}))
+    period = Range(snapshot.now.wall, count=5, units=frozenset({full_name}))
     return UnitDetail(
         name=full_name,
         spec=spec,
-        instances=[instance_shape(snapshot, name) for name in found],
+        instances=[instance_shape(snapshot, name) for name in matches],
         needs={name: str(condition) for name, condition in spec.depends_on.items()} if spec is not None else {},
-        next=upcoming(snapshot.state, snapshot.now, wanted),
-        stderr=[] if is_brief else await last_words(http, context.home, found),
+        next=upcoming(snapshot.state, snapshot.now, period),
+        stderr=[] if is_brief else await last_words(http, context.home, matches),
         trouble=snapshot.trouble,
     )
 
 
 def wanted(instance: Instance, kind: str) -> str:
-    """What is asked of an instance, in one word. A task is wanted while it has something to do."""
+    """Return an instance's desired state. A task is `up` while it has an active or pending run."""
     if instance.held:
         return "held"
     up = instance.up if kind == "service" else instance.run is not None or bool(instance.starts)
@@ -209,7 +211,7 @@ def wanted(instance: Instance, kind: str) -> str:
 
 
 def unit_shape(snapshot: Snapshot, instance: Instance) -> UnitShape:
-    """One instance as `ps` shows it."""
+    """Convert an instance to its row in `hw ps`."""
     spec = snapshot.state.spec_of(instance)
     kind = spec.kind if spec is not None else "service"
     update = rollout.update_progress(snapshot.state, instance, snapshot.now)
@@ -217,7 +219,7 @@ def unit_shape(snapshot: Snapshot, instance: Instance) -> UnitShape:
     number = instance.name.removeprefix(instance.unit).removeprefix(".")
     run, last = instance.run, instance.last
     cpu_percent, rss_bytes = snapshot.usage.get(run.id, (None, None)) if run is not None else (None, None)
-    found, is_gone = found_of(snapshot, instance), run is not None and run.id in snapshot.gone
+    status, is_gone = found_of(snapshot, instance), run is not None and run.id in snapshot.gone
     hangs, late = why_hanging(snapshot.state, instance, snapshot.now), why_late(snapshot.state, instance)
     return UnitShape(
         app=app,
@@ -225,10 +227,10 @@ def unit_shape(snapshot: Snapshot, instance: Instance) -> UnitShape:
         instance=int(number) if number else None,
         kind=kind,
         wanted=wanted(instance, kind),  # type: ignore[arg-type]
-        found=found.value,
+        found=status.value,
         run=run.id if run is not None else None,
         pid=run.pid if run is not None and not is_gone else None,
-        ready=found in {Status.READY, Status.RELOADING},
+        ready=status in {Status.READY, Status.RELOADING},
         restarts=instance.restarts,
         started_at=snapshot.wall(run.started_at) if run is not None else None,
         version=spec.version if spec is not None else "",
@@ -274,12 +276,12 @@ def _order(name: str) -> tuple[str, int, str]:
 
 
 def exit_shape(end: Exit | None) -> ExitShape | None:
-    """An end without the words."""
+    """Convert an exit to its API representation."""
     return None if end is None else ExitShape(end.code, end.signal, end.oom, end.known)
 
 
 def run_shape(snapshot: Snapshot, run: Run | None) -> RunShape | None:
-    """One run."""
+    """Convert a run to its API representation."""
     if run is None:
         return None
     return RunShape(
@@ -302,9 +304,9 @@ def run_shape(snapshot: Snapshot, run: Run | None) -> RunShape | None:
 
 
 def instance_shape(snapshot: Snapshot, name: str) -> InstanceShape:
-    """One instance with its runs."""
-    found = snapshot.state.instances[name]
-    waiting = [start.cause for start in found.starts]
+    """Convert an instance and its runs to their API representation."""
+    instance = snapshot.state.instances[name]
+    waiting = [start.cause for start in instance.starts]
     return InstanceShape(
-        unit_shape(snapshot, found), run_shape(snapshot, found.run), run_shape(snapshot, found.last), waiting
+        unit_shape(snapshot, instance), run_shape(snapshot, instance.run), run_shape(snapshot, instance.last), waiting
     )

@@ -1,11 +1,10 @@
-"""Upcoming: what the schedules will do, and what they will leave out, with the reason. Pure.
+"""Predicts the firings of schedules, including suppressed ones with their reasons. Pure.
 
-Every trigger that follows a clock gives its firings in order, as far ahead as anyone asks; they are merged into one
-list. Nothing is decided here: it is the same arithmetic by which `core/scheduling/fire_triggers.py` decides when the
-time has come, asked beforehand. What runs that are still going and late starts will do to a firing is not known yet,
-and not told.
+Each time-based trigger yields its firings lazily and in order, and these streams are merged. The arithmetic is the same
+that `core/scheduling/fire_triggers.py` uses when the time comes. The effects of overlapping runs and late starts cannot
+be predicted, and are ignored.
 
-Who calls this: `next.py`, `units.py`, `explanations.py`.
+Used by `next.py`, `units.py` and `explanations.py`.
 """
 
 from __future__ import annotations
@@ -29,41 +28,39 @@ from headworks.schedules.windows import changes, is_open
 
 FIRINGS_MAX = 1000
 TIME_MAX = 4e9  # in 2096
-HORIZON_S = 5 * 366 * 86_400.0  # no schedule is looked at further ahead
+HORIZON_S = 5 * 366 * 86_400.0  # maximum look-ahead
 _BOOKED = "scheduled by request"
 _EDGES = {"open": "service hours begin", "close": "service hours end", "restart": "scheduled restart"}
 
 
 class Firing(Struct, frozen=True):
-    """A coming instant of a schedule. `suppressed` says why nothing will happen then; empty: it will. `note`:
-    what else is known of that start.
-    """
+    """An upcoming scheduled time. `suppressed` is the reason why it will not fire, if any. `note` adds details."""
 
     unit: str
     at: float
     trigger: str
     suppressed: str = ""
-    node: str | UnsetType = UNSET  # in answers of several nodes
+    node: str | UnsetType = UNSET  # set in merged responses
     note: str = ""
 
 
 class Range(Struct, frozen=True):
-    """What the caller wants to see: so many firings within (since, until], of these units (None: all)."""
+    """A query for `count` firings in (since, until], of the given units or all if None."""
 
     since: float
     until: float = float("inf")
     count: int = 10
     units: frozenset[str] | None = None
-    suppressed: bool = False  # also what will not happen
+    suppressed: bool = False  # include suppressed firings
 
 
 def upcoming(state: State, now: Now, wanted: Range) -> list[Firing]:
-    """The firings of a range, the next one first."""
+    """Return the firings in a range, earliest first."""
     specs = state.spec.units if state.spec is not None else {}
     chosen = specs.values() if wanted.units is None else [specs[name] for name in sorted(wanted.units & specs.keys())]
     streams = [_one_at_a_time(merge(*_of_unit(state, spec, now, wanted), key=_at)) for spec in chosen]
-    found = merge(*streams, key=attrgetter("at", "unit"))
-    shown = found if wanted.suppressed else (firing for firing in found if not firing.suppressed)
+    merged = merge(*streams, key=attrgetter("at", "unit"))
+    shown = merged if wanted.suppressed else (firing for firing in merged if not firing.suppressed)
     return [_with_note(firing, specs[firing.unit]) for firing in islice(shown, min(wanted.count, FIRINGS_MAX))]
 
 
@@ -76,34 +73,36 @@ def _with_note(firing: Firing, spec: UnitSpec) -> Firing:
 
 
 def next_of_each(state: State, now: Now, wanted: Range) -> list[Firing]:
-    """The next firing of each unit. If a unit has only suppressed ones, the first of these tells why."""
+    """Return each unit's next firing. If all of a unit's firings are suppressed, the first one gives the reason."""
     specs = state.spec.units if state.spec is not None else {}
-    found: list[Firing] = []
+    next_firings: list[Firing] = []
     for name, spec in specs.items():
         if _has_instants(state, spec) and (wanted.units is None or name in wanted.units):
             own = replace(wanted, count=1, units=frozenset({name}), suppressed=False)
-            found += upcoming(state, now, own) or upcoming(state, now, replace(own, suppressed=wanted.suppressed))
-    return sorted(found, key=attrgetter("at", "unit"))[: min(wanted.count, FIRINGS_MAX)]
+            next_firings += upcoming(state, now, own) or upcoming(
+                state, now, replace(own, suppressed=wanted.suppressed)
+            )
+    return sorted(next_firings, key=attrgetter("at", "unit"))[: min(wanted.count, FIRINGS_MAX)]
 
 
 def _has_instants(state: State, spec: UnitSpec) -> bool:
-    """Whether one of its triggers follows a clock, or a person has booked a start: most services have neither."""
+    """Whether the unit has a time-based trigger or a start scheduled by request. Most services have neither."""
     trigger_state = state.trigger_states.get(spec.full_name)
     is_booked = bool(spec.triggers) and trigger_state is not None and bool(trigger_state.booked)
     return is_booked or any(isinstance(trigger, Cron | Every | Hours) for trigger in spec.triggers)
 
 
-Skippable = tuple[Firing, bool]  # whether it does not happen when something else has just started the unit
+Skippable = tuple[Firing, bool]  # whether it is skipped if another firing has just started the unit
 
 
-def _at(one: Skippable) -> float:
-    return one[0].at
+def _at(entry: Skippable) -> float:
+    return entry[0].at
 
 
-def _one_at_a_time(found: Iterable[Skippable]) -> Iterator[Firing]:
-    """Of two firings at one instant the second finds the unit busy."""
+def _one_at_a_time(entries: Iterable[Skippable]) -> Iterator[Firing]:
+    """Suppress a skippable firing that coincides with an earlier one."""
     taken = None
-    for firing, skips in found:
+    for firing, skips in entries:
         if not firing.suppressed and skips and firing.at == taken:
             yield structs.replace(firing, suppressed="another run starts at the same time (overlap: skip)")
             continue
@@ -111,10 +110,10 @@ def _one_at_a_time(found: Iterable[Skippable]) -> Iterator[Firing]:
         taken = taken if firing.suppressed else firing.at
 
 
-def _of_unit(state: State, spec: UnitSpec, now: Now, wanted: Range) -> Iterator[Iterable[Skippable]]:
-    """A stream for what people have booked, and one for each trigger that follows a clock."""
+def _of_unit(state: State, spec: UnitSpec, now: Now, period: Range) -> Iterator[Iterable[Skippable]]:
+    """Yield one stream for the starts scheduled by request, and one for each time-based trigger."""
     trigger_state = state.trigger_states.get(spec.full_name, TriggerState(spec.full_name))
-    since, until = wanted.since, min(wanted.until, wanted.since + HORIZON_S)
+    since, until = period.since, min(period.until, period.since + HORIZON_S)
     silence = _silence(state, spec, trigger_state, now)
     booked = sorted((at, request) for request, at in trigger_state.booked.items() if since < at <= until)
     yield [(Firing(spec.full_name, at, f"{_BOOKED} {request}"), False) for at, request in booked]
@@ -127,19 +126,19 @@ def _of_unit(state: State, spec: UnitSpec, now: Now, wanted: Range) -> Iterator[
             rested = _rested(spec, trigger, silence, rested_at=after_pause(state, spec, trigger, now), now=now.wall)
             yield [(firing, False) for firing in rested if since <= firing.at <= until]
         elif isinstance(trigger, Cron | Every):
-            timed = (_all if wanted.suppressed else _real)(spec, trigger, (since, until), silence)
+            timed = (_all if period.suppressed else _real)(spec, trigger, (since, until), silence)
             yield zip(timed, repeat(trigger.overlap == "skip" and spec.concurrency is None))
 
 
 class _Silence(Struct, frozen=True):
-    """From when until when a unit's schedules start nothing, and why."""
+    """The interval in which a unit's schedules are suppressed, and the reason."""
 
     since: float = 0.0
     until: float = 0.0
     why: str = ""
 
     def why_not(self, at: float) -> str:
-        """Why nothing starts at an instant; empty when it does."""
+        """Return the reason why a firing at this time is suppressed, or an empty string."""
         return self.why if self.since < at <= self.until else ""
 
 
@@ -156,19 +155,19 @@ def _silence(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now
 
 
 def _all(spec: UnitSpec, trigger: Cron | Every, between: tuple[float, float], silence: _Silence) -> Iterator[Firing]:
-    """Everything nominal, also what will not happen."""
-    told = describe(trigger)
+    """Yield all nominal firings, including suppressed ones."""
+    description = describe(trigger)
     for firing in firings(trigger, *between):
-        yield Firing(spec.full_name, firing.at, told, firing.suppressed or silence.why_not(firing.at))
+        yield Firing(spec.full_name, firing.at, description, firing.suppressed or silence.why_not(firing.at))
 
 
 def _real(spec: UnitSpec, trigger: Cron | Every, between: tuple[float, float], silence: _Silence) -> Iterator[Firing]:
-    """Only what happens: found by jumping from one to the next."""
-    told = describe(trigger)
+    """Yield only the effective firings, skipping directly from one to the next."""
+    description = describe(trigger)
     at = next_instant(trigger, between[0])
     while at is not None and at <= between[1]:
         if not silence.why_not(at):
-            yield Firing(spec.full_name, at, told)
+            yield Firing(spec.full_name, at, description)
         elif silence.until >= between[1]:
             return
         else:
@@ -179,7 +178,7 @@ def _real(spec: UnitSpec, trigger: Cron | Every, between: tuple[float, float], s
 def _rested(
     spec: UnitSpec, trigger: Every, silence: _Silence, *, rested_at: float | None, now: float
 ) -> Iterator[Firing]:
-    """The next start of a unit that rests between its runs. It is unknown how long that one takes."""
+    """Yield the next start of a unit with a pause between runs. Later ones depend on that run's duration."""
     if silence.until == NEVER:
         yield Firing(spec.full_name, max(rested_at or now, now), describe(trigger), silence.why)
     elif rested_at is not None:
@@ -194,10 +193,10 @@ def _hours(spec: UnitSpec, trigger: Hours, between: tuple[float, float], silence
 
 
 def _held_up(spec: UnitSpec, trigger: Hours, cursor: float, silence: _Silence) -> Iterator[Firing]:
-    """What a pause holds up of a service's hours is made up for at its end."""
+    """Yield the change of service hours that a pause has delayed until its end."""
     if silence.why and silence.until < NEVER:
         late = {
-            change.kind for change in takewhile(lambda one: one.at <= silence.until, changes(trigger.window, cursor))
+            change.kind for change in takewhile(lambda edge: edge.at <= silence.until, changes(trigger.window, cursor))
         }
         if late:
             kind = "restart" if late == {"restart"} else "open" if is_open(trigger.window, silence.until) else "close"

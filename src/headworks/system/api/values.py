@@ -1,14 +1,14 @@
-"""Values over HTTP: `/v1/values` for people, `/v1/self/values` for units; they differ in who is recorded.
-Of a batch only what is wrong is refused, by name, in an answer that is no error.
+"""Endpoints for values: `/v1/values` for users and `/v1/self/values` for units, which differ in the recorded writer.
 
     curl … http://hw/v1/values?name=plc.*
     curl … -X PUT -d '{"plc.level": 1.62, "plc.flow": {"value": 0, "quality": "bad"}}' http://hw/v1/values
 
-`/v1/values/watch` is an answer that does not end: one line of JSON for each batch of changes, the first with all values
-that fit, as soon as it is asked. `lost` in a line counts readings that came too fast for the one who watches. An empty
-line every `ALIVE_S` shows that the platform is there.
+Invalid readings in a batch are listed by name in a successful response, and the rest are accepted.
 
-The engine: `headworks/values/`. Many readings at once: `channel.py`.
+`/v1/values/watch` streams one line of JSON per batch of changes, starting immediately with all matching values. `lost`
+counts the readings dropped because the client was slow. An empty line every `ALIVE_S` serves as a heartbeat.
+
+Read next: `headworks/values/` (the engine), `channel.py` (high-volume writes).
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ WATCHES_MAX = 200
 
 
 class Values(msgspec.Struct, frozen=True):
-    """Answer of GET /v1/values."""
+    """Response of GET /v1/values."""
 
     values: list[Value]
     schema: str = "hw.values/1"
@@ -90,7 +90,7 @@ async def _lines(unit_data: UnitData, patterns: list[str]) -> AsyncIterator[byte
             except TimeoutError:
                 yield b"\n"
             except Unavailable:
-                return  # sent away: this process ends
+                return  # the watch was closed: this process is exiting
             else:
                 yield msgspec.json.encode(changes) + b"\n"
     finally:

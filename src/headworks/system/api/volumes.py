@@ -61,7 +61,7 @@ class VolumeList(MergedResponse, frozen=True):
 
     @classmethod
     def joined(cls, answers: Mapping[str, VolumeList], here: str, query: Mapping[str, str]) -> VolumeList:
-        """See `MergedResponse`."""
+        """Concatenate the nodes' volumes, and name the node in the hints of remote ones."""
         rows = [msgspec.structs.replace(row, node=node) for node in answers for row in answers[node].volumes]
         for row in rows:
             if row.hint and row.node != here:  # here, the same command would act on a different volume

@@ -1,7 +1,7 @@
-"""One WebSocket connection whose client subscribes to what it needs, as often as it likes.
+"""The base class for WebSocket connections whose clients can change their subscriptions.
 
-Messages wait in a bounded queue that drops its oldest, so a slow client delays no other. They are JSON objects with a
-`type`. Which ones there are: `live.py` for users, `channel.py` for units.
+Messages are JSON objects with a `type`, defined in `live.py` for users and `channel.py` for units. Each connection has
+a bounded queue that drops its oldest message, so a slow client cannot delay the others.
 """
 
 from __future__ import annotations
@@ -26,29 +26,29 @@ SEND_S_MAX = 30.0
 
 
 class WebSocketConnection:
-    """What both kinds of clients need."""
+    """The queue, tasks and receive loop shared by user and unit connections."""
 
     def __init__(self, context: ApiContext, socket: WebSocket) -> None:
         self._context, self._socket = context, socket
         self._queue: deque[dict[str, Any]] = deque()
-        self._lost = 0  # messages that were dropped since the client was told of the last ones
+        self._lost = 0  # messages dropped since the client was last notified
         self._wake = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def handle(self, text: str | bytes) -> None:
-        """Do what a message of the client says."""
+        """Handle a message from the client."""
         raise NotImplementedError
 
     def wants(self, note: HistoryEvent) -> bool:
-        """Whether the client wants to be told of this event."""
+        """Whether the client has subscribed to this event."""
         raise NotImplementedError
 
     async def updates(self, lost: int) -> list[dict[str, Any]]:
-        """What is told before the queue continues; `lost` messages of that were dropped."""
+        """Return the messages to send ahead of the queue. `lost` is the number dropped from it."""
         raise NotImplementedError
 
     async def run(self) -> None:
-        """Until the client has gone."""
+        """Serve the connection until it closes."""
         await self._socket.accept()
         self._context.history.on_entries.append(self._on_entries)
         self.start_task(self._send_queue)
@@ -59,14 +59,14 @@ class WebSocketConnection:
                 except Error as error:
                     await self.send({"type": "error", "error": error.to_dict()})
         except (WebSocketDisconnect, OSError, RuntimeError, TimeoutError):
-            pass  # it is gone, or does not read: it comes again when it wants
+            pass  # the client has disconnected or stopped reading; it can reconnect
         finally:
             self._context.history.on_entries.remove(self._on_entries)
             for task in self._tasks:
                 task.cancel()
 
     def start_task(self, work: Callable[[], Awaitable[None]]) -> None:
-        """Have something sent beside the rest, until the client has gone."""
+        """Run a background task for the lifetime of the connection."""
 
         async def until_gone() -> None:
             try:
@@ -86,7 +86,7 @@ class WebSocketConnection:
             raise
 
     def put(self, message: dict[str, Any]) -> None:
-        """Send a message when its turn comes."""
+        """Queue a message, dropping the oldest if the queue is full."""
         if len(self._queue) >= QUEUE_MAX:
             self._queue.popleft()
             self._lost += 1
@@ -98,12 +98,12 @@ class WebSocketConnection:
             await self._wake.wait()
             self._wake.clear()
             lost, self._lost = self._lost, 0
-            news = await self.updates(lost)
+            updates = await self.updates(lost)
             queue, self._queue = self._queue, deque()
-            for message in (*news, *queue):
+            for message in (*updates, *queue):
                 await self.send(message)
 
-    def _on_entries(self, told: Sequence[HistoryEntry]) -> None:
-        for each in told:
-            if self.wants(each.note):
-                self.put({"type": "event", "event": event_shape(each)})
+    def _on_entries(self, entries: Sequence[HistoryEntry]) -> None:
+        for entry in entries:
+            if self.wants(entry.note):
+                self.put({"type": "event", "event": event_shape(entry)})

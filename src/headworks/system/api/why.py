@@ -1,4 +1,4 @@
-"""Why a unit is as it is, for `hw why`. What is said: `explanations.py`."""
+"""The endpoint behind `hw why`. The text comes from `explanations.py`."""
 
 from __future__ import annotations
 
@@ -27,8 +27,9 @@ EVENTS_SHOWN = 10
 
 
 class Why(NodeResponse, frozen=True):
-    """Answer of GET /v1/why/{name}. `because`: the nearest cause first. `output`: the last lines of `output_of`, a run
-    that failed or hangs: of this instance, or of the one that keeps it from starting.
+    """Response of GET /v1/why/{name}. `because` lists the immediate cause first.
+
+    `output` is the last lines of `output_of`, a failed or hanging run of this instance or of the one that blocks it.
     """
 
     instance: str
@@ -45,11 +46,11 @@ class Why(NodeResponse, frozen=True):
     output_of: str = ""
     output: list[str] = msgspec.field(default_factory=list)
     topics_trouble: str = ""  # why an external Kafka cluster, or the node with the topics, cannot be used
-    cause: str = ""  # what that output means, when it is a well-known message; also in `because`
-    alert: AlertShape | None = None  # once people were told that something is wrong with it
+    cause: str = ""  # the meaning of that output, if it is a well-known message; also in `because`
+    alert: AlertShape | None = None  # once an alert was raised
     faults: list[Fault] = msgspec.field(default_factory=list)  # platform faults that concern this unit
     conditions: list[Condition] = msgspec.field(default_factory=list)  # all that concern it, including those faults
-    shared_store: str = ""  # why the shared store is unavailable
+    shared_store: str = ""  # why the cluster store is unavailable
     delivery: list[str] = msgspec.field(default_factory=list)  # the guarantees of a stage's source and targets
     schema: str = "hw.why/1"
 
@@ -62,21 +63,21 @@ async def why(context: ApiContext, http: Http) -> Why:
     history may have to be searched, and without a call of the node that stores the topics; that answer is quicker.
     """
     snapshot = await context.snapshot()
-    found = names.resolve(http.path_params["name"], snapshot.state.instances)
-    shapes = {name: unit_shape(snapshot, snapshot.state.instances[name]) for name in found}
-    name = next((name for name, shape in shapes.items() if not shape.ok), found[0])
+    matches = names.resolve(http.path_params["name"], snapshot.state.instances)
+    shapes = {name: unit_shape(snapshot, snapshot.state.instances[name]) for name in matches}
+    name = next((name for name, shape in shapes.items() if not shape.ok), matches[0])
     full_name = snapshot.state.instances[name].unit
     about = {name, full_name}
     shown = 0 if is_set(http, "brief") else EVENTS_SHOWN
     await context.history.wait_until_readable()
     events = await context.history.latest_about(shown, about)
-    recent = [told.note for told in context.history.recent if told.note.about in shapes]
+    recent = [entry.note for entry in context.history.recent if entry.note.about in shapes]
     shape, run = shapes[name], explanations.diagnostic_run(snapshot, name)
     output = await run_output(http, context.home, run) if run else []
     cause = await hint(output, snapshot.state.unit(instance_of(run))) if run else ""
-    away, shared = context.topics.away or context.broker.away, context.node_topics.shared
-    if not away and shared is not None and not is_set(http, "brief") and (unit := snapshot.state.unit(name)):
-        away = await shared.outage_for(unit)
+    outage, shared = context.topics.away or context.broker.away, context.node_topics.shared
+    if not outage and shared is not None and not is_set(http, "brief") and (unit := snapshot.state.unit(name)):
+        outage = await shared.outage_for(unit)
     if not is_set(http, "brief"):
         await context.survey.poll()
     await context.survey.update()
@@ -96,13 +97,13 @@ async def why(context: ApiContext, http: Http) -> Why:
             *([cause] if cause else []),
         ],
         next=explanations.next_step(snapshot, name),
-        events=[event_shape(told) for told in events],
+        events=[event_shape(entry) for entry in events],
         try_=explanations.suggested_command(snapshot, name),
         trouble=snapshot.trouble,
         description=shape.description,
         output_of=run if run and output else "",
         output=output,
-        topics_trouble=away,
+        topics_trouble=outage,
         cause=cause,
         alert=alert_about(snapshot.state, name),
         faults=faults_among(conditions),
