@@ -8,9 +8,9 @@ from headworks.model.specs import PlatformSpec
 
 
 class NewConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`expect`: the digest that the caller has seen; null for none, left out for any.
+    """`expect` is the digest that the current configuration must have: null for none, omitted for any.
 
-    `parent`, `ancestors` and `ttl` as in POST /v1/requests.
+    `parent`, `ancestors` and `ttl` are as in POST /v1/requests.
     """
 
     spec: PlatformSpec

@@ -1,6 +1,6 @@
-"""Renamed stages: a stage keeps its positions under its name, so with a new one it would write all records again.
+"""Detects stage renames that would duplicate records, because a stage's positions are stored under its name.
 
-`validate.py` and `validate_release.py` refuse such a change, and so does `hw plan`.
+`validate.py`, `validate_release.py` and `hw plan` reject such a change.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ REWIRE = "to remove or reorder stages, change their `from` and leave each `to` u
 
 
 def check_renamed(old: Mapping[str, UnitSpec], new: Mapping[str, UnitSpec]) -> None:
-    """Raises Refused when a stage goes, and a new one would bring the same source to its target from the beginning."""
-    before, now = _ways(old), _ways(new)
-    gone = {way[1:]: (way[0], unit) for way, unit in before.items() if way not in now}
-    for way, unit in now.items():
-        if way not in before and way[1:] in gone and unit.stage is not None and unit.stage.start == "oldest":
-            name, former = gone[way[1:]]
+    """Raise Refused if a new stage would copy the source of a removed stage to its target from the beginning."""
+    before, now = _routes(old), _routes(new)
+    removed = {route[1:]: (route[0], unit) for route, unit in before.items() if route not in now}
+    for route, unit in now.items():
+        if route not in before and route[1:] in removed and unit.stage is not None and unit.stage.start == "oldest":
+            name, former = removed[route[1:]]
             renamed = (
                 f"set `formerly: {name.partition('.')[2]}` to keep the position; to start over, remove the old "
                 "stage first"
@@ -32,7 +32,7 @@ def check_renamed(old: Mapping[str, UnitSpec], new: Mapping[str, UnitSpec]) -> N
             raise Refused(
                 f"cannot replace the stage {short(former.full_name)} with {short(unit.full_name)}: the new stage "
                 "would write all records again",
-                hint=REWIRE if any(one[0] == way[0] for one in before) else renamed,
+                hint=REWIRE if any(old_route[0] == route[0] for old_route in before) else renamed,
                 code="renamed_stage",
             )
     _check_shortcuts(before, now)
@@ -42,14 +42,14 @@ def check_renamed(old: Mapping[str, UnitSpec], new: Mapping[str, UnitSpec]) -> N
 def _check_respelled(before: Ways, now: Ways) -> None:
     """Within one cluster a position has no claim, so a new address of the target topic would lose it."""
     removed = before.keys() - now.keys()
-    for way in now.keys() - before.keys():
-        unit, target = now[way], _topic_address(way[3])
+    for route in now.keys() - before.keys():
+        unit, target = now[route], _topic_address(route[3])
         if target is None or unit.stage is None or unit.stage.start != "oldest":
             continue
-        for old in (old for old in removed if old[0] == way[0]):
+        for old in (old for old in removed if old[0] == route[0]):
             previous = _topic_address(old[3])
             is_respelled = previous is not None and previous.name == target.name and previous.label != target.label
-            if is_respelled and _may_be_one_cluster(*old[2:]) and _may_be_one_cluster(*way[2:]):
+            if is_respelled and _may_be_one_cluster(*old[2:]) and _may_be_one_cluster(*route[2:]):
                 raise Refused(
                     f"cannot change the target of {short(unit.full_name)} to {target.shown}: if this is the same "
                     "topic, it would receive all records again",
@@ -76,16 +76,16 @@ def _topic_address(text: str) -> Address | None:
 
 
 def _check_shortcuts(before: Ways, now: Ways) -> None:
-    """Refuse a stage that would write to a target from the beginning what a chain of stages has brought there."""
-    had, kept = ({(name, target) for name, _, _, target in ways} for ways in (before, now))
+    """Reject a stage that would rewrite records which a chain of stages has already delivered to its target."""
+    old_targets, new_targets = ({(name, target) for name, _, _, target in ways} for ways in (before, now))
     for (name, app, source, target), unit in now.items():
-        if (name, target) in had or unit.stage is None or unit.stage.start != "oldest":
+        if (name, target) in old_targets or unit.stage is None or unit.stage.start != "oldest":
             continue
         reached = [source]
-        for topic in reached:  # it grows meanwhile
-            reached += {way[3] for way in before if way[1:3] == (app, topic)} - {*reached}
+        for topic in reached:  # the list grows during iteration
+            reached += {route[3] for route in before if route[1:3] == (app, topic)} - {*reached}
         for (last, _, through, end), former in before.items():
-            if end == target and through in reached[1:] and (last, end) not in kept:
+            if end == target and through in reached[1:] and (last, end) not in new_targets:
                 raise Refused(
                     f"cannot point {short(unit.full_name)} at the target of {short(former.full_name)}: it would write "
                     "all records again",
@@ -94,8 +94,8 @@ def _check_shortcuts(before: Ways, now: Ways) -> None:
                 )
 
 
-def _ways(units: Mapping[str, UnitSpec]) -> Ways:
-    """The stages by the name of their positions, their app, their source and each of their targets.
+def _routes(units: Mapping[str, UnitSpec]) -> Ways:
+    """Index the stages by position name, app, source and target.
 
     Credentials are omitted: they do not identify the data, and those of a binding change with the stage's name.
     """

@@ -1,11 +1,11 @@
-"""Restart check: refuses a restart if the new run certainly cannot start, so that the old run continues.
+"""Rejects a restart if the new run is certain to fail, so that the old run keeps running.
 
-Every start checks for a missing folder, program, user, variable or secret (`system/runs/spawn_request.py`). In a
-restart that check would come too late, because the old run has ended by then.
+Every start checks for a missing directory, program, user, variable or secret (`system/runs/spawn_request.py`). For a
+restart that is too late, because the old run has already exited.
 
-Files on an unreachable network drive do not respond. Then the request is accepted, and the start reports the reason.
+If the check hangs, as on an unreachable network drive, the request is accepted and the start reports the error.
 
-Who calls this: `api/requests.py`.
+Called by `api/requests.py`.
 """
 
 from __future__ import annotations
@@ -22,36 +22,38 @@ from headworks.model.state import Instance, State
 from headworks.system.runs import spawn_request
 from headworks.system.runs.spawn_request import Installation
 
-LOOK_S = 2.0  # a request waits no longer for this
+LOOK_S = 2.0  # timeout of the check
 NAMED_MAX = 5
-_hanging: list[Future[list[tuple[str, Error]]]] = []  # while their files do not answer, nothing more is looked at
+_hanging: list[Future[list[tuple[str, Error]]]] = []  # timed-out checks; no new one starts until they finish
 
 
 async def check_restart(installation: Installation, state: State, verb: str, targets: Sequence[str]) -> None:
     """Raise Refused when a run would be stopped for this request and could not start again."""
-    replaced = [one for name in targets if (one := state.instances.get(name)) and _is_replaced(state, one, verb)]
-    if not replaced or any(not one.done() for one in _hanging):
+    replaced = [
+        instance for name in targets if (instance := state.instances.get(name)) and _is_replaced(state, instance, verb)
+    ]
+    if not replaced or any(not check.done() for check in _hanging):
         return
     _hanging.clear()
-    looked, until = Future[list[tuple[str, Error]]](), time.monotonic() + LOOK_S
+    outcome, until = Future[list[tuple[str, Error]]](), time.monotonic() + LOOK_S
 
     def run_checks() -> None:
-        found: list[tuple[str, Error]] = []
+        failures: list[tuple[str, Error]] = []
         try:
-            found += that_cannot_start(installation, state, replaced, until)
+            failures += that_cannot_start(installation, state, replaced, until)
         finally:
-            looked.set_result(found)
+            outcome.set_result(failures)
 
     threading.Thread(target=run_checks, name="restartable", daemon=True).start()
-    done, _ = await asyncio.wait([asyncio.wrap_future(looked)], timeout=LOOK_S)
+    done, _ = await asyncio.wait([asyncio.wrap_future(outcome)], timeout=LOOK_S)
     if not done:
-        _hanging.append(looked)
-    elif found := looked.result():
-        raise refusal(verb, found)
+        _hanging.append(outcome)
+    elif failures := outcome.result():
+        raise refusal(verb, failures)
 
 
 def _is_replaced(state: State, instance: Instance, verb: str) -> bool:
-    """Whether this request ends a run to start another one (`core/supervision/operator_requests.py`)."""
+    """Whether the request stops a run in order to start another (`core/supervision/operator_requests.py`)."""
     spec = state.unit(instance.unit)
     if spec is None or instance.held or instance.run is None or instance.run.stop_at is not None:
         return False
@@ -63,7 +65,7 @@ def _is_replaced(state: State, instance: Instance, verb: str) -> bool:
 def that_cannot_start(
     installation: Installation, state: State, instances: Sequence[Instance], until: float
 ) -> Iterator[tuple[str, Error]]:
-    """Units whose next run cannot start, each with the reason. What is not looked at `until` then is left out."""
+    """Yield each unit whose next run cannot start, with the error. Units not reached by `until` are skipped."""
     seen: set[str] = set()
     for instance in instances:
         spec = state.unit(instance.unit)
@@ -78,11 +80,11 @@ def that_cannot_start(
         except Error as error:
             yield instance.unit, error
         except (OSError, ValueError, LookupError):
-            continue  # the start tells it
+            continue  # the start will report it
 
 
 def refusal(verb: str, found: Sequence[tuple[str, Error]]) -> Refused:
-    """What is missing, unit by unit."""
+    """Build the error that lists the reason for each unit."""
     reasons = [f"{unit}: {error.message.partition(': ')[2] or error.message}" for unit, error in found[:NAMED_MAX]]
     more = f"; and {len(found) - NAMED_MAX} more" if len(found) > NAMED_MAX else ""
     hint = f"nothing was stopped; {found[0][1].hint}".removesuffix("; ")

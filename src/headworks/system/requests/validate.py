@@ -1,12 +1,11 @@
-"""Validate: which configurations and requests the loop accepts.
+"""Validates configurations and requests before the loop commits them.
 
-`config/` checks the files of users, with places and hints, and everything that passes there is accepted here
-(`tests/properties/config/test_validation_agrees.py`). But a client with the platform's rights can send any
-specification to the API. If the loop failed on a committed one, each new process would fail on it again. So this module
-checks the rules that the loop relies on, and then tries the loop's own functions: they are pure, and the result is
-discarded.
+`config/` validates users' files with locations and hints, and everything that passes there is accepted here
+(`tests/properties/config/test_validation_agrees.py`). But a privileged client can send any spec to the API, and a
+committed spec that crashes the loop would crash every later process too. This module therefore checks the loop's
+preconditions, then calls its pure functions as a dry run.
 
-Who calls this: `api/requests.py`, `api/config.py`, `startup/next_config.py`.
+Called by `api/requests.py`, `api/config.py` and `startup/next_config.py`.
 """
 
 from __future__ import annotations
@@ -60,36 +59,37 @@ from headworks.system.runs.hooks.cgroup import check_enforceable
 
 SIGNAL = re.compile(r"(SIG)?[A-Z][A-Z0-9+]{1,9}|[1-9][0-9]?", re.ASCII)
 _MAY_BE_NEGATIVE = {"nice", "limits", "offset", "nth"}
-ROOTS = ("/", f"{Layout.APPS}/")  # of watched folders: `home.watched_path`
+ROOTS = ("/", f"{Layout.APPS}/")  # of watched directories; see `home.watched_path`
 
 
 def check_config(state: State, files: PlatformSpec, now: Now, unit_bytes_max: int) -> None:
-    """Raise Refused unless the loop can live with this configuration of files, beside the deployed apps. Takes a while
-    for thousands of units.
+    """Raise Refused unless the file configuration is valid together with the deployed apps.
+
+    This is slow for thousands of units.
     """
-    if twice := next(two_sources(state, files), ""):
+    if duplicate := next(two_sources(state, files), ""):
         hint = "remove the duplicate declaration from the file; list deployed apps with `hw app ls`"
-        raise Refused(f"cannot apply this configuration: {twice}", hint=hint, code="two_sources")
-    whole = with_deployed(state, files)
-    if taken := next((name for name in files.units if whole.units[name].replica_of), ""):
+        raise Refused(f"cannot apply this configuration: {duplicate}", hint=hint, code="two_sources")
+    combined = with_deployed(state, files)
+    if taken := next((name for name in files.units if combined.units[name].replica_of), ""):
         message = f"cannot apply this configuration: {taken} belongs to a replicated service"
         raise Refused(message, hint="add `nodes:` to its declaration, or rename the unit")
     services, remote = (
         bindings.provisions_of(files.units),
         bindings.remote_clients(state.spec.units if state.spec else {}),
     )
-    for client in (*bindings.local_clients(whole.units.values()), *remote):
+    for client in (*bindings.local_clients(combined.units.values()), *remote):
         if client.service not in services:
             message = f"cannot apply this configuration: {client.unit} is still bound to {client.service}"
             raise Refused(message, hint="first deploy a release without the binding, or remove the app")
-    if problem := next(_bad_pools(files), "") or problem_of(state, whole, now, unit_bytes_max):
+    if problem := next(_bad_pools(files), "") or problem_of(state, combined, now, unit_bytes_max):
         raise _refused(problem)
     check_enforceable(files.units.values())
-    check_renamed(state.spec.units if state.spec else {}, whole.units)
+    check_renamed(state.spec.units if state.spec else {}, combined.units)
 
 
 def _bad_pools(files: PlatformSpec) -> Iterator[str]:
-    """Only for files: a deployed app may come to a node that does not declare its pool."""
+    """Check pools in files only: a deployed app may be placed on a node that does not declare its pool."""
     if len(files.pools) > POOLS_MAX:
         yield f"it has more than {POOLS_MAX} pools"
     for name, slots in files.pools.items():
@@ -101,7 +101,7 @@ def _bad_pools(files: PlatformSpec) -> Iterator[str]:
 
 
 def problem_of(state: State, spec: PlatformSpec, now: Now, unit_bytes_max: int) -> str:
-    """Why the loop could not live with this; empty when it can."""
+    """Return the reason why the loop cannot accept the spec, or an empty string."""
     if sum(map(_instances_here, spec.units.values())) > INSTANCES_MAX:
         return f"it has more than {INSTANCES_MAX} instances"
     parts = (*spec.units.values(), (spec.topics, spec.vars))
@@ -118,18 +118,18 @@ def problem_of(state: State, spec: PlatformSpec, now: Now, unit_bytes_max: int) 
         decide(draft, now)
     except CycleError as error:
         return f"dependency cycle {' → '.join(error.args[1])}"
-    except Exception as error:  # whatever it is, it must not happen in the loop
+    except Exception as error:  # any exception here would crash the loop
         return f"evaluation failed ({error})"
     return ""
 
 
 def _instances_here(unit: UnitSpec) -> int:
-    """How many instances a unit has on this node, at least; a client can ask for any number."""
+    """Return a lower bound on the unit's instance count on this node. A client can request any number."""
     return max(1, unit.instances or 1, unit.concurrency or 1) if unit.here is None else len(unit.here)
 
 
 def check_request(state: State, request: Request, now: Now) -> None:
-    """Raise Refused unless the loop can live with this request: its `args` may hold anything."""
+    """Raise Refused unless the loop can process the request, whose `args` are arbitrary."""
     if "arguments" in request.args:
         _check_arguments(state, request)
     if request.verb == "pause":
@@ -141,11 +141,11 @@ def check_request(state: State, request: Request, now: Now) -> None:
     except Exception as error:
         raise Refused(f"cannot {request.verb} with these arguments: {error!r}", code="bad_args") from error
     if request.verb == "backfill":
-        asked = fold(state, [Requested(request)], now)
+        draft = fold(state, [Requested(request)], now)
         starts = {
             start.nominal_at
             for name in request.targets
-            for start in asked.instances[name].starts
+            for start in draft.instances[name].starts
             if start.request == request.id
         }
         if not starts:
@@ -156,7 +156,7 @@ def check_request(state: State, request: Request, now: Now) -> None:
 
 
 def check_format(event: Event, limits: Limits, home: str) -> None:
-    """Raise Conflict for what the version before this one could not read, while it may return."""
+    """Raise Conflict if the previous version could not read the event, while a rollback to it is still possible."""
     problem = needs_newer(event, limits.format)
     is_large = limits.format < IN_PIECES and isinstance(event, Requested)
     if is_large and len(msgspec.json.encode(event)) > limits.value_bytes_max:
@@ -204,9 +204,9 @@ def _check_reason(reason: Any) -> None:
 
 
 def _check_arguments(state: State, request: Request) -> None:
-    """Refuse `arguments` that no program can be given."""
+    """Reject `arguments` that cannot be passed to the program."""
     arguments, target = request.args["arguments"], request.targets[0]
-    if not isinstance(arguments, list) or not all(isinstance(one, str) for one in arguments):
+    if not isinstance(arguments, list) or not all(isinstance(argument, str) for argument in arguments):
         raise Refused("cannot use these arguments: expected a list of strings", code="bad_args")
     unit = state.unit(target)
     if request.verb != "run" or unit is None or unit.kind != "task":
@@ -215,9 +215,9 @@ def _check_arguments(state: State, request: Request) -> None:
     if arguments and not reads_arguments(unit.command):
         message = f"cannot pass arguments to {unit_of(target)}: its script does not use them"
         raise Refused(message, hint='add "$@" or $1, $2 … to its `command:`', code="bad_args")
-    if any("\0" in one for one in arguments):
+    if any("\0" in argument for argument in arguments):
         raise Refused("cannot use these arguments: NUL bytes are not allowed", code="bad_args")
-    if sum(len(one.encode()) for one in arguments) > ARGUMENTS_BYTES_MAX:
+    if sum(len(argument.encode()) for argument in arguments) > ARGUMENTS_BYTES_MAX:
         message = f"cannot use these arguments: they exceed {ARGUMENTS_BYTES_MAX // 1024} KiB"
         raise Refused(message, hint="put the data in a file and pass its path", code="bad_args")
 
@@ -243,7 +243,10 @@ def _problems(spec: PlatformSpec, unit: UnitSpec, unit_bytes_max: int) -> Iterat
         yield "volume names must have the form APP/NAME"
     if unit.skip and unit.kind != "task":
         yield "only tasks can be skipped"
-    others = {*unit.depends_on, *(name for each in unit.triggers if isinstance(each, After) for name in each.units)}
+    others = {
+        *unit.depends_on,
+        *(name for trigger in unit.triggers if isinstance(trigger, After) for name in trigger.units),
+    }
     if missing := sorted(others - spec.units.keys()):
         yield f"unknown unit {missing[0]}"
     if not unit.follows.keys() <= unit.depends_on.keys():
@@ -260,7 +263,7 @@ def _problems(spec: PlatformSpec, unit: UnitSpec, unit_bytes_max: int) -> Iterat
 
 
 def _bad_prefixes(unit: UnitSpec) -> Iterator[str]:
-    for prefix in (each.prefix for each in unit.triggers if isinstance(each, StoreChange)):
+    for prefix in (trigger.prefix for trigger in unit.triggers if isinstance(trigger, StoreChange)):
         try:
             check_prefix(prefix)
         except Refused as error:
@@ -289,7 +292,7 @@ def _bad_arrivals(unit: UnitSpec) -> Iterator[str]:
 
 def _bad_times(unit: UnitSpec) -> Iterator[str]:
     periods = [
-        each.every_s for each in (*unit.triggers, unit.health, unit.ready.probe) if isinstance(each, Every | Probe)
+        timed.every_s for timed in (*unit.triggers, unit.health, unit.ready.probe) if isinstance(timed, Every | Probe)
     ]
     if min(periods, default=EVERY_S_MIN) < EVERY_S_MIN:
         yield f"the minimum interval is {EVERY_S_MIN:g} s"

@@ -1,9 +1,9 @@
-"""Validate a release before its first wave begins: no step on the way may be a configuration that the loop refuses.
+"""Validates a release before its first wave, so that every intermediate configuration is valid.
 
-While an app is upgraded, units of two releases run side by side. A unit may need another one that only a later wave
-brings, so each mixture is tried here, and a release that cannot be rolled out changes nothing.
+During an upgrade, units of two releases run side by side, and one may depend on a unit from a later wave. Each
+combination is tested here, so a release that cannot be rolled out changes nothing.
 
-Who calls this: `api/apps.py`. What a release must say of itself: `named`.
+Called by `api/apps.py`. `named` validates the release's metadata.
 """
 
 from __future__ import annotations
@@ -28,8 +28,9 @@ RELEASE_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._+-]{0,63}", re.ASCII)
 
 
 def named(state: State, release: Release, above: int = 0) -> Release:
-    """The release as it is kept: with its number, and its name in all units. Raises Refused when it cannot be one.
-    `above`: the greatest number that other nodes have used.
+    """Return the release in its stored form: numbered, and with its name in every unit.
+
+    `above` is the highest number that other nodes have used. Raises Refused for an invalid release.
     """
     app, name = release.app, release.name
     if not NAME.fullmatch(app) or app in (OF_FILES, OF_PLATFORM):
@@ -40,10 +41,10 @@ def named(state: State, release: Release, above: int = 0) -> Release:
         raise Refused(f"cannot deploy {app} as {name!r}", hint=hint, code="bad_name")
     if not release.digest:
         raise Refused(f"cannot deploy {app} {name}: the content digest is missing", code="bad_release")
-    if strange := [unit.full_name for unit in release.spec.units.values() if unit.app != app]:
-        raise Refused(f"cannot deploy {app} {name}: {strange[0]} belongs to another app", code="bad_release")
-    known = [one for one in state.releases.values() if one.app == app]
-    if any(one.name == name and one.digest != release.digest for one in known):
+    if foreign := [unit.full_name for unit in release.spec.units.values() if unit.app != app]:
+        raise Refused(f"cannot deploy {app} {name}: {foreign[0]} belongs to another app", code="bad_release")
+    existing = [other for other in state.releases.values() if other.app == app]
+    if any(other.name == name and other.digest != release.digest for other in existing):
         hint = "choose a different release name"
         raise Conflict(f"cannot deploy {app} {name}: release {name} already exists with different content", hint=hint,
                        code="release_exists")  # fmt: skip
@@ -52,7 +53,7 @@ def named(state: State, release: Release, above: int = 0) -> Release:
     current = release_of(state, app, state.deployments[app].current) if app in state.deployments else None
     if current is not None and (current.name, current.spec) == (name, release.spec):
         return current  # nothing has changed
-    return msgspec.structs.replace(release, number=max([above, *(one.number for one in known)]) + 1)
+    return msgspec.structs.replace(release, number=max([above, *(other.number for other in existing)]) + 1)
 
 
 def _with_content(unit: UnitSpec, release: Release) -> UnitSpec:
@@ -77,7 +78,7 @@ def check_rollback(history: History, target: Release) -> None:
 
 
 def check_way(state: State, old: int, new: Release, now: Now, unit_bytes_max: int, *, placed: bool = True) -> None:
-    """Raise Refused unless every mixture of an old release and a new one is a valid configuration.
+    """Raise Refused unless every intermediate configuration between two releases is valid.
 
     `placed` is False for a cluster release whose units have no nodes yet.
     """
@@ -87,42 +88,46 @@ def check_way(state: State, old: int, new: Release, now: Now, unit_bytes_max: in
     state.releases[new.id] = new
     state.deployments.setdefault(app, Deployment(app, old))
     files = from_files(state) or PlatformSpec(new.spec.name, {})
-    gets = new.spec.units
-    had = {name: _newer_if_same(unit, gets.get(name)) for name, unit in units_of(state, app, old).items()}
+    new_units = new.spec.units
+    old_units = {name: _newer_if_same(unit, new_units.get(name)) for name, unit in units_of(state, app, old).items()}
     if placed:
-        check_enforceable(gets.values())
-    check_renamed(had, gets)
-    order, checked = waves(had, gets), had
+        check_enforceable(new_units.values())
+    check_renamed(old_units, new_units)
+    order, checked = waves(old_units, new_units), old_units
     for wave in range(len(order) + 1):
-        units = units_in_wave(had, gets, wave)
-        if units == checked and (wave < len(order) or checked is not had):  # few of many units change, in few waves
+        units = units_in_wave(old_units, new_units, wave)
+        if units == checked and (wave < len(order) or checked is not old_units):  # most waves change nothing
             continue
         checked = units
         if problem := problem_of(state, with_deployed(state, files, {app: units}), now, unit_bytes_max):
-            so_far = f" at the step that updates units up to `sequence: {order[wave]}`" if wave < len(order) - 1 else ""
-            hint = "change `upgrade: {sequence}` so that each unit is updated after its dependencies" if so_far else ""
-            raise Refused(f"cannot deploy {app} {new.name}{so_far}: {problem}", hint=hint, code="bad_release")
+            step_text = (
+                f" at the step that updates units up to `sequence: {order[wave]}`" if wave < len(order) - 1 else ""
+            )
+            hint = (
+                "change `upgrade: {sequence}` so that each unit is updated after its dependencies" if step_text else ""
+            )
+            raise Refused(f"cannot deploy {app} {new.name}{step_text}: {problem}", hint=hint, code="bad_release")
 
 
 def _newer_if_same(unit: UnitSpec, newer: UnitSpec | None) -> UnitSpec:
-    """The unit of the new release if only the name of the release, and the line of the file, have changed."""
+    """Return `newer` if it differs from `unit` only in release name and source location, otherwise `unit`."""
     if newer is None:
         return unit
     return newer if msgspec.structs.replace(unit, version=newer.version, origin=newer.origin) == newer else unit
 
 
 def _check_sources(state: State, app: str, new: Release) -> None:
-    """An app or topic has one source: platform.yaml cannot declare it, too."""
+    """Reject an app or topic that is already declared elsewhere, such as in platform.yaml."""
     files = from_files(state)
     units = files.units.values() if files is not None else ()
     hint = "remove the other declaration first"
-    if place := next((unit.origin or "platform.yaml" for unit in units if unit.app == app), ""):
-        message = f"cannot deploy {app} {new.name}: the app {app} is declared in {place}"
+    if origin := next((unit.origin or "platform.yaml" for unit in units if unit.app == app), ""):
+        message = f"cannot deploy {app} {new.name}: the app {app} is declared in {origin}"
         raise Refused(message, hint=hint, code="two_sources")
     topics = dict(files.topics) if files is not None else {}
     for other in state.deployments.values():
         topics |= topics_of(state, other) if other.app != app else {}
     for name in sorted(new.spec.topics.keys() & topics):
-        place = topics[name].origin or "platform.yaml"
-        message = f"cannot deploy {app} {new.name}: the topic {name} is already declared in {place}"
+        origin = topics[name].origin or "platform.yaml"
+        message = f"cannot deploy {app} {new.name}: the topic {name} is already declared in {origin}"
         raise Refused(message, hint=hint, code="two_sources")
