@@ -1,10 +1,10 @@
-"""Pushes: messages to a run: `stop`, `reload`, and those that a user sends, such as `drain` or `log-level`.
+"""Messages to a run: `stop`, `reload`, and user-sent ones such as `drain` or `log-level`.
 
-Pushes are numbered and wait until the run asks for those after the last one that it has seen. So none is lost while the
-run or the system process is away. Sent pushes are in the store, `/push/<run>/<id>`, and their number is the revision
-that wrote them; `stop` needs no entry of its own, since the state says it. All of them go with the run.
+Pushes are numbered, and a run requests those after the last number that it has seen, so none is lost while the run or
+the system process is disconnected. They are stored at `/push/<run>/<id>`, and numbered by the revision that wrote them.
+`stop` is derived from the state and has no entry. A run's pushes are deleted when it exits.
 
-Who delivers them: `api/pushes.py` (a shell asks for them), `api/channel.py` (sent at once).
+Delivered by `api/pushes.py` (polled by shell scripts) and `api/channel.py` (streamed).
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ KEPT_MAX = 100  # of each run
 
 
 class Push(msgspec.Struct, frozen=True):
-    """Something a run is told. Numbers grow; there are gaps."""
+    """A message to a run. Sequence numbers increase, with gaps."""
 
     seq: int
     kind: str
@@ -50,17 +50,17 @@ class Sent(msgspec.Struct, frozen=True):
 
 
 class Pushes:
-    """Of all runs."""
+    """The pushes of all runs."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self._sent: dict[str, dict[str, Push]] = {}  # run: id: push, in order
-        self.waiting: WeakValueDictionary[str, asyncio.Event] = WeakValueDictionary()  # of those who wait
+        self.waiting: WeakValueDictionary[str, asyncio.Event] = WeakValueDictionary()  # by run
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def load(self) -> None:
-        """Read what was sent before this process began."""
-        for entry in sorted((await self._store.list(PREFIX)).entries, key=lambda each: each.mod_rev):
+        """Load the pushes that earlier processes stored."""
+        for entry in sorted((await self._store.list(PREFIX)).entries, key=lambda stored: stored.mod_rev):
             run, _, id = entry.key.removeprefix(f"{PREFIX}/").rpartition("/")
             try:
                 sent = msgspec.json.decode(entry.value, type=Sent)
@@ -71,53 +71,53 @@ class Pushes:
             self._sent.setdefault(run, {})[id] = _push(entry.mod_rev, sent)
 
     async def send(self, run: str, id: str, sent: Sent) -> Push:
-        """Tell a run something; on record when this returns. The same id again is the same push."""
-        known = self._sent.setdefault(run, {})
-        if id in known:
-            return known[id]
+        """Store a push and wake the run. Idempotent for the same `id`."""
+        pushes = self._sent.setdefault(run, {})
+        if id in pushes:
+            return pushes[id]
         try:
             rev = await self._store.create(f"{PREFIX}/{run}/{id}", msgspec.json.encode(sent))
-        except Conflict:  # another call was faster: it is on its way
-            return known.get(id) or _push(0, sent)
-        known[id] = _push(rev, sent)
+        except Conflict:  # a concurrent request has already stored it
+            return pushes.get(id) or _push(0, sent)
+        pushes[id] = _push(rev, sent)
         self._wake(run)
-        if len(known) > KEPT_MAX:
-            oldest = next(iter(known))
-            del known[oldest]
+        if len(pushes) > KEPT_MAX:
+            oldest = next(iter(pushes))
+            del pushes[oldest]
             await self._store.delete(f"{PREFIX}/{run}/{oldest}")
-        return known.get(id) or _push(rev, sent)
+        return pushes.get(id) or _push(rev, sent)
 
     def after(self, state: State, run: Run, seq: int, now: Now) -> list[Push]:
-        """What this run was told since number `seq`."""
-        known = sorted(self._sent.get(run.id, {}).values(), key=lambda push: push.seq)
+        """Return the run's pushes after `seq`."""
+        pushes = sorted(self._sent.get(run.id, {}).values(), key=lambda push: push.seq)
         instance = state.instances.get(instance_of(run.id))
         is_current = instance is not None and instance.run is not None and instance.run.id == run.id
         stops_at = dependencies.stops_at(state, instance) if instance is not None and is_current else run.stop_at
         if stops_at is not None:
-            newest = known[-1].seq if known else 0
+            newest = pushes[-1].seq if pushes else 0
             spec = state.unit(instance_of(run.id))
             grace_s = (spec.stop if spec is not None else Stop()).grace_s
             stopped_at = stops_at + now.wall - now.steady
             data = {"cause": run.stop_cause, "grace_s": grace_s, "until": round(stopped_at + grace_s, 3)}
-            known.append(Push(newest + 1, "stop", round(stopped_at, 3), data))
-        return [push for push in known if push.seq > seq]
+            pushes.append(Push(newest + 1, "stop", round(stopped_at, 3), data))
+        return [push for push in pushes if push.seq > seq]
 
     def changed(self, run: str) -> asyncio.Event:
-        """Set when there may be something new for this run. Take it before you look, and you miss nothing."""
+        """Return an event that is set when the run may have new pushes. Get it before reading, to miss none."""
         return self.waiting.setdefault(run, asyncio.Event())
 
     def _wake(self, run: str) -> None:
-        if (news := self.waiting.pop(run, None)) is not None:
-            news.set()
+        if (event := self.waiting.pop(run, None)) is not None:
+            event.set()
 
     def update(self, state: State, names: Iterable[str]) -> None:
-        """Wake runs that are to stop, and forget those that are over."""
+        """Wake the runs that must stop, and delete the pushes of those that have exited."""
         for name in names:
             instance = state.instances.get(name)
             if instance is not None and instance.run is not None and instance.run.stop_at is not None:
                 self._wake(instance.run.id)
             if instance is not None and instance.run is None and (spec := state.unit(instance.unit)) is not None:
-                for other in dependencies.outlived_by(state, spec):  # its turn may have come
+                for other in dependencies.outlived_by(state, spec):  # it may be next in the stop order
                     if (run := state.instances[other].run) is not None:
                         self._wake(run.id)
             if instance is None:
@@ -126,7 +126,7 @@ class Pushes:
                 self._forget([instance.last.id])
 
     def push_reloads(self, state: State, requests: Iterable[Request]) -> None:
-        """A reload is also told over the channel; its signal comes as well."""
+        """Send a push for each reload, in addition to its signal."""
         for request in requests:
             for name in request.targets if request.verb == "reload" else ():
                 instance, spec = state.instances.get(name), state.unit(name)
@@ -138,7 +138,7 @@ class Pushes:
         try:
             await self.send(run, id, sent)
         except Unavailable:
-            pass  # the signal of the reload goes its own way
+            pass  # the reload signal is sent independently
 
     def _forget(self, runs: Iterable[str]) -> None:
         for run in runs:
@@ -148,10 +148,10 @@ class Pushes:
         try:
             await self._store.txn((), [Delete(key) for key in keys])
         except Unavailable:
-            pass  # read and forgotten at the next start
+            pass  # the next start deletes them
 
     def tidy(self, state: State) -> None:
-        """Forget all runs that are over; at the start."""
+        """Delete the pushes of all exited runs. Called at startup."""
         self._forget([run for run in self._sent if _is_over(state, run)])
 
 

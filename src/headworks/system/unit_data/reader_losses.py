@@ -20,7 +20,7 @@ from headworks.streams.declared_readers import REDRIVE_GROUP, DeclaredReaders
 from headworks.streams.retention_report import Gap, Loss
 from headworks.system.unit_data.stage_incidents import StageIncident, StageIncidents
 
-REPORTED_MAX = 10_000  # the entries that changed longest ago are forgotten first
+REPORTED_MAX = 10_000  # the least recently changed entries are evicted first
 
 
 class ReaderLosses:
@@ -35,7 +35,7 @@ class ReaderLosses:
     async def add_totals(self, losses: Iterable[Loss], readers: DeclaredReaders) -> None:
         """Report the growth of the totals of the embedded broker."""
         await self.add_gaps(
-            [Gap(one.id, one.group, one.topic, 0, one.records) for one in losses if one.is_due], readers
+            [Gap(loss.id, loss.group, loss.topic, 0, loss.records) for loss in losses if loss.is_due], readers
         )
 
     async def add_gaps(self, gaps: Iterable[Gap], readers: DeclaredReaders) -> None:

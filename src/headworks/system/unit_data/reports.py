@@ -1,13 +1,13 @@
-"""Reports: a file for each instance that all users can read: `reports.json` in its folder.
+"""Maintains `reports.json`, a file in each instance's directory that all users can read.
 
     {"last_report": 1789.5, "reports": [{"report_time": 1789.5, "kind": "exit", "run": "main/web#3", "report": {…}}, …]}
 
-The platform reports each start (`spawn`), each end (`exit`) and, once a minute, what a run uses (`resources`). Units
-add their own reports (`own`): text, or any bytes, which are then marked as base64. Each kind has its own ring, so that
-none displaces another. The file is replaced as a whole, so it can be read at any moment, even after a crash.
+The platform reports each start (`spawn`), each `exit` and, once a minute, a run's usage (`resources`). Units add their
+`own` reports, as text or as base64-encoded bytes. Each kind has a separate ring buffer, so none can evict another. The
+file is replaced atomically, so it is readable at any time, even after a crash.
 
-What the platform reports is derived from the state, again after a restart, and each report has an id: nothing is missed
-and nothing is there twice. Who calls this: `unit_data.py`. Format: docs/contributors/formats/reports.md.
+The platform's reports are derived from the state, again after a restart, and deduplicated by ID, so none is lost or
+repeated. Called by `unit_data.py`. Format: docs/contributors/formats/reports.md.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ from headworks.streams.log.journal_writer import JournalWriter
 FILE_NAME = "reports.json"
 KEPT = {"own": 100, "resources": 60}  # of each kind; `spawn` and `exit` share a ring
 KEPT_RUNS = 100
-OWN_BYTES_MAX = 4 << 20  # all own reports of an instance together
-REPEATED_RUNS_MAX = 16  # with more living runs, usage is reported only when it has changed: each report is a new file
-WAITING_MAX = 5000  # of the platform's reports, about 3 MB; a unit waits for its own
-GATHER_S = 0.1  # reports that come close together are written together
+OWN_BYTES_MAX = 4 << 20  # total for the `own` reports of an instance
+REPEATED_RUNS_MAX = 16  # with more active runs, only changed usage is reported, because each report rewrites a file
+WAITING_MAX = 5000  # queued platform reports, about 3 MB; a unit blocks until its own is written
+GATHER_S = 0.1  # delay for batching writes
 
 
 class Report(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One entry of the file. `report` is text, base64 of any bytes, or an object of the platform's."""
+    """One entry of the file. `report` is text, base64-encoded bytes, or an object from the platform."""
 
     report_time: float
     kind: str
@@ -52,7 +52,7 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Reports(msgspec.Struct, frozen=True):
-    """The file."""
+    """The contents of `reports.json`."""
 
     last_report: float = 0.0
     reports: list[Report] = []
@@ -60,7 +60,7 @@ class Reports(msgspec.Struct, frozen=True):
 
 
 def reported(data: bytes, run: str, at: float, id: str = "") -> Report:
-    """What a unit says."""
+    """Create the report for data that a unit has sent."""
     if len(data) > REPORT_BYTES_MAX:
         raise Refused(f"cannot accept a report larger than {REPORT_BYTES_MAX >> 20} MiB", code="too_large")
     id = id or secrets.token_hex(8)
@@ -71,39 +71,40 @@ def reported(data: bytes, run: str, at: float, id: str = "") -> Report:
 
 
 def derived(instance: Instance, now: Now) -> list[Report]:
-    """What the state says about the last two runs of an instance, in order."""
+    """Derive the spawn and exit reports of an instance's last two runs, in order."""
     reports = []
     for run in (instance.last, instance.run):
         if run is None:
             continue
         if run.started_at is not None:
-            reports.append(_of(run, "spawn", run.started_at, {"pid": run.pid, "cause": run.cause}, now))
+            reports.append(_run_report(run, "spawn", run.started_at, {"pid": run.pid, "cause": run.cause}, now))
         if run.exit is not None and run.ended_at is not None:
             end = {"code": run.exit.code, "signal": run.exit.signal, "oom": run.exit.oom, "known": run.exit.known}
-            told = {**end, "ok": run.ok, "ran_s": run.ran_s, "text": str(run.exit)}
-            reports.append(_of(run, "exit", run.ended_at, told, now))
+            details = {**end, "ok": run.ok, "ran_s": run.ran_s, "text": str(run.exit)}
+            reports.append(_run_report(run, "exit", run.ended_at, details, now))
     return reports
 
 
 def resources(run: str, cpu_percent: float | None, rss_bytes: int, now: Now) -> Report:
-    """What a run uses."""
-    told = {"cpu_percent": cpu_percent, "rss_bytes": rss_bytes}
-    return Report(round(now.wall, 3), "resources", run, told, f"resources:{now.wall:.0f}")
+    """Create a resource usage report."""
+    usage = {"cpu_percent": cpu_percent, "rss_bytes": rss_bytes}
+    return Report(round(now.wall, 3), "resources", run, usage, f"resources:{now.wall:.0f}")
 
 
-def _of(run: Run, kind: str, at: float, told: dict[str, Any], now: Now) -> Report:
-    return Report(round(at + now.wall - now.steady, 3), kind, run.id, told, f"{kind}:{run.id}:{run.platform_start}")
+def _run_report(run: Run, kind: str, at: float, details: dict[str, Any], now: Now) -> Report:
+    return Report(round(at + now.wall - now.steady, 3), kind, run.id, details, f"{kind}:{run.id}:{run.platform_start}")
 
 
 def merged(old: Reports, new: Sequence[Report], kept_runs: Collection[int] = ()) -> Reports:
-    """The file with new reports at its end, without those it has already, and without the oldest of each ring. Those of
-    `kept_runs` stay, and do not count.
+    """Append new reports, skipping duplicates and evicting the oldest of each ring.
+
+    The reports of `kept_runs` are never evicted and do not count towards the limits.
     """
-    known = {report.id for report in old.reports}
-    fresh = [report for report in new if report.id not in known]
+    existing_ids = {report.id for report in old.reports}
+    fresh = [report for report in new if report.id not in existing_ids]
     if not fresh:
         return old
-    left = {"runs": KEPT_RUNS, **KEPT}
+    remaining = {"runs": KEPT_RUNS, **KEPT}
     own_bytes = OWN_BYTES_MAX
     kept = []
     for report in reversed([*old.reports, *fresh]):
@@ -112,21 +113,21 @@ def merged(old: Reports, new: Sequence[Report], kept_runs: Collection[int] = ())
             continue
         ring = report.kind if report.kind in KEPT else "runs"
         own_bytes -= len(report.report) if report.kind == "own" else 0
-        left[ring] -= 1
-        if left[ring] >= 0 and (own_bytes >= 0 or report.kind != "own"):
+        remaining[ring] -= 1
+        if remaining[ring] >= 0 and (own_bytes >= 0 or report.kind != "own"):
             kept.append(report)
     return Reports(fresh[-1].report_time, kept[::-1])
 
 
 def read(path: Path) -> Reports:
-    """The file; an empty one when there is none, or when it is damaged."""
+    """Read the file, treating a missing or corrupt one as empty."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=Reports)
     except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
         return Reports()
 
 
-Waiting = tuple[str, Report, Future[None] | None]  # for an instance; who waits for it
+Waiting = tuple[str, Report, Future[None] | None]  # instance, report, and the future of a waiting caller
 
 
 class Reporter:
@@ -135,75 +136,75 @@ class Reporter:
     def __init__(self, home: Path) -> None:
         self._home = home
         self._writer = JournalWriter(self._write, late_s=GATHER_S)
-        self._late: dict[str, list[Report]] = {}  # what could not be written, by instance
-        self._told: dict[str, list[str]] = {}  # instance: ids of what was derived last
-        self._used: dict[str, tuple[float | None, int]] = {}  # run: what it used at the last measurement
+        self._late: dict[str, list[Report]] = {}  # reports from failed writes, by instance
+        self._told: dict[str, list[str]] = {}  # instance: IDs of the last derived reports
+        self._used: dict[str, tuple[float | None, int]] = {}  # run: last measured usage
 
     def path(self, instance: str) -> Path:
         """The file of an instance."""
         return folder_of(self._home, instance) / FILE_NAME
 
     def update(self, state: State, names: Iterable[str], now: Now) -> None:
-        """Report what is new about these instances."""
+        """Queue the new spawn and exit reports of these instances."""
         for name in names:
             instance = state.instances.get(name)
             if instance is None:
                 self._told.pop(name, None)
                 continue
-            found = derived(instance, now)
-            told = self._told.get(name, [])
-            if fresh := [report for report in found if report.id not in told]:
+            reports = derived(instance, now)
+            reported_ids = self._told.get(name, [])
+            if fresh := [report for report in reports if report.id not in reported_ids]:
                 self.add(name, fresh)
-                self._told[name] = [report.id for report in found]
+                self._told[name] = [report.id for report in reports]
 
     def add_usage(self, used: Mapping[str, tuple[float | None, int]], now: Now) -> None:
-        """Report what all living runs use: processor in percent, and bytes."""
-        known, self._used = self._used if len(used) > REPEATED_RUNS_MAX else {}, dict(used)
+        """Report the CPU percentage and resident bytes of all active runs."""
+        previous, self._used = self._used if len(used) > REPEATED_RUNS_MAX else {}, dict(used)
         for run, usage in used.items():
-            if known.get(run) != usage:
+            if previous.get(run) != usage:
                 self.add(instance_of(run), [resources(run, *usage, now)])
 
     def add(self, instance: str, reports: list[Report]) -> None:
-        """Have these written soon. They are dropped while the disk cannot keep up; the history has each run, too."""
+        """Queue reports, or drop them if the queue is full. The history also records each run."""
         if len(self._writer) < WAITING_MAX:
             self._writer.put(*((instance, report, None) for report in reports))
 
     async def write(self, instance: str, report: Report) -> None:
-        """Return when this is in the file."""
+        """Write a report and wait until it is in the file."""
         done = Future[None]()
         self._writer.put((instance, report, done))
         await asyncio.to_thread(self._writer.flush)
         done.result()
 
     async def run(self) -> None:
-        """Write what comes; ends by being cancelled."""
+        """Write queued reports until cancelled."""
         await self._writer.run()
 
     def _write(self, waiting: list[Waiting]) -> None:
         by_instance: dict[str, list[Waiting]] = {}
-        for one in waiting:
-            by_instance.setdefault(one[0], []).append(one)
-        for instance, some in by_instance.items():
-            new = [*self._late.pop(instance, ()), *(report for _, report, _ in some)]
+        for item in waiting:
+            by_instance.setdefault(item[0], []).append(item)
+        for instance, items in by_instance.items():
+            new = [*self._late.pop(instance, ()), *(report for _, report, _ in items)]
             error = self._add_to_file(self.path(instance), new)
-            if error is not None:  # a full disk: what the platform had to say comes with the next report
+            if error is not None:  # disk full: retry the platform's reports with the next write
                 self._late[instance] = [report for report in new if report.kind != "own"][-KEPT_RUNS:]
-            for done in (done for _, _, done in some if done is not None):
+            for done in (done for _, _, done in items if done is not None):
                 done.set_exception(error) if error is not None else done.set_result(None)
 
     def _add_to_file(self, path: Path, new: list[Report]) -> Unavailable | None:
         try:
             old = read(path)
-            if (now := merged(old, new, kept_runs(path.parent))) is not old:
+            if (updated := merged(old, new, kept_runs(path.parent))) is not old:
                 try:
-                    files.replace(path, msgspec.json.encode(now), durable=False)
+                    files.replace(path, msgspec.json.encode(updated), durable=False)
                 except FileNotFoundError:
                     path.parent.mkdir(mode=0o750, parents=True, exist_ok=True)
-                    files.replace(path, msgspec.json.encode(now), durable=False)
+                    files.replace(path, msgspec.json.encode(updated), durable=False)
         except OSError as error:
             return Unavailable(f"cannot save the report: {error.strerror}")
         return None
 
     async def finish(self) -> None:
-        """Write what is left; at the end of the process."""
+        """Write the remaining reports before the process exits."""
         await asyncio.to_thread(self._writer.close)

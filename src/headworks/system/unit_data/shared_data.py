@@ -1,14 +1,13 @@
-"""Shared data: what the units of an app tell each other. Pure: what a table is, and what each change makes of it.
+"""Tables of data that the units of an app share, and the changes to them. Pure.
 
-A table is a ring of records, `{id, sent_time, sent_by, data}`, the oldest of which leave when there are too many.
-Data are any bytes. A table with *headers* takes only what fits them: a JSON object with exactly these names, or an
-array of as many entries. New headers are a new version; each record says under which one it came. A record can be
-locked by a run for a while: then no other run replaces it, and it does not leave.
+A table is a ring buffer of records, `{id, sent_time, sent_by, data}`, where the data is arbitrary bytes. A table with
+*headers* accepts only a JSON object with exactly those keys, or an array of the same length. Headers are versioned, and
+each record stores the version that it was written under. A run can lock a record temporarily, which protects it from
+eviction and from replacement by other runs.
 
-A change is decided here (`append`, `replace`, …), written to the table's journal by `shared_data_files.py`, and
-becomes the table by `fold`, now and when the journal is read again. Each change carries the whole head of the table
-and names the oldest journal offset that still matters, so reading begins there and nothing has to be replayed from
-the start.
+Changes are computed here (`append`, `replace`, …), journaled by `shared_data_files.py`, and applied by `fold`, both
+live and on replay. Each change contains the table's complete head and the oldest journal offset that is still needed,
+so replay can start there.
 """
 
 from __future__ import annotations
@@ -30,19 +29,19 @@ HEADER_BYTES_MAX = 100
 LOCKS_MAX = 100
 LOCK_S_MAX = 3600.0
 KEYS_KEPT = 1000
-KEYS_REPLAYED = 100  # so many records are known again after a restart, so that one that is sent twice is seen
+KEYS_REPLAYED = 100  # records whose keys are replayed after a restart, to detect duplicates
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}", re.ASCII)
 
 
 class Lock(msgspec.Struct, frozen=True):
-    """A record belongs to this run until then (wall clock)."""
+    """A run's lock on a record. `until` is wall-clock time."""
 
     run: str
     until: float
 
 
 class Head(msgspec.Struct, frozen=True, omit_defaults=True):
-    """All of a table but its records."""
+    """A table's metadata."""
 
     headers: tuple[str, ...] = ()
     headers_version: int = 0
@@ -54,20 +53,20 @@ class Head(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class TableChange(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One entry of the journal; the record's data, if it has one, stand beside it. `id` 0: only the head changes."""
+    """A journal entry. The record's data, if any, is stored next to it. With `id` 0, only the head changes."""
 
     head: Head
     id: int = 0
     sent_time: float = 0.0
     sent_by: str = ""
     headers_version: int = 0
-    key: str = ""  # the sender's name for it: the same again is the same record
-    gone: tuple[int, ...] = ()  # records that left the ring with this change
-    since: int = 0  # the journal matters from this offset on
+    key: str = ""  # the sender's idempotency key
+    gone: tuple[int, ...] = ()  # records that this change evicts
+    since: int = 0  # the oldest offset that replay needs
 
 
 class Item(msgspec.Struct, frozen=True):
-    """A record of the ring; its data are in the journal at `offset`. `place` counts the bytes written before it."""
+    """A record in the ring. Its data is in the journal at `offset`; `place` counts the bytes written before it."""
 
     id: int
     sent_time: float
@@ -80,26 +79,26 @@ class Item(msgspec.Struct, frozen=True):
 
 
 class SharedTable:
-    """A table as it is now. Only `fold` changes it."""
+    """The current state of a table. Only `fold` changes it."""
 
     def __init__(self) -> None:
         self.head = Head()
         self.items: dict[int, Item] = {}  # in the order of their ids
         self.order: dict[int, None] = {}  # ids in the order of the journal
         self.size = 0  # bytes of all records
-        self.written = 0  # bytes of the journal so far, as far as it was read
+        self.written = 0  # journal bytes replayed or written so far
         self.keys: dict[str, int] = {}
         self._old_keys: deque[str] = deque()
         self._offsets: deque[int] = deque(maxlen=KEYS_REPLAYED)
 
     @property
     def since(self) -> int:
-        """The oldest offset that still matters."""
+        """The oldest offset that replay needs."""
         oldest = [self.items[next(iter(self.order))].offset] if self.order else []
         return min(oldest + list(self._offsets)[:1], default=0)
 
     def fold(self, change: TableChange, size: int, offset: int) -> None:
-        """Make the change true. `size`: bytes of the record's data."""
+        """Apply a change. `size` is the length of the record's data in bytes."""
         self.head = change.head
         for gone in change.gone:
             self._remove(gone)
@@ -129,7 +128,7 @@ class SharedTable:
 
 
 class Writer(msgspec.Struct, frozen=True):
-    """Who changes something, and when. `lives`: whether a run is still there."""
+    """The author and time of a change. `lives` tests whether a run is still active."""
 
     name: str  # the instance
     run: str
@@ -138,7 +137,7 @@ class Writer(msgspec.Struct, frozen=True):
 
 
 def check_name(name: str) -> str:
-    """The name of a table, if it can be one."""
+    """Return the table name, or raise Refused if it is invalid."""
     if not _NAME.fullmatch(name):
         raise Refused(f"cannot use {name!r} as a shared data name", hint="use 1 to 64 letters, digits, `.`, `-` or `_`")
     return name
@@ -147,7 +146,7 @@ def check_name(name: str) -> str:
 def define(
     table: SharedTable, headers: list[str], max_records: int | None, expect: int | None, writer: Writer
 ) -> TableChange:
-    """New headers, a new length of the ring, or both."""
+    """Change the headers, the ring's capacity, or both."""
     head = table.head
     if expect is not None and expect != head.headers_version:
         raise Conflict(
@@ -175,7 +174,7 @@ def define(
 
 
 def append(table: SharedTable, data: bytes, key: str, writer: Writer) -> TableChange:
-    """A new record at the end of the ring."""
+    """Append a record to the ring."""
     _check(table.head, data)
     head = msgspec.structs.replace(_touched(table.head, writer), next_id=table.head.next_id + 1)
     gone = _leaving(table, head, len(table.items) + 1, table.size + len(data))
@@ -183,7 +182,7 @@ def append(table: SharedTable, data: bytes, key: str, writer: Writer) -> TableCh
 
 
 def replace(table: SharedTable, id: int, data: bytes, writer: Writer) -> TableChange:
-    """Other data for a record that is there."""
+    """Replace the data of an existing record."""
     _check(table.head, data)
     _mine(table, id, writer)
     head, key = _touched(table.head, writer), table.items[id].key
@@ -191,9 +190,7 @@ def replace(table: SharedTable, id: int, data: bytes, writer: Writer) -> TableCh
 
 
 def refresh(table: SharedTable, bytes_max: int) -> TableChange | None:
-    """The oldest record of the journal once more, when more than `bytes_max` were written after it: so the old end of
-    the journal can go.
-    """
+    """Rewrite the journal's oldest live record if more than `bytes_max` follow it, so that old segments can expire."""
     if not table.order:
         return None
     item = table.items[next(iter(table.order))]
@@ -205,7 +202,7 @@ def refresh(table: SharedTable, bytes_max: int) -> TableChange | None:
 
 
 def lock(table: SharedTable, id: int, for_s: float, writer: Writer) -> TableChange:
-    """Keep other runs from replacing this record for a while. Again: for longer, or shorter."""
+    """Lock a record against replacement by other runs. Locking it again resets the expiry."""
     _mine(table, id, writer)
     if not 0 < for_s <= LOCK_S_MAX:
         raise Refused(f"cannot lock for {for_s:g} s", hint=f"use a positive duration of at most {LOCK_S_MAX:g} s")
@@ -216,14 +213,14 @@ def lock(table: SharedTable, id: int, for_s: float, writer: Writer) -> TableChan
 
 
 def unlock(table: SharedTable, id: int, writer: Writer) -> TableChange:
-    """Give the record back. It may be free already."""
+    """Release a record's lock, if it has one."""
     _mine(table, id, writer)
     locks = {other: lock for other, lock in _locks(table.head, writer).items() if other != id}
     return TableChange(msgspec.structs.replace(table.head, locks=locks), since=table.since)
 
 
 def _locks(head: Head, writer: Writer) -> dict[int, Lock]:
-    """The locks that are not over."""
+    """Return the unexpired locks of active runs."""
     return {id: lock for id, lock in head.locks.items() if lock.until > writer.now and writer.lives(lock.run)}
 
 
@@ -233,17 +230,17 @@ def _touched(head: Head, writer: Writer) -> Head:
 
 
 def _leaving(table: SharedTable, head: Head, count: int, size: int) -> tuple[int, ...]:
-    """The oldest records, until the rest fits. Locked ones stay."""
-    gone = []
+    """Return the oldest unlocked records that must be evicted for the rest to fit."""
+    evicted = []
     for item in table.items.values():
         if count <= head.max_records and size <= RING_BYTES_MAX:
             break
         if item.id not in head.locks:
-            gone.append(item.id)
+            evicted.append(item.id)
             count, size = count - 1, size - item.size
     if count > head.max_records or size > RING_BYTES_MAX:
         raise Conflict("cannot evict a record: all records are locked", hint="try again later", code="locked")
-    return tuple(gone)
+    return tuple(evicted)
 
 
 def _mine(table: SharedTable, id: int, writer: Writer) -> None:
@@ -266,12 +263,12 @@ def _check(head: Head, data: bytes) -> None:
     if not head.headers:
         return
     try:
-        found: Any = msgspec.json.decode(data)
+        decoded: Any = msgspec.json.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        found = None
-    if isinstance(found, dict) and found.keys() == set(head.headers):
+        decoded = None
+    if isinstance(decoded, dict) and decoded.keys() == set(head.headers):
         return
-    if isinstance(found, list) and len(found) == len(head.headers):
+    if isinstance(decoded, list) and len(decoded) == len(head.headers):
         return
     raise Refused(
         "cannot accept the record: it does not match the headers",

@@ -1,12 +1,11 @@
-"""Shared data on disk: each table is a journal in `runtime/data/shared/<app>/<table>`, in the segment format.
+"""Stores each shared data table as a journal in `runtime/data/shared/<app>/<table>`, in the segment format.
 
-So the ring is what its readers see, and the journal has everything, also what has left the ring, until it is older
-than `KEEP` allows. A write is in the journal before it is acknowledged and thus survives the death of this process;
-it is synced within a second, which is what a power cut may cost. A change that fails is not made at all. Damage in a
-journal costs the changes that it has hit; a record whose data are gone leaves the ring.
+Readers see the ring, while the journal also retains evicted records within the limits of `KEEP`. A write is appended
+before it is acknowledged, so it survives a crash of this process. It is synced within a second, which bounds the loss
+in a power failure. A failed change has no effect. Corruption loses only the changes that it hits, and a record whose
+data is lost is evicted.
 
-Format: docs/contributors/formats/shared-data.md. What a change means: `shared_data.py`. Who calls this:
-`api/shared_data.py`.
+Format: docs/contributors/formats/shared-data.md. `shared_data.py` defines the changes. Called by `api/shared_data.py`.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ from headworks.system.unit_data.shared_data import Head, Item, SharedTable, Tabl
 
 HEADER = "headworks"
 KEEP = Keep(segment_bytes_max=32 << 20, bytes_max=256 << 20)
-REFRESH_AFTER_BYTES = 128 << 20  # the ring is found within the last so many bytes (and what came meanwhile)
+REFRESH_AFTER_BYTES = 128 << 20  # keeps all live records within about this many bytes of the journal's end
 SYNC_AFTER_S = 1.0
 RETAIN_EVERY_BYTES = 32 << 20
 TABLES_MAX = 200
@@ -38,13 +37,13 @@ Decision = Callable[[SharedTable], TableChange | None]
 
 
 class OpenTable:
-    """A table with its journal. One call at a time; calls block on the disk."""
+    """A table with its journal. Calls must be serialized, and block on the disk."""
 
     def __init__(self, folder: Path) -> None:
         self.one = threading.Lock()
         self.table = SharedTable()
         self.journal = Journal.open(folder, KEEP)
-        self._retained = -RETAIN_EVERY_BYTES  # with the first sync, too: what earlier processes wrote is not known
+        self._retained = -RETAIN_EVERY_BYTES  # the first sync applies retention, to cover earlier processes
         self._replay()
 
     def _replay(self) -> None:
@@ -56,12 +55,12 @@ class OpenTable:
             for record in records:
                 self.table.fold(_change(record), len(record.value or b""), record.offset)
             offset = records[-1].offset + 1
-        if lost := self.journal.next_offset - offset:  # readers know these ids: none is assigned twice
+        if lost := self.journal.next_offset - offset:  # readers have seen these IDs, so never reuse them
             head = self.table.head
             self.table.head = msgspec.structs.replace(head, next_id=head.next_id + lost)
 
     def change(self, decide: Decision, data: bytes) -> TableChange | None:
-        """Write what `decide` makes of the table, and make it true."""
+        """Write and apply the change that `decide` returns."""
         change = decide(self.table)
         if change is not None:
             self._write(change, data)
@@ -81,31 +80,31 @@ class OpenTable:
         self.table.fold(change, len(data), offset)
 
     def data(self, item: Item) -> bytes:
-        """The data of one record."""
-        found = next(iter(self.journal.read(item.offset, 1)), None)
-        if found is None or found.offset != item.offset:
+        """Read the data of one record."""
+        record = next(iter(self.journal.read(item.offset, 1)), None)
+        if record is None or record.offset != item.offset:
             raise Corrupt(f"cannot read record {item.id}: its entry in {self.journal.folder} is corrupt", id=item.id)
-        return found.value or b""
+        return record.value or b""
 
     def read(self, after: int, limit: int) -> tuple[Head, list[tuple[Item, bytes]]]:
-        """The head, and the first records of the ring behind `after`, as many as fit into one answer."""
-        found: list[tuple[Item, bytes]] = []
-        near: dict[int, bytes] = {}  # what came along with the last read
+        """Return the head and the first records after the ID `after`, as many as fit into one response."""
+        records: list[tuple[Item, bytes]] = []
+        read_ahead: dict[int, bytes] = {}  # by offset
         size = 0
         for item in self.table.items.values():
             if item.id <= after:
                 continue
-            if len(found) >= limit or (found and size + item.size > ANSWER_BYTES_MAX):
+            if len(records) >= limit or (records and size + item.size > ANSWER_BYTES_MAX):
                 break
-            if item.offset not in near:
-                near = {record.offset: record.value or b"" for record in self.journal.read(item.offset)}
-            if item.offset in near:  # else it was damaged
-                found.append((item, near[item.offset]))
+            if item.offset not in read_ahead:
+                read_ahead = {record.offset: record.value or b"" for record in self.journal.read(item.offset)}
+            if item.offset in read_ahead:  # otherwise it is corrupt
+                records.append((item, read_ahead[item.offset]))
                 size += item.size
-        return self.table.head, found
+        return self.table.head, records
 
     def sync(self) -> None:
-        """To the disk; now and then the old end of the journal goes."""
+        """Sync the journal, and periodically apply retention."""
         self.journal.sync()
         if self.table.written - self._retained > RETAIN_EVERY_BYTES:
             self._retained = self.table.written
@@ -123,44 +122,44 @@ class TableFiles:
 
     def names(self, app: str) -> list[str]:
         """The tables of an app."""
-        folder = self._folder / app
-        return sorted(path.name for path in folder.iterdir()) if folder.is_dir() else []
+        directory = self._folder / app
+        return sorted(path.name for path in directory.iterdir()) if directory.is_dir() else []
 
     def change(self, app: str, name: str, decide: Decision, data: bytes = b"") -> TableChange | None:
-        """See `Open.change`; a table begins with its first change."""
-        one = self._get(app, name, make=True)
+        """Call `OpenTable.change`, creating the table if necessary."""
+        opened = self._get(app, name, make=True)
         try:
-            with one.one:
-                change = one.change(decide, data)
+            with opened.one:
+                change = opened.change(decide, data)
         except Unavailable as error:
-            if error.code == "broken":  # a sync had failed: what the disk has is read again the next time
-                self._drop(one)
+            if error.code == "broken":  # a sync has failed: reload the table from disk on next use
+                self._drop(opened)
             raise
         if change is not None:
-            self.unsynced.add(one)
+            self.unsynced.add(opened)
         return change
 
     def read(self, app: str, name: str, after: int = 0, limit: int = 1000) -> tuple[Head, list[tuple[Item, bytes]]]:
-        """See `Open.read`. NotFound when there is no such table."""
-        one = self._get(app, name)
-        with one.one:
-            return one.read(after, limit)
+        """Call `OpenTable.read`. Raises NotFound if the table does not exist."""
+        opened = self._get(app, name)
+        with opened.one:
+            return opened.read(after, limit)
 
     def record(self, app: str, name: str, id: int) -> tuple[Item, bytes]:
-        """One record."""
-        one = self._get(app, name)
-        with one.one:
-            if (item := one.table.items.get(id)) is None:
+        """Return a record and its data, or raise NotFound."""
+        opened = self._get(app, name)
+        with opened.one:
+            if (item := opened.table.items.get(id)) is None:
                 raise NotFound(
                     f"cannot find record {id} of {name}: it was evicted or never existed", code="no_such_record"
                 )
-            return item, one.data(item)
+            return item, opened.data(item)
 
     def _get(self, app: str, name: str, *, make: bool = False) -> OpenTable:
         with self._opening:
-            if (one := self._open.get((app, name))) is None:
-                folder = self._folder / app / check_name(name)
-                if not folder.is_dir():
+            if (opened := self._open.get((app, name))) is None:
+                directory = self._folder / app / check_name(name)
+                if not directory.is_dir():
                     if not make:
                         raise NotFound(
                             f"cannot find the shared data {name!r} of {app}: no unit has written it yet",
@@ -172,43 +171,43 @@ class TableFiles:
                         raise Refused(
                             f"cannot create {name!r}: the limit of {TABLES_MAX} tables is reached", code="tables"
                         )
-                one = self._open[app, name] = OpenTable(folder)
-            return one
+                opened = self._open[app, name] = OpenTable(directory)
+            return opened
 
-    def _drop(self, one: OpenTable) -> None:
+    def _drop(self, opened: OpenTable) -> None:
         with self._opening:
-            before, self._open = self._open, {key: other for key, other in self._open.items() if other is not one}
-            if len(self._open) < len(before):  # else another writer of the same moment has dropped it
-                one.journal.close(durable=False)
+            before, self._open = self._open, {key: other for key, other in self._open.items() if other is not opened}
+            if len(self._open) < len(before):  # otherwise a concurrent writer has already dropped it
+                opened.journal.close(durable=False)
 
     def sync(self) -> None:
-        """Bring to the disk what was written since the last time."""
+        """Sync the tables that have changed since the last call."""
         while self.unsynced:
             try:
                 self.unsynced.pop().sync()
             except Unavailable:
-                pass  # the next change of this table finds its journal broken and says so
+                pass  # the table's next change reports the broken journal
 
     def close(self) -> None:
         """Sync and close everything."""
         with self._opening:
-            for one in self._open.values():
-                with one.one, suppress(Unavailable):
-                    one.journal.close()
+            for opened in self._open.values():
+                with opened.one, suppress(Unavailable):
+                    opened.journal.close()
             self._open = {}
 
 
 class SharedTables:
-    """The files, for the event loop: with a word to callers that wait for a change."""
+    """Async wrapper for `TableFiles` that notifies waiters of changes."""
 
     def __init__(self, folder: Path) -> None:
         self.files = TableFiles(folder)
-        self.waiting: WeakValueDictionary[tuple[str, str], asyncio.Event] = WeakValueDictionary()  # of those who wait
+        self.waiting: WeakValueDictionary[tuple[str, str], asyncio.Event] = WeakValueDictionary()  # by app and table
         self._syncing: asyncio.Task[None] | None = None
         self.on_change: list[Callable[[str, str, Head], None]] = []  # app, table, its head
 
     async def change(self, app: str, name: str, decide: Decision, data: bytes = b"") -> TableChange | None:
-        """Write what `decide` makes of the table as it is. None, or an error: nothing was changed."""
+        """Write the change that `decide` returns. If it returns None or raises, nothing changes."""
         change = await asyncio.to_thread(self.files.change, app, name, decide, data)
         if change is None:
             return None
@@ -223,15 +222,15 @@ class SharedTables:
     async def read(
         self, app: str, name: str, after: int = 0, limit: int = 1000
     ) -> tuple[Head, list[tuple[Item, bytes]]]:
-        """A table with the first records behind `after`."""
+        """Return a table's head and the first records after the ID `after`."""
         return await asyncio.to_thread(self.files.read, app, name, after, limit)
 
     def change_of(self, app: str, name: str) -> asyncio.Event:
-        """Set at the next change of the table. Take it before you read, and you miss nothing."""
+        """Return an event that is set at the table's next change. Get it before reading, to miss none."""
         return self.waiting.setdefault((app, name), asyncio.Event())
 
     async def _sync_soon(self) -> None:
-        while self.files.unsynced:  # again for what came while the disk was busy
+        while self.files.unsynced:  # repeat for writes that arrived during the sync
             await asyncio.sleep(SYNC_AFTER_S)
             await asyncio.to_thread(self.files.sync)
 

@@ -1,13 +1,12 @@
-"""Unit data: what units report and share, and what the platform tells them, over the socket in `$HEADWORKS_SOCKET`.
+"""The server side of the unit API on `$HEADWORKS_SOCKET`: reports, values, shared data and pushes.
 
-A unit identifies itself with `$HEADWORKS_TOKEN`, which belongs to one run; a pid is never trusted. Everything exists
-twice: as plain HTTP calls below `/v1/self` for shells, and as messages of one WebSocket (`api/channel.py`) for programs
-that send much. `headworks.unit` is a client for both.
+A unit authenticates with `$HEADWORKS_TOKEN`, which belongs to one run; a PID is never trusted. The API has two forms:
+plain HTTP below `/v1/self` for shell scripts, and a WebSocket (`api/channel.py`) for high message rates.
+`headworks.unit` is a client for both, and this module holds the state that they share.
 
-This module holds what both need: the owners of tokens (`Tokens`), values, shared data, reports and pushes. When a unit
-reports that it is ready, its status or its health, the loop gets the same events as from boot or a probe.
+When a unit reports its readiness, status or health, the loop receives the same events as from boot or a probe.
 
-For authors of units: docs/guides/unit-api.md. All details: docs/reference/channel.md.
+Guide: docs/guides/unit-api.md. Reference: docs/reference/channel.md.
 """
 
 from __future__ import annotations
@@ -45,11 +44,11 @@ from headworks.values.embedded import Embedded
 if TYPE_CHECKING:
     from headworks.values.redis import RedisMirror
 
-STATUS_EVERY_S = 1.0  # a status is written down no more often; of several the newest counts
+STATUS_EVERY_S = 1.0  # minimum interval between status commits; the latest wins
 
 
 class CallingRun(NamedTuple):
-    """The run that speaks."""
+    """The authenticated run behind a request."""
 
     run: str
     instance: str
@@ -57,7 +56,7 @@ class CallingRun(NamedTuple):
 
 
 class Tokens:
-    """Whose token it is. Only living runs have one that counts."""
+    """Maps tokens to runs. Only the tokens of active runs are valid."""
 
     def __init__(self, token: Callable[[str], str]) -> None:
         self._token = token
@@ -65,7 +64,7 @@ class Tokens:
         self._tokens: dict[str, tuple[str, str]] = {}  # instance: run, token
 
     def update(self, state: State, names: Iterable[str]) -> None:
-        """These instances may have other runs now."""
+        """Refresh the tokens of instances whose run may have changed."""
         for name in names:
             instance = state.instances.get(name)
             run = instance.run.id if instance is not None and instance.run is not None else ""
@@ -79,7 +78,7 @@ class Tokens:
                 self._runs[token], self._tokens[name] = run, (run, token)
 
     def run_with(self, token: str) -> CallingRun:
-        """The owner of a token; Denied when there is none."""
+        """Return the run that owns a token, or raise Denied."""
         run = self._runs.get(token)
         if run is None:
             raise Denied(
@@ -92,7 +91,7 @@ class Tokens:
 
 
 class UnitData:
-    """What units reach."""
+    """The state and operations behind the unit API."""
 
     def __init__(
         self, home: Path, token: Callable[[str], str], controller: Controller, clock: Clock, store: Store
@@ -104,20 +103,20 @@ class UnitData:
         self.pushes = Pushes(store)
         self.tables = SharedTables(home / Layout.SHARED_DATA)
         self.values: Embedded
-        self.redis: RedisMirror | None = None  # shares values with others
+        self.redis: RedisMirror | None = None  # mirrors values to Redis
         self._redis_problem = ""
         self._config_changed = asyncio.Event()
-        self.dropped = 0  # readings that units had no room for
-        self.over = False  # no caller shall wait for news any longer
-        self.watches: set[Watch] = set()  # of people who watch values
+        self.dropped = 0  # readings that units dropped from full buffers
+        self.over = False  # set at exit, to end long polls
+        self.watches: set[Watch] = set()  # users' watches on values
         self._home, self._folder = home, home / Layout.STORE_FOLDER
-        self._statuses: dict[str, str] = {}  # run: its newest words, to be written down
-        self._targets: dict[str, tuple[str, list[TargetState]]] = {}  # instance of a stage: its run, and what that said
+        self._statuses: dict[str, str] = {}  # run: latest status, pending commit
+        self._targets: dict[str, tuple[str, list[TargetState]]] = {}  # stage instance: run and its last report
         self.on_stage_report: Callable[[list[TargetState], list[TargetState]], None] = lambda before, after: None
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def start(self, state: State, meter: Meter) -> None:
-        """Read what there is, then take part in every turn of the loop."""
+        """Load the stored data and subscribe to the loop's commits."""
         self.values = await open_values(self._folder)
         await self.incidents.load()
         await self.pushes.load()
@@ -130,32 +129,34 @@ class UnitData:
             start_task(work, self._tasks)
 
     def on_commit(self, state: State, keys: set[str]) -> None:
-        """See `World.on_commit`."""
+        """Update tokens, pushes and reports after a commit."""
         self._update(state, names_in(keys, "processes"))
         self._config_changed.set()
-        asked = map(state.requests.get, map(request_in, keys))
-        self.pushes.push_reloads(state, [each for each in asked if each is not None and each.status == "open"])
+        requests = map(state.requests.get, map(request_in, keys))
+        self.pushes.push_reloads(
+            state, [request for request in requests if request is not None and request.status == "open"]
+        )
 
     async def _share_values(self) -> None:
-        """Use the Redis that the configuration names."""
-        used = "embedded"
+        """Keep the Redis mirror in line with the configured `values` engine."""
+        active = "embedded"
         while True:
             spec = self.controller.state.spec
-            wanted = "embedded" if spec is None else spec.engines.get("values", "embedded")
-            if wanted != used:
+            configured = "embedded" if spec is None else spec.engines.get("values", "embedded")
+            if configured != active:
                 if self.redis is not None:
                     await self.redis.close()
                 self.redis, problem = None, ""
-                if wanted != "embedded":
+                if configured != "embedded":
                     problem = await asyncio.to_thread(_engine_problem, str(self._home), self.controller.state)
-                self._redis_problem, used = problem, "" if problem else wanted
-                if used not in ("", "embedded"):
-                    self.redis = self._mirror(wanted)
+                self._redis_problem, active = problem, "" if problem else configured
+                if active not in ("", "embedded"):
+                    self.redis = self._mirror(configured)
             await self._config_changed.wait()
             self._config_changed.clear()
 
     def _mirror(self, address: str) -> RedisMirror | None:
-        """A connection to a Redis; None when there can be none."""
+        """Create the Redis mirror, or log the reason and return None."""
         try:
             from headworks.values.redis import RedisMirror
 
@@ -170,18 +171,18 @@ class UnitData:
 
     @property
     def shares_values(self) -> bool:
-        """Whether the configuration names a Redis."""
+        """Whether the configuration specifies a Redis server."""
         return self.redis is not None or bool(self._redis_problem)
 
     def values_trouble(self) -> str:
-        """Why values cannot be shared now, and how many readings wait; empty when all is well."""
+        """Describe why values cannot be mirrored and how many are queued. Empty if there is no problem."""
         if self.redis is None or not self.redis.trouble:
             return self._redis_problem
         lost = f", and {self.redis.lost} were dropped" if self.redis.lost else ""
         return f"{self.redis.trouble}; {self.redis.waiting} readings are queued{lost}"
 
     def dropped_values(self) -> dict[str, int]:
-        """Readings that were dropped on their way, by the place where they waited."""
+        """Return the counts of dropped readings, by the queue that dropped them."""
         return {"unit": self.dropped} | ({} if self.redis is None else {"redis": self.redis.lost})
 
     def _update(self, state: State, names: Iterable[str]) -> None:
@@ -191,23 +192,23 @@ class UnitData:
         self.reporter.update(state, names, self.clock.now())
 
     async def _measure(self, meter: Meter) -> None:
-        """Report once a minute what each run uses."""
+        """Report each run's resource usage once a minute."""
         while True:
             await asyncio.sleep(EVERY_S)
             now = self.clock.now()
             self.reporter.add_usage(await meter.sample(self.controller.state, now.steady), now)
 
-    # --- what a unit says about itself
+    # --- self-reports of units
 
     def run_of(self, who: CallingRun) -> Run:
-        """The run that speaks, as it is now."""
+        """Return the current state of the calling run, or raise Denied if it has exited."""
         instance = self.controller.state.instances.get(who.instance)
         if instance is None or instance.run is None or instance.run.id != who.run:
             raise Denied(f"cannot act on behalf of {who.run}: the run has ended", code="no_such_run")
         return instance.run
 
     def writer(self, who: CallingRun) -> Writer:
-        """Who writes to shared data now."""
+        """Return the caller's identity for a write to shared data."""
         instances = self.controller.state.instances
 
         def lives(run: str) -> bool:
@@ -217,15 +218,15 @@ class UnitData:
         return Writer(who.instance, who.run, self.clock.now().wall, lives)
 
     def ready(self, who: CallingRun) -> bool:
-        """It says that it is ready; False when its spec asks a probe or its log instead."""
+        """Handle a readiness notification. Returns False if the spec uses a probe or log pattern instead."""
         event = RunReady(who.run, "readiness notification received")
-        heeded = is_accepted(self.controller.state, event)
-        if heeded:
+        accepted = is_accepted(self.controller.state, event)
+        if accepted:
             self.controller.report(event)
-        return heeded
+        return accepted
 
     def status(self, who: CallingRun, text: str) -> None:
-        """What it is doing, in its own words."""
+        """Record a run's status text, at a limited rate."""
         text = text[:DETAIL_MAX]
         if who.run in self._statuses:
             self._statuses[who.run] = text
@@ -242,40 +243,42 @@ class UnitData:
         del self._statuses[run]
 
     def note_targets(self, who: CallingRun, targets: list[TargetState]) -> None:
-        """How a stage gets on. Only in memory: it says so again to the next system process."""
+        """Record a stage's progress, in memory only: the stage resends it to the next system process."""
         run, before = self._targets.get(who.instance, ("", []))
         self._targets[who.instance] = who.run, targets
         self.on_stage_report(before if run == who.run else [], targets)
 
     def stage_targets(self) -> dict[str, list[TargetState]]:
-        """By instance, what the stages that run have said last."""
+        """Return the last reported progress of each running stage, by instance."""
         runs = {
-            name: one.run.id for name in self._targets if (one := self.controller.state.instances.get(name)) and one.run
+            name: instance.run.id
+            for name in self._targets
+            if (instance := self.controller.state.instances.get(name)) and instance.run
         }
-        self._targets = {name: said for name, said in self._targets.items() if runs.get(name) == said[0]}
+        self._targets = {name: report for name, report in self._targets.items() if runs.get(name) == report[0]}
         return {name: targets for name, (_, targets) in sorted(self._targets.items())}
 
     def health(self, who: CallingRun, ok: bool, detail: str) -> None:
-        """How it feels; heard like the answer of a health probe."""
+        """Handle a self-reported health status like the result of a health check."""
         self.controller.report(ProbeCompleted(who.run, ok, detail[:DETAIL_MAX] or "readiness notification received"))
 
     def statistics(self) -> dict[str, int]:
-        """Callers that wait for pushes and for shared data, and readings that units had no room for."""
+        """Return the number of waiters for pushes and shared data, and of readings that units dropped."""
         return {
             "waiting": len(self.pushes.waiting) + len(self.tables.waiting),
             "dropped_by_units": self.dropped,
         }
 
     def release_waiters(self) -> None:
-        """Callers that wait for news get their answer now, and ask the next system process."""
+        """Complete all long polls and watches, so that clients reconnect to the next system process."""
         self.over = True
-        for news in (*self.pushes.waiting.values(), *self.tables.waiting.values()):
-            news.set()
+        for event in (*self.pushes.waiting.values(), *self.tables.waiting.values()):
+            event.set()
         for watch in list(self.watches):
             watch.close()
 
     async def close(self) -> None:
-        """Keep what is to be kept; once no caller is served any more."""
+        """Flush and close everything. Call it after the API server has stopped."""
         for task in self._tasks:
             task.cancel()
         await self.reporter.finish()
@@ -286,7 +289,7 @@ class UnitData:
 
 
 def _engine_problem(home: str, state: State) -> str:
-    """Why the port of the service that provides an engine may lead to another server. Blocks."""
+    """Return why the port of an engine's service might reach the wrong server, if it might. Blocking."""
     for unit in state.spec.units.values() if state.spec is not None else ():
         if unit.provides is not None and unit.provides.engines:
             instance = state.instances.get(unit.full_name)
