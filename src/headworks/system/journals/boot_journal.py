@@ -1,12 +1,10 @@
-"""Boot's journals: the events that boot sent, and the requests that it got, in `runtime/boot/data` and
-`runtime/boot/requests`.
+"""Journals of the events from boot (`runtime/boot/data`) and the requests to it (`runtime/boot/requests`).
 
-Boot itself writes no journal: it needs few resources and never waits for a disk. It numbers its events, and repeats to
-each new client those that it still remembers. So this process stores each event once, also events from while it was
-away. Lines are written a moment late, since no decision needs them: they are for users who want to know what happened
-between the processes.
+Boot writes no journal itself, so that it stays small and never blocks on the disk. It numbers its events and replays
+the retained ones to each new client. This process therefore stores each event once, including those from its own
+downtime. Writes are deferred, because the journals only serve users who inspect the traffic between the processes.
 
-Who calls this: `system/boot/connection.py` (events), `system/runs/effects.py` (requests).
+Called by `system/boot/connection.py` (events) and `system/runs/effects.py` (requests).
 """
 
 from __future__ import annotations
@@ -45,26 +43,26 @@ class BootJournal:
         self._last_seq = int(last.key or b"0") if last else 0
 
     def record_event(self, message: Mapping[str, Any]) -> None:
-        """An event from boot. One that is stored already is skipped."""
+        """Queue an event from boot, unless it is a duplicate."""
         seq = int(message.get("seq", 0))
         if seq > self._last_seq:
             self._last_seq = seq
             self._heard.put(_record(str(seq), message))
 
     def record_request(self, op: str, run: str, **fields: Any) -> None:
-        """Something that boot was asked to do."""
+        """Queue a request that was sent to boot."""
         self._asked.put(_record(run, {"op": op, "run": run, **fields}))
 
     async def flush(self) -> None:
-        """Return when all events so far are stored: then boot may forget them."""
+        """Wait until all queued events are written, after which boot may discard them."""
         await self._heard.written()
 
     async def run(self) -> None:
-        """Write new entries. Runs until it is cancelled."""
+        """Write new entries until cancelled."""
         await asyncio.gather(self._heard.run(), self._asked.run())
 
     def close(self) -> None:
-        """Write the remaining entries and release the folders."""
+        """Write the remaining entries and close the journals."""
         for writer, journal in zip((self._heard, self._asked), self._journals, strict=True):
             writer.close()
             journal.close(durable=False)
@@ -75,7 +73,7 @@ def _record(key: str, value: Mapping[str, Any]) -> Record:
 
 
 def _append(journal: Journal, records: list[Record]) -> None:
-    """In halves if one batch cannot hold them, as with long commands. A full disk may then repeat a half."""
+    """Append records, splitting an oversized batch in half. A retry after a full disk may duplicate one half."""
     try:
         journal.append(records, durable=False)
     except Refused:

@@ -1,14 +1,13 @@
-"""Damage watch: checks the journals of a home and the history of its store once after each start, so that users learn
-of damaged bytes while a backup may still have the lost data.
+"""Scans the journals and the store's history after each start, to find corruption while a backup may have the data.
 
-It runs in the background: it reads one segment at a time and pauses in between. It writes its findings to the file
-`heal` in the journal's folder; the next writer of the journal then moves the damaged bytes aside
-(`streams/log/recovery/quarantine.py`). This happens at once, unless another process is writing the journal now.
-`host/damage_list.py` lists all damaged bytes that were moved aside; `hw status` and `hw doctor` show that list.
+The scan runs in the background, one segment at a time with pauses in between. Findings go to the file `heal` in the
+journal's directory, and the journal's next writer quarantines the corrupt bytes (`streams/log/recovery/quarantine.py`).
+That happens immediately unless another process has the journal open. `host/damage_list.py` lists the quarantined data
+for `hw status` and `hw doctor`.
 
-A store whose history is damaged forgets that history. `startup/store_repair.py` has checked its entries before.
+A corrupt store history is compacted away. `startup/store_repair.py` has already checked the store's entries.
 
-Who calls this: `serving.py`, `api/platform.py`.
+Used by `serving.py` and `api/platform.py`.
 """
 
 from __future__ import annotations
@@ -31,14 +30,14 @@ from headworks.streams.log.reader import Reader
 from headworks.streams.log.recovery.quarantine import REQUEST_NAME
 from headworks.streams.log.segment import base_offsets
 
-FIRST_AFTER_S = 5.0  # leaves the first seconds to the start itself
-BUSY_SHARE = 0.1  # of one processor, at most
-LIST_SHARE = 0.01  # limits how often the list is created again
-SEGMENTS_MAX = 2000  # examined after one start
+FIRST_AFTER_S = 5.0  # avoids competing with startup
+BUSY_SHARE = 0.1  # maximum fraction of one CPU
+LIST_SHARE = 0.01  # limits how often the list is rebuilt
+SEGMENTS_MAX = 2000  # scanned per start
 
 
 class DamageScan:
-    """The damage in one home."""
+    """Finds and lists the corruption in one home."""
 
     def __init__(self, home: Path, store: Store) -> None:
         self._home, self._store = home, store
@@ -49,11 +48,11 @@ class DamageScan:
 
     @property
     def latest(self) -> list[Damage]:
-        """What was known at the last request. Costs nothing."""
+        """The cached result of the last call to `known`."""
         return self._known
 
     async def known(self) -> list[Damage]:
-        """All damage known so far."""
+        """Return all corruption found so far, and log new findings."""
         if time.monotonic() >= self._fresh_until:
             began = time.monotonic()
             self._known = await asyncio.to_thread(find_damage, self._home)
@@ -65,12 +64,12 @@ class DamageScan:
         return self._known
 
     async def run(self) -> None:
-        """Check all journals once; runs until it is cancelled."""
+        """Check the store's history and all journals once."""
         try:
             await asyncio.sleep(FIRST_AFTER_S)
             await self.known()
             await self._check_history()
-            await self._look_through()
+            await self._scan_journals()
         finally:
             self._ends = True
 
@@ -86,24 +85,24 @@ class DamageScan:
         with closing(connect(self._home / Layout.STORE_FILE, read_only=True)) as db:
             return damaged_history(db)
 
-    async def _look_through(self) -> None:
-        left = SEGMENTS_MAX
-        for folder in await asyncio.to_thread(lambda: list(journals(self._home))):
-            for base in base_offsets(folder)[-left:] if left else ():
-                left -= 1
+    async def _scan_journals(self) -> None:
+        remaining = SEGMENTS_MAX
+        for directory in await asyncio.to_thread(lambda: list(journals(self._home))):
+            for base in base_offsets(directory)[-remaining:] if remaining else ():
+                remaining -= 1
                 began = time.monotonic()
-                await asyncio.to_thread(self._check_segment, folder, base)
+                await asyncio.to_thread(self._check_segment, directory, base)
                 await asyncio.sleep((time.monotonic() - began) / BUSY_SHARE)
 
-    def _check_segment(self, folder: Path, base: int) -> None:
-        """In a thread, which ends soon after this process does."""
-        with Reader(folder) as reader:
+    def _check_segment(self, directory: Path, base: int) -> None:
+        """Runs in a thread, which stops early once the scan is cancelled."""
+        with Reader(directory) as reader:
             _, error = reader.check_segment(base, enough=lambda: self._ends)
         if error is not None:
-            with suppress(OSError, Conflict, Unavailable):  # a full disk: the next start checks again
+            with suppress(OSError, Conflict, Unavailable):  # disk full: the next start checks again
                 problem = error.message.removeprefix("cannot read ")
-                text = f"{describe_journal(self._home, folder)} is corrupt: {problem}\n"
-                known = (folder / REQUEST_NAME).read_text() if (folder / REQUEST_NAME).exists() else ""
-                files.replace(folder / REQUEST_NAME, (known.replace(text, "") + text).encode(), durable=False)
-                Journal.open(folder).close()
+                text = f"{describe_journal(self._home, directory)} is corrupt: {problem}\n"
+                findings = (directory / REQUEST_NAME).read_text() if (directory / REQUEST_NAME).exists() else ""
+                files.replace(directory / REQUEST_NAME, (findings.replace(text, "") + text).encode(), durable=False)
+                Journal.open(directory).close()
             self._fresh_until = 0.0

@@ -1,10 +1,10 @@
-"""Health history: how the platform and its machine were, for each minute of the last day, in `runtime/system/health`.
+"""The last day of health reports for the platform and its machine, in `runtime/system/health`.
 
-One record is one report, complete in itself: JSON, compressed with zlib. So damaged bytes lose only the records that
-they are in. There is a record for each minute, and one soon after a state has changed. On a full disk records wait in
-memory until there is room. Format: docs/contributors/formats/system-journals.md.
+Each record is a self-contained report in zlib-compressed JSON, so corruption loses only the records that it hits. One
+is written every minute and shortly after each state change. While the disk is full, records are queued in memory.
+Format: docs/contributors/formats/system-journals.md.
 
-Who writes: `system/health/monitor.py`. Who reads: `api/health.py`.
+Written by `system/health/monitor.py` and read by `api/health.py`.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from headworks.streams.log.record_batch import Record
 
 KEEP = Keep(segment_bytes_max=4 << 20, segment_ms_max=2 * 3_600_000, bytes_max=64 << 20, ms_max=25 * 3_600_000)
 WAITING_MAX = 1500  # a day on a full disk
-VALID_S = 150.0  # a report stands for the time until the next one, but no longer than this
+VALID_S = 150.0  # a report is valid until the next one, but at most this long
 
 
 class HealthHistory:
-    """The writer and reader of the journal. There is no folder until something is written."""
+    """Writes and reads the journal. The first write creates its directory."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -40,11 +40,11 @@ class HealthHistory:
         self._writer.executor = ThreadPoolExecutor(1, "health-history")
 
     def put(self, report: HealthReport) -> None:
-        """Have it written soon."""
+        """Queue a report for writing."""
         self._writer.put(report)
 
     async def run(self) -> None:
-        """Write what comes; ends by being cancelled."""
+        """Write queued reports until cancelled."""
         await self._writer.run()
 
     def _write(self, reports: Iterable[HealthReport]) -> None:
@@ -56,13 +56,13 @@ class HealthHistory:
             self._journal.retain()
 
     def close(self) -> None:
-        """Write what is left, and give the folder back."""
+        """Write the remaining reports and close the journal."""
         self._writer.close()
         if self._journal is not None:
             self._journal.close()
 
     async def newest(self) -> HealthReport | None:
-        """The last report, also of an earlier process."""
+        """Return the latest report, which may be from an earlier process."""
         return await asyncio.to_thread(self._newest)
 
     def _newest(self) -> HealthReport | None:
@@ -73,27 +73,27 @@ class HealthHistory:
         return _report(last) if last is not None else None
 
     async def at(self, at: float) -> HealthReport:
-        """How it was at this instant. NotFound when no report says that."""
+        """Return the report that was valid at the given time, or raise NotFound."""
         await self._writer.written(or_trouble=True)
         return await asyncio.to_thread(self._at, at)
 
     def _at(self, at: float) -> HealthReport:
-        found: Record | None = None
+        latest: Record | None = None
         if self._folder.exists():
             with JournalReader(self._folder) as reader:
                 offset = reader.find(int((at - VALID_S) * 1000))
                 while records := reader.read(offset):
-                    older = [one for one in records if one.timestamp_ms <= at * 1000]
-                    found = older[-1] if older else found
+                    older = [record for record in records if record.timestamp_ms <= at * 1000]
+                    latest = older[-1] if older else latest
                     if len(older) < len(records):
                         break
                     offset = records[-1].offset + 1
-        if found is None or found.timestamp_ms < (at - VALID_S) * 1000:
+        if latest is None or latest.timestamp_ms < (at - VALID_S) * 1000:
             hint = (
                 "reports are kept for one day, and recorded only while the platform is running with `health:` enabled"
             )
             raise NotFound("cannot find a health report for that time", hint=hint, code="no_report")
-        return _report(found)
+        return _report(latest)
 
 
 def _report(record: Record) -> HealthReport:

@@ -1,15 +1,15 @@
-"""Process folders: the four folders in which a runtime process (boot, system, a session) stores its data.
+"""The four directories in which a runtime process (boot, system or a session) stores its data.
 
     data/        its working data: a session's variables
-    requests/    the requests that it got, again after each change
-    scheduler/   requests that a clock will make
-    triggers/    requests that an event will make
+    requests/    the requests that it received, rewritten after each change
+    scheduler/   scheduled requests
+    triggers/    event-triggered requests
 
-Each folder is a journal in the segment format with one writer. A `ProcessTable` is its view: the newest record of each
-key counts, and a record without a value deletes the key. `refresh` writes all entries again now and then, so that old
-segments can be removed. `archive` moves the records away and leaves the table empty; `restore` brings them back.
+Each is a single-writer journal in the segment format. A `ProcessTable` is its materialized view: the newest record of a
+key wins, and a record without a value is a tombstone. `refresh` periodically rewrites all entries so that old segments
+can be deleted. `archive` moves the records out and empties the table; `restore` moves them back.
 
-Formats: docs/contributors/formats/process-folders.md. Who uses this: `runtime_plans.py` (system and boot),
+Formats: docs/contributors/formats/process-folders.md. Used by `runtime_plans.py` (system and boot) and
 `headworks.session`.
 """
 
@@ -35,23 +35,23 @@ BATCH_BYTES_MAX = 512 << 10
 
 
 class ProcessTable:
-    """The view of one folder, and its only writer. Not thread-safe."""
+    """The view of one journal, and its only writer. Not thread-safe."""
 
     def __init__(self, folder: Path, keep: Keep = KEEP) -> None:
         self.folder, self._keep = folder, keep
         self._journal = Journal.open(folder, keep)
         self.entries = entries(folder)
-        self._fresh_bytes = keep.bytes_max if self.entries else 0  # since the last refresh; unknown means many
+        self._fresh_bytes = keep.bytes_max if self.entries else 0  # since the last refresh; assume many if unknown
         if not self.entries:
-            self._journal.retain()  # nothing there counts any more; `put` may never write enough to come to it
+            self._journal.retain()  # all records are obsolete, and `put` may never write enough to trigger retention
 
     @property
     def next_offset(self) -> int:
-        """Up to where the view reflects the journal."""
+        """The journal offset up to which the view is current."""
         return self._journal.next_offset
 
     def put(self, changes: Mapping[str, Any], at: float) -> None:
-        """Set these entries, None removes one: all of them or none. They outlive this process at once."""
+        """Set entries atomically; None deletes one. On return, the change survives a crash of this process."""
         data = [Record(key.encode(), _encoded(value), timestamp_ms=int(at * 1000)) for key, value in changes.items()]
         self._journal.append(data, durable=False)
         for key, value in changes.items():
@@ -64,60 +64,60 @@ class ProcessTable:
             self.refresh(at)
 
     def refresh(self, at: float) -> None:
-        """Write every entry again, then let old segments go."""
-        for some in cut(self.entries):
-            records = [Record(key.encode(), _encoded(value), timestamp_ms=int(at * 1000)) for key, value in some]
+        """Rewrite every entry, then apply retention to the old segments."""
+        for batch in cut(self.entries):
+            records = [Record(key.encode(), _encoded(value), timestamp_ms=int(at * 1000)) for key, value in batch]
             self._journal.append(records, durable=False)
         self._fresh_bytes = 0
         self._journal.retain()
 
     def archive(self, to: Path) -> int:
-        """Put all records away in the folder `to`; how many. A death on the way leaves each in one of both places."""
+        """Move all records to the directory `to` and return their count. A crash leaves each in one of the two."""
         count = self._journal.next_offset - self._journal.first_offset
         self._journal.close()
         begin_segment(self.folder)
-        self._journal = Journal.open(self.folder, self._keep)  # first, or a reader would miss the old segments now
+        self._journal = Journal.open(self.folder, self._keep)  # first, or a reader would miss the moved segments
         move_segments(self.folder, to)
         self.entries, self._fresh_bytes = {}, 0
         return count
 
     def restore(self, away: Path) -> int:
-        """Bring back what `archive` put into `away`; how many records. What is newer than they still counts."""
+        """Restore the records that `archive` moved to `away`, and return the total count. Newer records still win."""
         restore_segments(away, self.folder)
         self.entries, self._fresh_bytes = entries(self.folder), self._keep.bytes_max
         return self._journal.next_offset - self._journal.first_offset
 
     def close(self, *, durable: bool = True) -> None:
-        """Give the folder back, unless told otherwise with everything on the disk."""
+        """Close the journal, syncing it first if `durable`."""
         self._journal.close(durable=durable)
 
 
 def records(folder: Path) -> Iterator[Record]:
-    """All records of a journal that may be written to now."""
+    """Yield all records of a journal, which may have an active writer."""
     with JournalReader(folder) as reader:
         offset = reader.first_offset()
-        while some := reader.read(offset):
-            yield from some
-            offset = some[-1].offset + 1
+        while batch := reader.read(offset):
+            yield from batch
+            offset = batch[-1].offset + 1
 
 
 def entries(folder: Path) -> dict[str, Any]:
     """The newest value of each key in a journal."""
-    found: dict[str, Any] = {}
+    values: dict[str, Any] = {}
     try:
         for record in records(folder):
             key = (record.key or b"").decode()
             if record.value is None:
-                found.pop(key, None)
+                values.pop(key, None)
             else:
-                found[key] = msgspec.json.decode(record.value)
-    except NotFound:  # old records went while we read them; what counts was written again before
+                values[key] = msgspec.json.decode(record.value)
+    except NotFound:  # retention removed old records during the read; the live ones were rewritten first
         return entries(folder)
-    return found
+    return values
 
 
 def begin_segment(folder: Path) -> None:
-    """Finish the newest segment of a journal that no writer has open; the next record begins another."""
+    """Roll a closed journal, so that the next record starts a new segment."""
     with JournalReader(folder) as reader:
         path_of(folder, reader.next_offset()).touch()
     files.sync(folder)
@@ -136,9 +136,9 @@ def move_segments(folder: Path, to: Path) -> None:
 
 def restore_segments(away: Path, folder: Path) -> None:
     """Move segments back, the newest first, so that a reader never sees a gap."""
-    if not (known := base_offsets(away)):
+    if not (bases := base_offsets(away)):
         raise NotFound(f"cannot restore from {away}: no archive found", code="no_such_archive")
-    for base in reversed(known):
+    for base in reversed(bases):
         for suffix in (INDEX, TIMES, LOG):
             if (path := path_of(away, base, suffix)).exists():
                 os.replace(path, folder / path.name)
@@ -151,5 +151,5 @@ def _encoded(value: Any) -> bytes | None:
 
 
 def cut(whole: Mapping[str, Any]) -> Iterator[list[tuple[str, Any]]]:
-    """The entries, in parts that fit into one batch."""
+    """Split the entries into chunks that each fit into one batch."""
     return batches(whole.items(), lambda entry: len(entry[0]) + len(_encoded(entry[1]) or b""), BATCH_BYTES_MAX)

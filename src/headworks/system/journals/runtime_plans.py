@@ -1,13 +1,12 @@
-"""Runtime plans: what the system process and boot will do on their own, in their folders `scheduler` and `triggers`.
+"""Publishes the planned actions of the system process and boot in their `scheduler` and `triggers` journals.
 
     runtime/system/scheduler   the schedules of each unit, and up to which instant their firings are recorded
     runtime/system/triggers    the other triggers of each unit
-    runtime/boot/scheduler     what boot does by a clock: expect signs of life, start the system process again
-    runtime/boot/triggers      for each living run, how boot will end it when the platform shuts down
+    runtime/boot/scheduler     timed actions of boot: expecting heartbeats, restarting the system process
+    runtime/boot/triggers      how boot will stop each active run when the platform shuts down
 
-These are copies for users and readers of topics; the originals are in the store and in boot. So they are written a
-moment late, and only in their newest state. Sessions store theirs in the same form: `process_folders.py`. Who calls
-this: `assemble.py`.
+These are copies for users and topic consumers; the store and boot are authoritative. Writes are therefore deferred and
+coalesced. Sessions store their plans in the same format (`process_folders.py`). Created by `assemble.py`.
 """
 
 from __future__ import annotations
@@ -35,13 +34,13 @@ from headworks.streams.log.journal_writer import JournalWriter
 from headworks.system.journals.process_folders import ProcessTable, cut
 
 LATE_S = 1.0
-WAITING_MAX = 100_000  # plans that are to be written; of each only the newest state waits
+WAITING_MAX = 100_000  # queued plans; only the latest value of each is kept
 
-Place = tuple[str, str]  # process and folder
+Place = tuple[str, str]  # process and directory
 
 
 class RuntimePlans:
-    """The writer of these folders. `put` may be called at any time; `run` writes."""
+    """Writes the four journals. `put` may be called at any time, and `run` does the writing."""
 
     def __init__(self, home: Path) -> None:
         self._views = home / Layout.VIEWS
@@ -51,11 +50,11 @@ class RuntimePlans:
             for name in ("scheduler", "triggers")
         }
         self._writer = JournalWriter(self._write, late_s=LATE_S, waiting_max=WAITING_MAX, log=log)
-        self._newest: dict[tuple[Place, str], Any] = {}  # the plans whose keys wait in the writer
-        self._changing = threading.Lock()  # of `_newest`
+        self._newest: dict[tuple[Place, str], Any] = {}  # latest values of the keys queued in the writer
+        self._changing = threading.Lock()  # guards `_newest`
 
     def put(self, process: str, name: str, key: str, value: Any) -> None:
-        """This is planned now; None: it is not any more. A function is called when it is written."""
+        """Set a plan, or delete it with None. A callable is evaluated at write time."""
         plan = ((process, name), key)
         with self._changing:
             if plan in self._newest or self._writer.put(plan):
@@ -64,7 +63,7 @@ class RuntimePlans:
     # --- the system process
 
     def start(self, state: State) -> None:
-        """Compare what is written with what is so; units that are gone go."""
+        """Reconcile the journals with the state, deleting the plans of removed units."""
         for name in ("scheduler", "triggers"):
             for unit in self._tables["system", name].entries.keys() - state.trigger_states.keys():
                 self.put("system", name, unit, None)
@@ -72,32 +71,32 @@ class RuntimePlans:
             self._update(state, unit)
 
     def on_commit(self, state: State, keys: set[str]) -> None:
-        """See `World.on_commit`."""
+        """Update the plans of units whose spec or trigger state has changed."""
         for unit in names_in(keys, "armed", "specs"):
             self._update(state, unit)
 
     def _update(self, state: State, unit: str) -> None:
-        """A task may run many times before this is written: the plan is derived then."""
+        """Queue the plans lazily, because a task may run many times before they are written."""
         self.put("system", "scheduler", unit, partial(_scheduled, state, unit))
         self.put("system", "triggers", unit, partial(_triggered, state, unit))
 
     # --- boot
 
     def boot_asked(self, spec: Mapping[str, Any]) -> None:
-        """Boot starts this run, and will end it as its spec says."""
+        """Record the stop and watchdog plans of a run that boot was asked to start."""
         self.put("boot", "triggers", spec["run"], {"when": "the platform shuts down", "do": "stop", **spec["stop"]})
         if spec.get("watchdog_s"):
             plan = {"every_s": spec["watchdog_s"], "do": "expect a watchdog heartbeat"}
             self.put("boot", "scheduler", spec["run"], plan)
 
     def on_boot_message(self, message: Mapping[str, Any]) -> None:
-        """A run that has ended needs no plans."""
+        """Delete the plans of a run that has exited."""
         if message.get("event") == "ended":
             for name in ("scheduler", "triggers"):
                 self.put("boot", name, str(message["run"]), None)
 
     def boot_seen(self, hello: Mapping[str, Any]) -> None:
-        """How boot cares for this process."""
+        """Record boot's restart plan for this process."""
         system = hello.get("system") or {}
         plan = {"when": "the system process exits", "do": "restart it with backoff"}
         self.put("boot", "triggers", "system", {**plan, "restarts": system.get("restarts")})
@@ -105,17 +104,17 @@ class RuntimePlans:
     # --- writing
 
     async def run(self) -> None:
-        """Write what comes; ends by being cancelled."""
+        """Write queued plans until cancelled."""
         await self._writer.run()
 
     def _write(self, plans: list[tuple[Place, str]]) -> None:
-        """What has changed, also while this is being written."""
+        """Write the plans, repeating for those that change during the write."""
         while plans:
             with self._changing:
                 values = {plan: self._newest[plan] for plan in plans}
             try:
                 self._write_tables(values)
-            except Refused:  # the writer forgets them
+            except Refused:  # the writer drops them
                 with self._changing:
                     for plan in plans:
                         del self._newest[plan]
@@ -128,28 +127,28 @@ class RuntimePlans:
 
     def _write_tables(self, values: Mapping[tuple[Place, str], Any]) -> None:
         waiting: dict[Place, dict[str, Any]] = {}
-        for (place, key), value in values.items():
-            waiting.setdefault(place, {})[key] = value() if callable(value) else value
-        for place, changes in waiting.items():
-            table = self._tables[place]
+        for (table_key, key), value in values.items():
+            waiting.setdefault(table_key, {})[key] = value() if callable(value) else value
+        for table_key, changes in waiting.items():
+            table = self._tables[table_key]
             changed = {key: value for key, value in changes.items() if value != table.entries.get(key)}
-            for some in cut(changed):
-                table.put(dict(some), time.time())
+            for batch in cut(changed):
+                table.put(dict(batch), time.time())
 
     def _note_views(self) -> None:
-        """Say which journal each view reflects, and up to which offset."""
+        """Record which journal each view reflects, and up to which offset."""
         views = [
             {"view": f"runtime.{process}.{name}", "topic": f"runtime.{process}.{name}", "offset": table.next_offset}
             for (process, name), table in self._tables.items()
         ]
-        with suppress(OSError):  # a full disk: the next write brings it
+        with suppress(OSError):  # disk full: the next write retries
             self._views.mkdir(mode=0o700, exist_ok=True)
             files.replace(
                 self._views / "system.json", json.dumps({"at": time.time(), "views": views}).encode(), durable=False
             )
 
     def close(self) -> None:
-        """Write what is left, and give the folders back."""
+        """Write the remaining plans and close the journals."""
         self._writer.close()
         self._note_views()
         for table in self._tables.values():

@@ -1,14 +1,14 @@
-"""Changes of the store as a journal, `runtime/store/changes`: any Kafka client reads them as the topic `store.changes`.
+"""Copies store changes to the journal `runtime/store/changes`, which Kafka clients read as the topic `store.changes`.
 
-Each change of an entry below `/user` is one record: it has the entry's key and value, no value after a deletion, and
-the revision in the header `hw-revision`. The platform's own entries change with every turn of the loop; `events` and
-the requests have what users need to know about them.
+Each change below `/user` is one record with the entry's key, its value (none for a deletion), and the revision in the
+header `hw-revision`. The platform's own entries are omitted: they change on every turn, and the event and request
+journals already cover them.
 
-The store does not wait for this journal. All changes of one revision are one batch, so after a crash the journal
-continues behind its last revision, and has each change once. If the store has deleted that part of its history, the
-newer entries are written as they are now; deletions from that time are missing.
+The store does not wait for this journal. Each revision is one batch, so after a crash the journal resumes from its last
+revision without duplicates. If the store has compacted that part of its history, the newer entries are written with
+their current values, and the deletions in the gap are lost.
 
-Who calls this: `assemble.py`. How the journal becomes a topic: `streams/broker/journal_topics.py`.
+Created by `assemble.py`. `streams/broker/journal_topics.py` exposes the journal as a topic.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ RETAIN_EVERY_S = 3600.0  # also when nothing changes
 
 
 class StoreJournal:
-    """The writer. There is no folder until something has changed."""
+    """Writes the journal. The first change creates its directory."""
 
     def __init__(self, store: Store, folder: Path) -> None:
         self._store, self._folder = store, folder
@@ -42,39 +42,42 @@ class StoreJournal:
         self._retained_at = time.monotonic()
 
     async def run(self) -> None:
-        """Write what changes; ends by being cancelled."""
+        """Copy changes until cancelled."""
         await asyncio.gather(self._writer.run(), self._follow())
 
     async def _follow(self) -> None:
-        place = (await self._store.status()).token
+        token = (await self._store.status()).token
         last = await asyncio.to_thread(_last_revision, self._folder)
-        since = Token(place.store_id, place.epoch, last if last <= place.rev else 0)  # 0: this is another store
+        since = Token(token.store_id, token.epoch, last if last <= token.rev else 0)  # 0: this is another store
         while True:
             try:
                 async for batch in self._store.watch(WATCHED, since=since):
                     if batch.events or time.monotonic() - self._retained_at > RETAIN_EVERY_S:
                         await self._append(batch.events, batch.rev)
                     since = batch.token
-            except Conflict:  # the store has forgotten what came then
+            except Conflict:  # the revisions after `since` were compacted
                 since = await self._catch_up(since)
 
     async def _catch_up(self, since: Token) -> Token:
-        """Write the entries that are newer than `since`; the place up to which that is all."""
-        place = (await self._store.status()).token
-        found = await self._store.list(WATCHED)
-        newer = sorted((entry for entry in found.entries if entry.mod_rev > since.rev), key=lambda one: one.mod_rev)
+        """Write the entries that are newer than `since`, and return the token to resume from."""
+        token = (await self._store.status()).token
+        listing = await self._store.list(WATCHED)
+        newer = sorted(
+            (entry for entry in listing.entries if entry.mod_rev > since.rev),
+            key=lambda newer_entry: newer_entry.mod_rev,
+        )
         for entry in newer:
             await self._append((Event(entry),), entry.mod_rev)
-        return Token(place.store_id, place.epoch, found.rev)
+        return Token(token.store_id, token.epoch, listing.rev)
 
     async def _append(self, events: tuple[Event, ...], revision: int) -> None:
-        """Return when it is written, as one batch."""
+        """Write the events as one batch, and wait for the write."""
         now_ms, header = int(time.time() * 1000), ((REVISION, str(revision).encode()),)
         records = [
             Record(event.key.encode(), None if event.deleted else event.entry.value, header, now_ms) for event in events
         ]
         self._writer.put(records)
-        await self._writer.written()  # on a full disk that takes its time, and the store keeps it all meanwhile
+        await self._writer.written()  # blocks while the disk is full; the store retains the changes meanwhile
 
     def _write(self, batches: list[list[Record]]) -> None:
         if self._journal is None:
@@ -85,16 +88,16 @@ class StoreJournal:
         self._retained_at = time.monotonic()
 
     def close(self) -> None:
-        """Write what is left, and give the folder back."""
+        """Write the remaining changes and close the journal."""
         self._writer.close()
         if self._journal is not None:
             self._journal.close()
 
 
-def _last_revision(folder: Path) -> int:
+def _last_revision(directory: Path) -> int:
     """The revision of the newest record; 0 when there is none."""
-    if not folder.exists():
+    if not directory.exists():
         return 0
-    with JournalReader(folder) as reader:
+    with JournalReader(directory) as reader:
         last = reader.last_record()
     return int(dict(last.headers)[REVISION] or 0) if last else 0
