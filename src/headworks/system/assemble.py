@@ -1,10 +1,10 @@
-"""Creates the parts of the system process, connects them, and starts them.
+"""Creates, connects and starts the components of the system process.
 
     store ─► state store ─► state ─► controller ◄─ boot connection · probes · triggers · unit data · clock · API
                                      └────► effects ─► boot
 
-The exit stack closes everything in reverse order. Who calls this: `__main__.py`. What comes after the first turn:
-`serving.py`.
+The exit stack closes everything in reverse order. Called by `__main__.py`. Startup continues in `serving.py` after the
+first turn.
 """
 
 from __future__ import annotations
@@ -66,17 +66,17 @@ from headworks.timeline import timeline_of
 
 
 async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
-    """Read the state and connect the parts. Nothing runs yet."""
-    folder = home / Layout.SYSTEM_FOLDER
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    """Load the state and connect the components, without starting them."""
+    directory = home / Layout.SYSTEM_FOLDER
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     close_to_others(home)
     version = OwnVersion(home)
     version.guard_topics()
     store, lost = await store_repair.open_store_of(home, keep_format=version.on_trial)
     closing.push_async_callback(store.close)
-    with suppress(OSError):  # a full disk: programs that look for this process ask boot
-        disk_reserve.replace(folder / "pid", processes.pid_file_content(os.getpid()), durable=False)
-    history = History(folder)
+    with suppress(OSError):  # disk full: clients get the PID from boot instead
+        disk_reserve.replace(directory / "pid", processes.pid_file_content(os.getpid()), durable=False)
+    history = History(directory)
     closing.push_async_callback(history.finish)
     state_store = StateStore(store, history)
     entries = await store_repair.load(state_store, store, home, lost)
@@ -84,7 +84,7 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
     clock = clock_of(home, entries)
 
     installation = installation_of(home)
-    controller = Controller(clock, state_store, with_derived(entries), failpoint(folder))
+    controller = Controller(clock, state_store, with_derived(entries), failpoint(directory))
     journal = BootJournal(home / Layout.BOOT_FOLDER)
     closing.callback(journal.close)
     boot_connection, log_subscriptions = BootConnection(str(home), clock, controller, journal), LogSubscriptions(home)
@@ -132,7 +132,7 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
     probes = Probes(context.installation, context.log_subscriptions, controller.report, data_dirs)
     changes = StoreWatcher(context.store, controller)
     smoke = SmokeTests(probes, controller.report)
-    arrivals, files_read = InputWatcher(context.home, controller), FileWatcher(context.home, controller)
+    arrivals, file_watcher = InputWatcher(context.home, controller), FileWatcher(context.home, controller)
     proxy = ProxyReconciler(Path(context.home), controller, context.boot_connection)
     controller.on_commit += [
         context.log_subscriptions.on_commit,
@@ -141,7 +141,7 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
         smoke.on_commit,
         proxy.on_commit,
         changes.on_commit,
-        files_read.on_commit,
+        file_watcher.on_commit,
         context.boot_connection.plans.on_commit,
     ]
     await follow_topics(context, arrivals, closing)
@@ -153,18 +153,18 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
     releases = follow_releases(context)
     context.boot_connection.plans.start(state)
     await context.unit_data.start(state, context.meter)
-    for part, close in (
+    for component, close in (
         (context.log_subscriptions, context.log_subscriptions.output.close),
         (data_dirs, data_dirs.close),
         (probes, probes.close),
         (smoke, smoke.close),
         (changes, changes.close),
-        (files_read, files_read.close),
+        (file_watcher, file_watcher.close),
     ):
-        part.start(state)
+        component.start(state)
         closing.callback(close)
-    told = StoreJournal(context.store, Path(context.home) / Layout.STORE_CHANGES)
-    closing.callback(told.close)
+    store_journal = StoreJournal(context.store, Path(context.home) / Layout.STORE_CHANGES)
+    closing.callback(store_journal.close)
     clock_monitor = closing.enter_context(ClockMonitor(Path(context.home), controller, context.clock))
     images = ImageKeeper(context.home, controller)
     closing.callback(images.close)
@@ -179,14 +179,14 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
         images.follow(),
         *releases,
         context.topics.follow(),
-        told.run(),
+        store_journal.run(),
         clock_monitor.run(),
     ):
         closing.callback(start_task(work).cancel)
 
 
 async def follow_topics(context: SystemContext, arrivals: InputWatcher, closing: AsyncExitStack) -> None:
-    """Triggers read the topics that this node uses, also when these become those of another node."""
+    """Keep triggers attached to the topics that this node uses, even when those move to another node."""
     controller = context.controller
     closing.callback(context.node_topics.close)
     await context.node_topics.start()
@@ -197,7 +197,7 @@ async def follow_topics(context: SystemContext, arrivals: InputWatcher, closing:
 
 
 def follow_releases(context: SystemContext) -> list[Coroutine[Any, Any, None]]:
-    """What happens to deployed apps by itself. Stale releases are found now, before a unit starts."""
+    """Return the background jobs for deployed apps. Stale releases are detected here, before any unit starts."""
     repair = ReleaseRepair(context.home, context.controller, context.boot_connection)
     repair.start()
     context.controller.on_commit.append(repair.on_commit)
@@ -208,9 +208,9 @@ def follow_releases(context: SystemContext) -> list[Coroutine[Any, Any, None]]:
 
 
 def note_name(installation: Installation, state: State, keys: set[str]) -> None:
-    """Save the platform's name in a file, for commands that need it while this process is away."""
+    """Save the platform's name in a file, for commands that need it while this process is down."""
     file = Path(installation.home) / Layout.PLATFORM_NAME
     if PLATFORM_KEY in keys and state.spec is not None:
-        with suppress(OSError):  # a full disk: the folder's name does as well
+        with suppress(OSError):  # disk full: the directory name serves as a fallback
             if not file.exists() or file.read_text().strip() != state.spec.name:
                 files.replace(file, f"{state.spec.name}\n".encode(), durable=True)

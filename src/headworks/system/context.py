@@ -1,4 +1,4 @@
-"""SystemContext: what the system process needs to run units. Created by `assemble.py`."""
+"""The components that the system process needs to run units. Created by `assemble.py`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from headworks.system.unit_data.unit_data import UnitData
 
 
 class SystemContext(Struct, frozen=True):
-    """The parts that the first turn may need. `serving.py` adds the others."""
+    """The components that the first turn may need. `serving.py` adds the rest."""
 
     home: str
     controller: Controller

@@ -1,8 +1,7 @@
-"""Serving: the second half of the system process's start. It adds the observers (health, alerts, damage, disk usage)
-and starts the web servers of the API.
+"""Second phase of startup: adds the observers (health, alerts, corruption, disk usage) and starts the API servers.
 
-No start of a unit depends on these, so this module is loaded while the first units run already. Who calls this:
-`__main__.py`. The first half: `assemble.py`.
+Units do not depend on these, so `__main__.py` imports this module while the first units are already running. The first
+phase is in `assemble.py`.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ from headworks.system.secrets.distribution import SecretDistribution
 
 
 def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContext:
-    """Create the observers. None of them runs yet."""
+    """Create the observers without starting them."""
     home, controller = Path(context.home), context.controller
     damage = DamageScan(home, context.store)
     disk = DiskCleaner(context)
@@ -67,7 +66,7 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
 
 
 def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
-    """Let them look, from now on."""
+    """Connect the observers and start their background tasks."""
     alerts = AlertWatch(context.controller, context.survey, context.notifier)
     heartbeat = Heartbeat(Path(context.home), context.controller, context.survey.current)
     context.controller.on_commit.append(heartbeat.on_commit)
@@ -104,20 +103,20 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
 
 
 async def serve(context: ApiContext, closing: AsyncExitStack) -> None:
-    """Serve the API. Calls that came earlier have waited at its sockets."""
+    """Serve the API, including the requests that are already queued on its sockets."""
     server = Server(application(context))
-    closing.push_async_callback(context.unit_data.close)  # last: until then it accepts data from units
+    closing.push_async_callback(context.unit_data.close)  # runs last: units send data until the server closes
     closing.push_async_callback(server.close)
     closing.callback(context.history.wake_readers)
-    closing.callback(context.unit_data.release_waiters)  # before: callers that wait get their answer now
+    closing.callback(context.unit_data.release_waiters)  # runs first, to complete pending long polls
     closing.callback(context.controller.release_waiters)
-    for door in context.api_sockets.open:
-        await server.listen(door.sock)
+    for api_socket in context.api_sockets.open:
+        await server.listen(api_socket.sock)
     closing.callback(start_task(context.api_sockets.restore_files(server.listen)).cancel)
 
 
 def server_for_nodes(context: ApiContext) -> Server:
-    """What answers other nodes. Their number and haste take nothing from the users of this machine."""
+    """Create a separate server for other nodes, so that their load does not count against local clients."""
     from headworks.nodes.calls import MESSAGE_BYTES_MAX
 
     return Server(for_nodes(context), MESSAGE_BYTES_MAX)

@@ -60,7 +60,7 @@ def current(home: Path) -> StageHistory:
 
 
 def _append_epoch(home: Path, history: StageHistory) -> StageHistory:
-    """The epochs of a stage's latest claim stay, however often the home starts while the target is unreachable."""
+    """Start an epoch. Those of a stage's latest claim survive any number of starts with the target unreachable."""
     latest = with_new_epoch(history.epochs, home)
     claimed = {
         word for entries in stage_memory.load(home).values() for text in entries.values() for word in text.split()
@@ -77,8 +77,8 @@ def _append_epoch(home: Path, history: StageHistory) -> StageHistory:
 
 def stage_home(home: Path, history: StageHistory, platform: str, unit: UnitSpec) -> StageHome:
     """Describe the home to a stage."""
-    place, is_embedded = topic_location.read(home), unit.streams.startswith("embedded")
-    is_detached = is_embedded and not place.here and (home / Layout.NODE_FORMER).exists()
+    location, is_embedded = topic_location.read(home), unit.streams.startswith("embedded")
+    is_detached = is_embedded and not location.here and (home / Layout.NODE_FORMER).exists()
     return StageHome(
         epochs=[epoch.id for epoch in history.epochs],
         restore=history.epochs[-1].restore if history.epochs else "",
@@ -86,7 +86,7 @@ def stage_home(home: Path, history: StageHistory, platform: str, unit: UnitSpec)
         is_clustered=(home / Layout.NODE_IDENTITY).exists(),
         placement="" if unit.node is None else "every" if unit.node.every else "chosen",
         legacy_change=_legacy_change(history, unit),
-        has_own_topics=is_embedded and place.role == "own",
+        has_own_topics=is_embedded and location.role == "own",
         shared_problem=DETACHED if is_detached else "",
     )
 

@@ -1,6 +1,6 @@
-"""What stages remember in the home, so that a position that vanishes from a target is not taken for a first start.
+"""Persistent stage memory, so that a position that vanishes from a target is not mistaken for a first start.
 
-The values belong to `stage/memory.py`. They follow a renamed stage, and are forgotten some time after it was removed.
+`stage/memory.py` defines the values. They follow a renamed stage, and are dropped some time after its removal.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from headworks import files
 from headworks.errors import Unavailable
 from headworks.home import Layout
 
-ENTRIES_MAX = 1000  # per stage; those that changed longest ago are forgotten first
+ENTRIES_MAX = 1000  # per stage; the least recently changed are evicted first
 _lock = threading.Lock()
 
 
