@@ -189,7 +189,7 @@ class Pipes:
 
     def _drop(self, name: str) -> None:
         if name:
-            for suffix in SUFFIXES:  # unlink first, so that the collector never opens a FIFO that nobody holds
+            for suffix in SUFFIXES:  # unlink first, so that the collector never opens a FIFO without a holder
                 remove(f"{self.folder}/{name}{suffix}")
                 remove(f"{self.folder}/{name}{suffix}{TARGET}")
             self._held.close(name)

@@ -24,7 +24,7 @@ NODE_SCRIPT = "cli/platform_upgrade/node_script.py"
 CONCERNS = {
     "HTTP on the wire": Concern(r'HTTP/1\.1\\r|startswith\(b?"HTTP/|b"transfer-encoding"', ("http_client.py",)),
     "replacing a file": Concern(
-        r"os\.replace\(new|os\.fsync\(file|(new|fresh)\.replace\(",
+        r"os\.replace\((new|temporary)|os\.fsync\(file|(new|fresh)\.replace\(",
         ("files.py", "disk_reserve.py", "sockets.py", "host/launcher.py"),
     ),
     "tables of the machine": Concern(r'"/proc/(net/tcp|self/mountinfo|sys/kernel/random/boot_id)', ("procfs.py",)),

@@ -35,7 +35,7 @@ async def pushes(of: Unit | None = None) -> AsyncGenerator[Push, None]:
         try:
             loop.call_soon_threadsafe(arrived.set)
         except RuntimeError:
-            pass  # the loop is closed, so nobody is waiting
+            pass  # the loop is closed, so no task is waiting
 
     source.talker.listeners.append(listen)
     try:

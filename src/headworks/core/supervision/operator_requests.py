@@ -62,15 +62,8 @@ def requested(draft: Draft, event: Requested, now: Now) -> None:
         request = msgspec.structs.replace(request, targets=targets or request.targets)
     request = msgspec.structs.replace(request, runs={instance.name: instance.number for instance in instances})
     put_request(draft, request)
-    record_event(
-        draft,
-        "Requested",
-        request.id,
-        now,
-        f"{request.verb} {_listed(request.targets, ' ')}, by {request.by}",
-        verb=request.verb,
-        by=request.by,
-    )
+    text = f"{request.verb} {_listed(request.targets, ' ')}, by {request.by}"
+    record_event(draft, "Requested", request.id, now, text, verb=request.verb, by=request.by)
     if request.deadline_at is not None:
         draft.timers.put(deadline_name(request.id), request.deadline_at)
     if request.verb in _ON_UNITS:

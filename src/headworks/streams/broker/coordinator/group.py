@@ -174,7 +174,7 @@ class ConsumerGroup(Struct):
         others = [member for member in self.members.values() if member.id not in own]
         if others and request.protocol_type != self.protocol_type:
             return error_codes.INCONSISTENT_PROTOCOL
-        if others and not {protocol.name for protocol in request.protocols} & self._common_protocols(others):
+        if others and not {protocol.name for protocol in request.protocols} & self._supported_by_all(others):
             return error_codes.INCONSISTENT_PROTOCOL
         if request.member:
             error = self._known(request.member, request.instance)
@@ -323,13 +323,13 @@ class ConsumerGroup(Struct):
             member.joining = None
             member.deadline_ms = now_ms + member.session_ms
 
-    def _common_protocols(self, members: Iterable[GroupMember]) -> set[str]:
+    def _supported_by_all(self, members: Iterable[GroupMember]) -> set[str]:
         """The protocols that all these members support."""
         return set.intersection(*({name for name, _ in member.protocols} for member in members))
 
     def _choose(self) -> str:
         """Among the protocols that all members support, choose the one that most prefer."""
-        common = self._common_protocols(self.members.values())
+        common = self._supported_by_all(self.members.values())
         votes = dict.fromkeys((name for name, _ in next(iter(self.members.values())).protocols if name in common), 0)
         for member in self.members.values():
             votes[next(name for name, _ in member.protocols if name in common)] += 1
