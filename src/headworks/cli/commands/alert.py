@@ -22,7 +22,7 @@ TEST_S = 90.0  # longer than the deadline of a delivery attempt
 
 
 def _sending(function: Function) -> Function:
-    """Adds what both commands have in common."""
+    """Add the options shared by `mail` and `webhook`."""
     for option in (
         click.option(
             "--timeout",
@@ -60,7 +60,9 @@ def ls(cli: CliContext) -> None:
     """
     from headworks.cli.alert_list import view
 
-    cli.show(cli.client().call("GET", "/v1/alerts"), view, lambda answer: [one["about"] for one in answer["alerts"]])
+    cli.show(
+        cli.client().call("GET", "/v1/alerts"), view, lambda answer: [entry["about"] for entry in answer["alerts"]]
+    )
 
 
 @alert.command()
@@ -81,7 +83,7 @@ def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
 
     body = {"note": note, "release": release}
     answer = cli.client().call("POST", f"/v1/alerts/{quote(name, errors=ANY_BYTES)}", body)
-    cli.show(answer, lines_of, lambda one: [one["about"]])
+    cli.show(answer, lines_of, lambda entry: [entry["about"]])
 
 
 @alert.command()
@@ -122,15 +124,15 @@ def _test_view(response: Answer, display: Display) -> list[str]:
 @click.option("--password-file", metavar="FILE", help="Read the password from this file.")
 @_sending
 @click.pass_obj
-def mail(cli: CliContext, /, to: tuple[str, ...], server: str, sender: str | None, **more: Any) -> None:
+def mail(cli: CliContext, /, to: tuple[str, ...], server: str, sender: str | None, **options: Any) -> None:
     """Send an alert by email."""
     from headworks.notifications.mail import Mail
     from headworks.operations.alerts.mail_progress import send_mail
     from headworks.operations.alerts.options import parse_server
 
-    relay = parse_server(server, **{name: more[name] for name in ("starttls", "tls", "user", "password_file")})
-    message, records = _input(cli, is_test=more["is_test"])
-    recipients = send_mail(Mail(relay, sender, to, message), records, more["timeout_s"])
+    relay = parse_server(server, **{name: options[name] for name in ("starttls", "tls", "user", "password_file")})
+    message, records = _input(cli, is_test=options["is_test"])
+    recipients = send_mail(Mail(relay, sender, to, message), records, options["timeout_s"])
     cli.message(f"sent to {', '.join(recipients)}" if recipients else "all recipients already have this alert")
 
 
@@ -149,7 +151,7 @@ def mail(cli: CliContext, /, to: tuple[str, ...], server: str, sender: str | Non
 )
 @_sending
 @click.pass_obj
-def webhook(cli: CliContext, /, url: str | None, url_file: str | None, **more: Any) -> None:
+def webhook(cli: CliContext, /, url: str | None, url_file: str | None, **options: Any) -> None:
     """Post an alert to a webhook.
 
     Webhook URLs are often secret, and other users can read the command line. Omit URL to read it from a file or from
@@ -160,9 +162,9 @@ def webhook(cli: CliContext, /, url: str | None, url_file: str | None, **more: A
     from headworks.notifications.webhook import Webhook
     from headworks.operations.alerts.options import read_headers, read_url
 
-    url, headers = read_url(url, url_file), read_headers(more["headers"], more["header_file"])
-    message, _ = _input(cli, is_test=more["is_test"])
-    deliver(Webhook(url, headers, more["form"] or format_for(url), message).send, more["timeout_s"])
+    url, headers = read_url(url, url_file), read_headers(options["headers"], options["header_file"])
+    message, _ = _input(cli, is_test=options["is_test"])
+    deliver(Webhook(url, headers, options["form"] or format_for(url), message).send, options["timeout_s"])
     cli.message("sent")
 
 

@@ -1,7 +1,7 @@
-"""`hw test`: builds and tests an app as `hw deploy` does, and releases nothing.
+"""`hw test`: builds and tests an app as `hw deploy` does, without creating a release.
 
-All of it happens in a copy that is removed afterwards, also for an app that is deployed: in the folder of its release,
-tests could change the files and the data of programs that run.
+Tests run in a temporary copy, even for a deployed app: in its release directory they could modify the files and data of
+running programs.
 
 Read next: `operations/releases/preparation.py`.
 """
@@ -51,31 +51,35 @@ def test(cli: CliContext, source: str, units: tuple[str, ...], deployed: bool, t
     client, path = cli.client(), Path(source)
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     if deployed or not path.exists():
-        found = _current_release(client, source)
+        app_source = _current_release(client, source)
     else:
-        found = Source(path, os.path.normpath(source)) if path.is_dir() else archive_source(path)
-    checked = nullcontext((found.path, "")) if found.path.is_dir() else checked_archive(client.home, found.path)
+        app_source = Source(path, os.path.normpath(source)) if path.is_dir() else archive_source(path)
+    checked = (
+        nullcontext((app_source.path, ""))
+        if app_source.path.is_dir()
+        else checked_archive(client.home, app_source.path)
+    )
     with checked as (path, _):
         tested = run_tests(
-            replace(found, path=path, deadline=deadline), platform_context(client), Listener(cli.message), units
+            replace(app_source, path=path, deadline=deadline), platform_context(client), Listener(cli.message), units
         )
     answer = {
-        "schema": "hw.test/1", "app": tested.app, "release": tested.release, "source": found.origin,
+        "schema": "hw.test/1", "app": tested.app, "release": tested.release, "source": app_source.origin,
         "commands": tested.commands, "units": dict(tested.units),
     }  # fmt: skip
     cli.show(answer, lambda shown, _: _result(shown), lambda shown: [shown["release"]])
 
 
 def _current_release(client: Client, app: str) -> Source:
-    """The release that a deployed app has now."""
+    """The current release of a deployed app."""
     from headworks.host.releases.folders import AppFolder
     from headworks.operations.releases.preparation import Source
 
-    known = next((one for one in client.call("GET", "/v1/apps")["apps"] if one["name"] == app), None)
-    if known is None:
+    deployed = next((entry for entry in client.call("GET", "/v1/apps")["apps"] if entry["name"] == app), None)
+    if deployed is None:
         hint = "specify an app directory, an archive, or an app listed by `hw app ls`"
         raise NotFound(f"cannot find {app}", hint=hint)
-    if not (release := known["release"]):
+    if not (release := deployed["release"]):
         hint = "specify a directory with an app.yaml, or a deployed app"
         raise Refused(f"cannot test {app}: it has no release", hint=hint)
     path = AppFolder(client.home.absolute(), app).versions / release
@@ -86,8 +90,8 @@ def _current_release(client: Client, app: str) -> Source:
 
 
 def _result(answer: Answer) -> list[str]:
-    told = "passed its tests" if answer["commands"] else "has no tests (no `test:` in app.yaml)"
-    lines = [f"{answer['app']} {answer['release']} ({source_label(answer['source'])}) {told}"]
+    outcome = "passed its tests" if answer["commands"] else "has no tests (no `test:` in app.yaml)"
+    lines = [f"{answer['app']} {answer['release']} ({source_label(answer['source'])}) {outcome}"]
     if any(answer["units"].values()):
         lines += [f"  {name}: {'passed' if count else 'no tests'}" for name, count in answer["units"].items()]
     return lines

@@ -1,9 +1,9 @@
 """`hw app`, `upgrade`, `rollback`, `releases`, `versions`: deployed apps and their releases.
 
-`hw deploy` makes releases. An upgrade is shown before it begins, and followed until it is over; the platform continues
-it without this command. Exit code 6: the new release has failed, and the old one runs again.
+`hw deploy` creates releases. An upgrade prints its plan and waits for the result, but does not depend on this command
+to finish. Exit status 6 means that the new release failed and was rolled back.
 
-The app `headworks` is the platform itself: `cli/platform_upgrade/`.
+The app `headworks` is the platform itself; see `cli/platform_upgrade/`.
 """
 
 from __future__ import annotations
@@ -37,23 +37,23 @@ from headworks.names import short_names, without_app
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 APP_OR_VERSION = "[APP|VERSION|WHEEL]"
-DIGEST_DIGITS = 10  # in tables; as many as the name of a release that has no other
+DIGEST_DIGITS = 10  # in tables; the length of a release name derived from the digest
 STATE_COLOURS = {"current": "green", "rolled back": "red", "upgrading": "yellow", "going back": "yellow"}
 
 
 def _known_apps(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    """Names that shells complete; none when the platform does not answer at once."""
+    """App names for shell completion; empty if the platform does not respond promptly."""
     cli = context.find_object(CliContext) or CliContext()
     try:
-        found = cli.client(read_s=1.0).at_once().call("GET", "/v1/apps")["apps"]
+        apps = cli.client(read_s=1.0).at_once().call("GET", "/v1/apps")["apps"]
     except Error:
         return []
-    return [one["name"] for one in found if one["name"].startswith(incomplete)]
+    return [entry["name"] for entry in apps if entry["name"].startswith(incomplete)]
 
 
 def _is_platform(app: str | None) -> bool:
-    """Whether `hw upgrade` means the platform: without an app, or with a version, a path or `[extras]`."""
-    return app is None or app == OF_PLATFORM or any(sign in app for sign in "./[")
+    """Whether `hw upgrade` targets Headworks itself: no app is given, or a version, a path or `[extras]` is."""
+    return app is None or app == OF_PLATFORM or any(char in app for char in "./[")
 
 
 def _checked(_context: click.Context, parameter: click.Parameter, app: str | None) -> str | None:
@@ -65,12 +65,12 @@ def _checked(_context: click.Context, parameter: click.Parameter, app: str | Non
 
 
 def app_name(*, required: bool = True, metavar: str | None = None) -> Callable[[Function], Function]:
-    """Adds APP."""
+    """Add the APP argument."""
     return click.argument("app", required=required, metavar=metavar, callback=_checked, shell_complete=_known_apps)
 
 
 def target(app: str, what: str) -> str:
-    """The path of the API for an app."""
+    """The API path of one of an app's resources."""
     return f"/v1/apps/{app}/{what}"
 
 
@@ -84,26 +84,26 @@ def app() -> None:
 @click.pass_obj
 def list_apps(cli: CliContext) -> None:
     """List apps and their current releases."""
-    cli.show(cli.client().call("GET", "/v1/apps"), app_table, lambda shown: [one["name"] for one in shown["apps"]])
+    cli.show(cli.client().call("GET", "/v1/apps"), app_table, lambda shown: [entry["name"] for entry in shown["apps"]])
 
 
 def app_table(answer: Answer, display: Display) -> list[str]:
     """`hw.apps/1` as a table."""
     rows = [
-        [one["name"], one["release"] or "platform.yaml", str(one["units"]), _nodes(one), _state(one)]
-        for one in answer["apps"]
+        [app["name"], app["release"] or "platform.yaml", str(app["units"]), _nodes(app), _state(app)]
+        for app in answer["apps"]
     ]
-    rows += [_candidate(one, {row[0] for row in rows}) for one in answer.get("candidates", ())]
+    rows += [_candidate(app, {row[0] for row in rows}) for app in answer.get("candidates", ())]
     if not rows:
         return ["no apps"]
     head = ["APP", "RELEASE", "UNITS", "NODES", "STATE"]
     if not any(row[3] for row in rows):
         head, rows = [*head[:3], head[4]], [[*row[:3], row[4]] for row in rows]
     reasons = [
-        f"{one['name']}/{name}: {reason}" for one in answer["apps"] for name, reason in one.get("reasons", {}).items()
+        f"{app['name']}/{name}: {reason}" for app in answer["apps"] for name, reason in app.get("reasons", {}).items()
     ]
     reasons += [note for app in answer["apps"] for note in (*_missing_notes(app), *_node_notes(app))]
-    reasons += _stale_notes([one for one in answer["apps"] if one["release"]])
+    reasons += _stale_notes([app for app in answer["apps"] if app["release"]])
     return [*columns(head, rows, display), *([""] if reasons else []), *reasons]
 
 
@@ -145,37 +145,37 @@ def _check_nodes(cli: CliContext, client: Client, name: str) -> None:
             raise click.exceptions.Exit(Exit.FAILED)
 
 
-def _candidate(one: Answer, known: Collection[str]) -> list[str]:
-    """An archive that waits in the folder of the apps."""
-    file = Path(one["path"]).name
-    if one["trouble"]:
-        return [file, "", "", "", one["trouble"]]
-    name = file if one["app"] in known else one["app"]
-    return [one["app"], "", "", "", f"candidate: `hw app start {shlex.quote(name)}` deploys {file}"]
+def _candidate(candidate: Answer, known: Collection[str]) -> list[str]:
+    """The table row for an undeployed archive in the apps directory."""
+    file = Path(candidate["path"]).name
+    if candidate["trouble"]:
+        return [file, "", "", "", candidate["trouble"]]
+    name = file if candidate["app"] in known else candidate["app"]
+    return [candidate["app"], "", "", "", f"candidate: `hw app start {shlex.quote(name)}` deploys {file}"]
 
 
-def _state(one: Answer) -> str:
-    upgrade = one["upgrade"]
+def _state(app: Answer) -> str:
+    upgrade = app["upgrade"]
     if upgrade is None:
-        return f"rolled back {short_names(one['rolled_back'])}" if one["rolled_back"] else ""
+        return f"rolled back {short_names(app['rolled_back'])}" if app["rolled_back"] else ""
     if upgrade["paused"]:
         return f"deployment of {upgrade['to']} paused: {short_names(upgrade['paused'])}"
-    word = (
+    activity = (
         f"rolling back to {upgrade['from'] or 'no release'}" if upgrade["goes_back"] else f"deploying {upgrade['to']}"
     )
     waits = f": {short_names(upgrade['waits'])}" if upgrade["waits"] else ""
-    return f"{word}, step {upgrade['wave']} of {upgrade['waves']}{waits}"
+    return f"{activity}, step {upgrade['wave']} of {upgrade['waves']}{waits}"
 
 
-def _ask_of_units(cli: CliContext, app: str, verb: str, timeout_s: float | None) -> None:
+def _hold_or_unhold(cli: CliContext, app: str, verb: str, timeout_s: float | None) -> None:
     """`hold` or `unhold` all units of an app."""
     from headworks.cli.commands.units import answer, ask
     from headworks.cli.progress import until_closed
 
     client = cli.client()
-    if any(one["several_nodes"] for one in _apps(client) if one["name"] == app):
-        asked = client.call("POST", target(app, "hold"), {"held": verb == "hold"})
-        answer(cli, until_closed(cli, client, asked, timeout_s=timeout_s))
+    if any(entry["several_nodes"] for entry in _apps(client) if entry["name"] == app):
+        submitted = client.call("POST", target(app, "hold"), {"held": verb == "hold"})
+        answer(cli, until_closed(cli, client, submitted, timeout_s=timeout_s))
         return
     names = [name for name in client.names() if name.startswith(f"{app}/")]
     if not names:
@@ -196,14 +196,14 @@ def start_app(cli: CliContext, app: str, timeout_s: float | None) -> None:
     directory that has not been deployed yet.
     """
     answer = cli.client().call("GET", "/v1/apps")
-    known = {one["name"] for one in answer["apps"]}
-    fitting = (one for one in answer.get("candidates", ()) if app in (one["app"], Path(one["path"]).name))
-    if app not in known and (candidate := next(fitting, None)) is not None:
+    known = {entry["name"] for entry in answer["apps"]}
+    matches = (entry for entry in answer.get("candidates", ()) if app in (entry["app"], Path(entry["path"]).name))
+    if app not in known and (candidate := next(matches, None)) is not None:
         from headworks.cli.commands.deploy import deploy_candidate
 
         deploy_candidate(cli, Path(candidate["path"]), timeout_s)
         return
-    _ask_of_units(cli, app, "unhold", timeout_s)
+    _hold_or_unhold(cli, app, "unhold", timeout_s)
 
 
 @app.command("stop")
@@ -216,7 +216,7 @@ def stop_app(cli: CliContext, app: str, timeout_s: float | None) -> None:
 
     The units stay stopped until `hw app start`, regardless of schedules and reboots.
     """
-    _ask_of_units(cli, app, "hold", timeout_s)
+    _hold_or_unhold(cli, app, "hold", timeout_s)
 
 
 @app.command("remove")
@@ -248,7 +248,7 @@ app.add_command(rebuild)
 @version_options
 @upgrade_options
 @click.pass_obj
-def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: str | None, **how: Any) -> None:
+def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: str | None, **options: Any) -> None:
     """Deploy an existing release, or control a rolling update.
 
     RELEASE defaults to the newest release of APP. Units are updated in ascending order of `upgrade: {sequence}`. If the
@@ -259,58 +259,57 @@ def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: s
 
     Without APP, or with a version or path in its place, this command is equivalent to `hw self-update`.
     """
-    only_wait, body = how.pop("only_wait"), _release_body(release, how.pop("allow_move"))
-    if app is None or _is_platform(app) or how["installed"]:
+    only_wait, body = options.pop("only_wait"), _release_body(release, options.pop("allow_move"))
+    if app is None or _is_platform(app) or options["installed"]:
         if control is not None or only_wait:
             hint = "run `hw rollback headworks` to restore the previous version"
             raise Refused(f"cannot {control or 'wait for'} an upgrade of Headworks itself", hint=hint)
-        source = release if app == OF_PLATFORM and not how["installed"] else app
-        click.get_current_context().invoke(self_update, source=source, **how)
+        source = release if app == OF_PLATFORM and not options["installed"] else app
+        click.get_current_context().invoke(self_update, source=source, **options)
         return
     if only_wait:
-        if control is not None or how["only_plan"] or how["detach"]:
+        if control is not None or options["only_plan"] or options["detach"]:
             raise Refused("cannot combine --wait with another action", hint=f"run `hw upgrade {app} --wait`")
-        _wait(cli, app, release, how["timeout_s"])
+        _wait(cli, app, release, options["timeout_s"])
         return
-    if control is not None and (release is not None or how["only_plan"]):
+    if control is not None and (release is not None or options["only_plan"]):
         raise Refused(f"cannot combine --{control} with RELEASE or --plan", hint=f"run `hw upgrade {app} --{control}`")
     if control == "pause":
         answer = cli.client().call("POST", target(app, "upgrade"), {"control": control})
         cli.show(answer, lambda shown, _: [f"the deployment of {app} {shown['to']} is paused"])
         return
-    _change(cli, app, "upgrade", {"control": control} if control else body, how)
+    _change(cli, app, "upgrade", {"control": control} if control else body, options)
 
 
 def _wait(cli: CliContext, app: str, release: str | None, timeout_s: float | None) -> None:
-    """Wait until no upgrade of an app is on its way, and answer with what became of its release."""
+    """Wait until no deployment of the app is in progress, and report the outcome of the release."""
     from headworks.operations.listener import Listener
     from headworks.operations.releases.rollout import wait_for_revocation, wait_for_rollout
 
     client, deadline = cli.client(), None if timeout_s is None else time.monotonic() + timeout_s
-    while upgrade := next((one["upgrade"] for one in _apps(client) if one["name"] == app), None):
-        left_s = None if deadline is None else deadline - time.monotonic()
-        wait_for_rollout(Listener(cli.message), client, app, upgrade["request"], timeout_s=left_s)
-    known = client.call("GET", target(app, "releases"))["releases"]
-    found = next((one for one in reversed(known) if release in (None, one["name"], str(one["number"]))), None)
-    if found is None:
+    while upgrade := next((entry["upgrade"] for entry in _apps(client) if entry["name"] == app), None):
+        remaining_s = None if deadline is None else deadline - time.monotonic()
+        wait_for_rollout(Listener(cli.message), client, app, upgrade["request"], timeout_s=remaining_s)
+    history = client.call("GET", target(app, "releases"))["releases"]
+    match = next((entry for entry in reversed(history) if release in (None, entry["name"], str(entry["number"]))), None)
+    if match is None:
         raise NotFound(f"cannot find {app} {release}", hint=f"run `hw releases {app}` to list releases")
-    answer = {"schema": "hw.release/1", "app": app, **found}
-    cli.show(answer, lambda one, _: [_became(one)], lambda one: [one["name"]])
-    if found["state"] != "current":
-        raise click.exceptions.Exit(Exit.ROLLED_BACK if found["state"] == "rolled back" else Exit.FAILED)
+    answer = {"schema": "hw.release/1", "app": app, **match}
+    cli.show(answer, lambda entry, _: [_outcome_line(entry)], lambda entry: [entry["name"]])
+    if match["state"] != "current":
+        raise click.exceptions.Exit(Exit.ROLLED_BACK if match["state"] == "rolled back" else Exit.FAILED)
     wait_for_revocation(Listener(cli.message), client, app, deadline)
     _check_nodes(cli, client, app)
 
 
 def _apps(client: Client) -> list[Answer]:
-    found: list[Answer] = client.call("GET", "/v1/apps")["apps"]
-    return found
+    apps: list[Answer] = client.call("GET", "/v1/apps")["apps"]
+    return apps
 
 
-def _became(one: Answer) -> str:
-    """What became of a release."""
-    told = {"current": "is running", "rolled back": f"was rolled back: {short_names(one['reason'])}"}
-    return f"{one['app']} {one['name']} {told.get(one['state'], 'was superseded by another release')}"
+def _outcome_line(release: Answer) -> str:
+    outcomes = {"current": "is running", "rolled back": f"was rolled back: {short_names(release['reason'])}"}
+    return f"{release['app']} {release['name']} {outcomes.get(release['state'], 'was superseded by another release')}"
 
 
 @click.command()
@@ -319,7 +318,7 @@ def _became(one: Answer) -> str:
 @allow_move
 @upgrade_options
 @click.pass_obj
-def rollback(cli: CliContext, /, app: str | None, release: str | None, **how: Any) -> None:
+def rollback(cli: CliContext, /, app: str | None, release: str | None, **options: Any) -> None:
     """Roll an app back to an earlier release.
 
     RELEASE defaults to the previous release. Units are updated in reverse deployment order. Release tasks do not run,
@@ -330,13 +329,13 @@ def rollback(cli: CliContext, /, app: str | None, release: str | None, **how: An
 
     `hw rollback headworks` rolls back Headworks itself after `hw self-update`.
     """
-    body = _release_body(release, how.pop("allow_move"))
+    body = _release_body(release, options.pop("allow_move"))
     if app == OF_PLATFORM:
         from headworks.cli.platform_upgrade.upgrade import UpdateOptions, roll_back
 
-        roll_back(cli, release, UpdateOptions(**how))
+        roll_back(cli, release, UpdateOptions(**options))
         return
-    _change(cli, app or "main", "rollback", body, how)
+    _change(cli, app or "main", "rollback", body, options)
 
 
 def _release_body(release: str | None, may_move: bool) -> Answer:
@@ -344,46 +343,48 @@ def _release_body(release: str | None, may_move: bool) -> Answer:
     return {"release": release, **({"allow_move": True} if may_move else {})}
 
 
-def _change(cli: CliContext, app: str, what: str, body: Answer, how: Answer) -> None:
-    """Show what an upgrade does, begin it, and follow it to its end."""
+def _change(cli: CliContext, app: str, verb: str, body: Answer, options: Answer) -> None:
+    """Start an upgrade or rollback, print its plan and wait for it to finish."""
     client = cli.client()
-    asked = {**body, **({"plan": True} if how["only_plan"] else {})}
-    request = partial(client.call, "POST", target(app, what), asked, timeout_s=CHANGE_S)
-    begun = request() if how["only_plan"] else with_rebuild(cli, app, request)
-    if how["only_plan"]:
-        cli.show(begun, plan_lines, lambda shown: [shown["to"]])
+    payload = {**body, **({"plan": True} if options["only_plan"] else {})}
+    request = partial(client.call, "POST", target(app, verb), payload, timeout_s=CHANGE_S)
+    deployment = request() if options["only_plan"] else with_rebuild(cli, app, request)
+    if options["only_plan"]:
+        cli.show(deployment, plan_lines, lambda shown: [shown["to"]])
         return
-    for line in plan_lines(begun, cli.display()) if cli.is_person and begun["waves"] else ():
+    for line in plan_lines(deployment, cli.display()) if cli.is_person and deployment["waves"] else ():
         cli.message(line)
-    if how["detach"]:
-        cli.show(begun, lambda shown, _: [f"deploying {app} {shown['to']}; run `hw app ls` to see the progress"])
+    if options["detach"]:
+        cli.show(deployment, lambda shown, _: [f"deploying {app} {shown['to']}; run `hw app ls` to see the progress"])
         return
-    _follow(cli, client, begun, how["timeout_s"])
+    _follow(cli, client, deployment, options["timeout_s"])
 
 
-def _follow(cli: CliContext, client: Client, begun: Answer, timeout_s: float | None) -> None:
-    """Wait for the end of an upgrade, and answer with its result."""
+def _follow(cli: CliContext, client: Client, deployment: Answer, timeout_s: float | None) -> None:
+    """Wait for a deployment to finish, and report its result."""
     from headworks.operations.listener import Listener
     from headworks.operations.releases.rollout import exit_code, wait_for_rollout
 
-    request = wait_for_rollout(Listener(cli.message), client, begun["app"], begun["request"], timeout_s=timeout_s)
-    told = {**begun, "status": request["status"], "result": request["result"]}
-    cli.show(told, lambda shown, _: [short_names(shown["result"])], lambda shown: [shown["to"]])
-    if code := exit_code(Listener(cli.message), client, begun["app"], request):
+    request = wait_for_rollout(
+        Listener(cli.message), client, deployment["app"], deployment["request"], timeout_s=timeout_s
+    )
+    outcome = {**deployment, "status": request["status"], "result": request["result"]}
+    cli.show(outcome, lambda shown, _: [short_names(shown["result"])], lambda shown: [shown["to"]])
+    if code := exit_code(Listener(cli.message), client, deployment["app"], request):
         raise click.exceptions.Exit(code)
-    _check_nodes(cli, client, begun["app"])
+    _check_nodes(cli, client, deployment["app"])
 
 
 def plan_lines(answer: Answer, display: Display) -> list[str]:
-    """`hw.upgrade/1`: what each wave changes, and why."""
+    """`hw.upgrade/1` as a table of the changes in each wave, with their reasons."""
     from headworks.cli.commands.configuration import STEP_COLOURS
 
     head = f"{answer['app']}: {answer['from'] or 'nothing'} → {answer['to']}"
     rows = []
-    for place, wave in enumerate(answer["waves"], start=1):
+    for number, wave in enumerate(answer["waves"], start=1):
         for change in wave["changes"]:
             step = display.paint(change["step"], STEP_COLOURS[change["step"]])
-            rows.append([str(place), step, without_app(change["unit"]), "; ".join(change["why"])])
+            rows.append([str(number), step, without_app(change["unit"]), "; ".join(change["why"])])
     return [head, *columns(["WAVE", "STEP", "UNIT", "REASON"], rows, display)] if rows else [f"{head}: no unit changes"]
 
 
@@ -396,26 +397,26 @@ def releases(cli: CliContext, app: str) -> None:
 
     `hw releases headworks` lists the installed versions of Headworks.
     """
-    found = versions_of(cli.home) if app == OF_PLATFORM else None
-    if found is not None:  # also for a platform that is down, or has an older version
-        answer: Answer = {"schema": "hw.releases/1", "app": app, "releases": platform_history(found)}
+    installed = versions_of(cli.home) if app == OF_PLATFORM else None
+    if installed is not None:  # works even if the platform is down or runs an older version
+        answer: Answer = {"schema": "hw.releases/1", "app": app, "releases": platform_history(installed)}
     else:
         answer = cli.client().call("GET", target(app, "releases"))
-    cli.show(answer, release_table, lambda shown: [one["name"] for one in shown["releases"]])
+    cli.show(answer, release_table, lambda shown: [entry["name"] for entry in shown["releases"]])
 
 
 def release_table(answer: Answer, display: Display) -> list[str]:
     """`hw.releases/1` as a table."""
     rows = [
         [
-            str(one["number"]),
-            one["name"],
-            clock(one["at"], now=display.now),
-            one["by"],
-            _release_state(one, display),
-            short_names(one["reason"].rpartition("\n")[2]) or source_label(one["source"]),
+            str(release["number"]),
+            release["name"],
+            clock(release["at"], now=display.now),
+            release["by"],
+            _release_state(release, display),
+            short_names(release["reason"].rpartition("\n")[2]) or source_label(release["source"]),
         ]
-        for one in answer["releases"]
+        for release in answer["releases"]
     ]
     head = ["NUMBER", "RELEASE", "AT", "BY", "STATE", "DETAILS"]
     if any(nodes := [", ".join(release.get("nodes", ())) for release in answer["releases"]]):
@@ -441,18 +442,22 @@ def versions(cli: CliContext) -> None:
     """
     client = cli.client()
     try:
-        found = client.call("GET", "/v1/apps")["apps"]
-    except NotFound:  # an older version of Headworks runs
-        found = []
-    apps = [_versions_of(client, one) for one in found if one["release"] is not None]
-    own = versions_of(cli.home)
-    running = next((one["name"] for one in platform_history(own) if one["in_use"]), "") if own else ""
-    others = [one.name for one in reversed(own.versions) if one.state == "good" and one.name != running] if own else []
+        entries = client.call("GET", "/v1/apps")["apps"]
+    except NotFound:  # the platform runs an older version of Headworks
+        entries = []
+    apps = [_versions_of(client, entry) for entry in entries if entry["release"] is not None]
+    installed = versions_of(cli.home)
+    running = next((entry["name"] for entry in platform_history(installed) if entry["in_use"]), "") if installed else ""
+    others = (
+        [entry.name for entry in reversed(installed.versions) if entry.state == "good" and entry.name != running]
+        if installed
+        else []
+    )
     answer = {
         "schema": "hw.versions/1", "headworks": running or client.platform()["version"], "others": others,
-        "note": note(own), "command": headworks.__version__, "apps": apps, "plugins": _plugins(cli.home),
+        "note": note(installed), "command": headworks.__version__, "apps": apps, "plugins": _plugins(cli.home),
     }  # fmt: skip
-    cli.show(answer, version_table, lambda shown: [f"{one['name']} {one['release']}" for one in shown["apps"]])
+    cli.show(answer, version_table, lambda shown: [f"{entry['name']} {entry['release']}" for entry in shown["apps"]])
 
 
 def _plugins(home: Path) -> list[Answer]:
@@ -466,9 +471,9 @@ def _plugins(home: Path) -> list[Answer]:
 
 def _versions_of(client: Client, app: Answer) -> Answer:
     releases: Sequence[Answer] = client.call("GET", target(app["name"], "releases"))["releases"]
-    releases = [one for one in releases if not one.get("removed") or one["name"] == app["release"]]
-    others = dict.fromkeys(one["name"] for one in reversed(releases) if one["name"] != app["release"])
-    digests = {one["name"]: one["digest"] for one in releases}
+    releases = [release for release in releases if not release.get("removed") or release["name"] == app["release"]]
+    others = dict.fromkeys(release["name"] for release in reversed(releases) if release["name"] != app["release"])
+    digests = {release["name"]: release["digest"] for release in releases}
     return {
         "name": app["name"], "release": app["release"], "digest": digests.get(app["release"], ""),
         "others": list(others), "digests": digests, "stale": app.get("stale", ""), "nodes": app.get("nodes", {}),
@@ -478,9 +483,9 @@ def _versions_of(client: Client, app: Answer) -> Answer:
 def version_table(answer: Answer, display: Display) -> list[str]:
     """`hw.versions/1` as a table."""
     rows = [["headworks", answer["headworks"], "", " ".join(answer["others"])]]
-    for one in answer["apps"]:
-        others = ", ".join(f"{name} ({one['digests'][name][:DIGEST_DIGITS]})" for name in one["others"])
-        rows.append([one["name"], one["release"], one["digest"][:DIGEST_DIGITS], others])
+    for app in answer["apps"]:
+        others = ", ".join(f"{name} ({app['digests'][name][:DIGEST_DIGITS]})" for name in app["others"])
+        rows.append([app["name"], app["release"], app["digest"][:DIGEST_DIGITS], others])
     table = columns(["APP", "RELEASE", "DIGEST", "OTHERS"], rows, display)
     if answer["plugins"]:
         from headworks.cli.commands.plugin import plugin_table
@@ -491,5 +496,5 @@ def version_table(answer: Answer, display: Display) -> list[str]:
 
 
 def _stale_notes(apps: Sequence[Answer]) -> list[str]:
-    """A sentence for each app that other nodes may have upgraded meanwhile."""
-    return [f"{one['name']} {one['release']} may be stale: {one['stale']}" for one in apps if one.get("stale")]
+    """A note for each app that other nodes may have upgraded in the meantime."""
+    return [f"{app['name']} {app['release']} may be stale: {app['stale']}" for app in apps if app.get("stale")]

@@ -215,7 +215,7 @@ def exact_time(at: float) -> str:
 
 
 def backup_lines(answer: Answer, display: Display) -> list[str]:
-    """`hw.backup/1`: what was saved."""
+    """A summary of `hw.backup/1`."""
     saved = f"saved {_subject(answer)} in {answer['file']} ({size(answer['size_bytes'])}): {content(answer)}"
     return [saved, *(f"removed {path}" for path in answer["removed"])]
 

@@ -1,8 +1,8 @@
-"""`hw bundle`: one archive with what support needs, without secrets.
+"""`hw bundle`: a support archive with secrets redacted.
 
-Everything in it is text and goes through `redact.py`, which also takes out what units were given in `env:`. It stays
-below 20 MB, since it is to be sent by mail; what has no room is cut at its beginning and says so. Works in any state of
-the platform: what cannot be asked is left out, with the reason in its place.
+All content is text and passes through `redact.py`, which also removes the `env:` values of units. The archive stays
+below 20 MB so that it can be emailed; an oversized part loses its beginning and is marked as truncated. The command
+works in any state of the platform: a part that cannot be retrieved is replaced by the error.
 """
 
 from __future__ import annotations
@@ -63,10 +63,10 @@ def bundle(cli: CliContext, file: str | None) -> None:
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
         with os.fdopen(descriptor, "wb") as out, tarfile.open(fileobj=out, mode="w:gz") as archive:
-            room = TOTAL_BYTES_MAX
+            remaining = TOTAL_BYTES_MAX
             for part, text in parts(home, redact):
-                data = _cut(redact(text).encode("utf-8", "replace"), min(PART_BYTES_MAX, room))
-                room -= len(data)
+                data = _cut(redact(text).encode("utf-8", "replace"), min(PART_BYTES_MAX, remaining))
+                remaining -= len(data)
                 entry = tarfile.TarInfo(f"{name}/{part}")
                 entry.size, entry.mtime, entry.mode = len(data), int(time.time()), 0o600
                 archive.addfile(entry, io.BytesIO(data))
@@ -79,20 +79,20 @@ def bundle(cli: CliContext, file: str | None) -> None:
 
 
 def _cut(data: bytes, limit: int) -> bytes:
-    """The end of the data, which is the newest part."""
+    """Keep the end of the data, which is the newest part."""
     note = b"[cut here: the beginning had no room]\n"
     return data if len(data) <= limit else (note + data[len(data) - limit + len(note) :] if limit > len(note) else b"")
 
 
 def parts(home: Path, redactor: Redactor) -> Iterator[tuple[str, str]]:
-    """(name, text) of everything in the bundle; the most useful first, since the last ones may have no room."""
-    client, place = Client(home), CheckedPlatform(home)
+    """Yield the name and text of each part, most useful first, because the last ones may not fit."""
+    client, checked = Client(home), CheckedPlatform(home)
     yield "about.json", _text(lambda: _about(home))
-    yield "doctor.json", _text(lambda: examine(place, all_checks()))
+    yield "doctor.json", _text(lambda: examine(checked, all_checks()))
     yield "status.json", _text(client.platform)
     yield "units.json", _text(client.units)
     yield "health.json", _text(client.health)
-    yield "boot.json", _text(lambda: {"hello": place.hello, "list": place.runs})
+    yield "boot.json", _text(lambda: {"hello": checked.hello, "list": checked.runs})
     yield "requests.json", _text(client.requests)
     yield "events.json", _text(lambda: client.events(limit=EVENTS))
     yield "next.json", _text(client.next)
@@ -108,9 +108,9 @@ def parts(home: Path, redactor: Redactor) -> Iterator[tuple[str, str]]:
     yield from _logs(home, redactor)
 
 
-def _text(ask: Callable[[], Any]) -> str:
+def _text(fetch: Callable[[], Any]) -> str:
     try:
-        return json.dumps(ask(), indent=1, ensure_ascii=False, default=str)
+        return json.dumps(fetch(), indent=1, ensure_ascii=False, default=str)
     except Error as error:
         return json.dumps(error.to_dict(), indent=1, default=str)
 
@@ -123,14 +123,14 @@ def _about(home: Path) -> dict[str, Any]:
         "home": str(home),
         "processors": os.cpu_count(), "load": os.getloadavg(), "uid": os.geteuid(),
         "memory": Path("/proc/meminfo").read_text().splitlines()[:3],
-        "packages": sorted(f"{one.metadata['Name']} {one.version}" for one in distributions()),
+        "packages": sorted(f"{package.metadata['Name']} {package.version}" for package in distributions()),
     }  # fmt: skip
 
 
-def _below(folder: Path) -> Iterator[Path]:
-    """Everything in a folder and its folders, of which some may go while we look."""
-    for place, folders, names in os.walk(folder):
-        yield from (Path(place, name) for name in (*folders, *names))
+def _below(directory: Path) -> Iterator[Path]:
+    """Yield all paths under a directory, tolerating concurrent deletions."""
+    for parent, subdirectories, names in os.walk(directory):
+        yield from (Path(parent, name) for name in (*subdirectories, *names))
 
 
 def _tree(home: Path) -> Iterator[str]:
@@ -140,11 +140,11 @@ def _tree(home: Path) -> Iterator[str]:
             yield "…"
             return
         try:
-            found = path.lstat()
+            info = path.lstat()
         except OSError:
             continue
-        when = time.strftime("%FT%T", time.localtime(found.st_mtime))
-        yield f"{found.st_mode:o} {found.st_uid}:{found.st_gid} {found.st_size:>12} {when} {path.relative_to(home)}"
+        when = time.strftime("%FT%T", time.localtime(info.st_mtime))
+        yield f"{info.st_mode:o} {info.st_uid}:{info.st_gid} {info.st_size:>12} {when} {path.relative_to(home)}"
 
 
 def _logs(home: Path, redactor: Redactor) -> Iterator[tuple[str, str]]:

@@ -1,4 +1,4 @@
-"""`hw completion`: the script that makes a shell complete commands, options and the names of living units."""
+"""`hw completion`: prints the shell completion script for commands, options and unit names."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def completion(shell: str) -> None:
     """
     from headworks.cli.main import hw
 
-    kind = get_completion_class(shell)
-    assert kind is not None
-    made = kind(hw, {}, "hw", "_HW_COMPLETE")
-    print_lines((made.source_template % made.source_vars()).splitlines())
+    completion_class = get_completion_class(shell)
+    assert completion_class is not None
+    completer = completion_class(hw, {}, "hw", "_HW_COMPLETE")
+    print_lines((completer.source_template % completer.source_vars()).splitlines())

@@ -1,8 +1,7 @@
-"""`hw validate`, `plan`, `apply`, `explain`, `config`: from files to what they would change, to exactly that.
+"""`hw validate`, `plan`, `apply`, `explain`, `config`: checking, previewing and applying configuration files.
 
-A plan has a token that names both sides: the applied configuration and the one in the files. `hw apply --plan TOKEN`
-applies this and nothing else. If either side changed meanwhile, it fails with a conflict (exit code 7) and changes
-nothing.
+A plan's token identifies both the applied configuration and the one in the files. `hw apply --plan TOKEN` applies
+exactly that plan. If either side has changed since, it fails with a conflict (exit status 7) and changes nothing.
 """
 
 from __future__ import annotations
@@ -56,7 +55,7 @@ STEP_COLOURS = {
 
 
 def files(function: Any) -> Any:
-    """Adds PATH and `-f`: which files describe the platform (`layers`)."""
+    """Add PATH and `-f`, which select the configuration files (see `layers`)."""
     function = click.option(
         "-f",
         "--file",
@@ -70,14 +69,14 @@ def files(function: Any) -> Any:
 
 
 def layers(path: str | None, more: tuple[str, ...]) -> list[str]:
-    """The files that are meant: PATH, or the platform.yaml of this folder or above, and what lies on top of it.
+    """The selected files: PATH or the nearest platform.yaml, followed by the overlays.
 
-    A file given with `-f` alone never stands for all of the platform: everything else would be removed.
+    A file given only with `-f` is never treated as the whole configuration, since that would remove everything else.
     """
     if path:
         return [path, *more]
-    found = find_home.file_above(find_home.here())
-    if found is None and more:
+    base = find_home.file_above(find_home.here())
+    if base is None and more:
         hint = (
             f"specify the base configuration with `hw … PATH -f {shlex.quote(more[0])}`, or omit `-f` to use the file "
             "on its own"
@@ -85,43 +84,44 @@ def layers(path: str | None, more: tuple[str, ...]) -> list[str]:
         raise NotFound(
             f"cannot apply the overlay {more[0]}: no platform.yaml in this directory or its parents", hint=hint
         )
-    if found is None:
+    if base is None:
         raise NotFound(
             "cannot find a platform.yaml in this directory or its parents", hint="specify a file or directory"
         )
-    return [str(found), *(file for file in more if not found.samefile(file_of(file)))]
+    return [str(base), *(file for file in more if not base.samefile(file_of(file)))]
 
 
 def read(cli: CliContext, path: str | None, more: tuple[str, ...], *, applying: bool = False) -> Loaded:
-    """The configuration in the selected files (`layers`). Raises all mistakes at once. `applying`: to a home that
-    belongs to their folder.
+    """Load the selected files (see `layers`), raising all errors at once.
+
+    With `applying`, the home must belong to the files' directory.
     """
     from headworks.config import Checks, load
 
-    named = layers(path, more)
+    paths = layers(path, more)
     try:
-        choose_home(cli, named, move=cli.move)
+        choose_home(cli, paths, move=cli.move)
     except Refused as error:
         if applying or error.code != find_home.OTHER_FOLDER:
             raise
         if cli.home_given is None:
-            cli.home_given = str(find_home.home_of(name_of_platform(named)))  # nothing is changed there
-    return load(named, checks=Checks.here(cli.home))
+            cli.home_given = str(find_home.home_of(name_of_platform(paths)))  # only read, never modified
+    return load(paths, checks=Checks.here(cli.home))
 
 
 def app_folder(path: str) -> str | None:
-    """The folder of an app that `hw deploy` releases; None when the path means a platform."""
+    """The directory of a deployable app, or None if the path refers to a platform."""
     from headworks.config.deployed_app import APP_FILES
 
-    folder, name = os.path.split(path)
+    directory, name = os.path.split(path)
     if name in APP_FILES and os.path.isfile(path):
-        return folder or "."
+        return directory or "."
     is_app = file_in(path) is None and any(os.path.isfile(os.path.join(path, file)) for file in APP_FILES)
     return path if is_app else None
 
 
-def _read_app(cli: CliContext, folder: str) -> Loaded:
-    """An app as `hw deploy` would release it."""
+def _read_app(cli: CliContext, directory: str) -> Loaded:
+    """Load an app as `hw deploy` would."""
     import msgspec
 
     from headworks.config import Checks, Loaded
@@ -132,35 +132,37 @@ def _read_app(cli: CliContext, folder: str) -> Loaded:
     from headworks.operations.releases.preparation import load_shown
 
     try:
-        around = platform_context(cli.client())
+        context = platform_context(cli.client())
     except (NotFound, Unavailable):
         cli.message("no platform is running, so the units and topics of other apps are unknown", "yellow")
-        around = PlatformContext(PlatformSpec("platform", {}), os.path.abspath(folder))
-    checks = Checks(environment=dict(os.environ), home=around.home)
-    found = load_shown(Path(folder).resolve(), folder, around, checks)
-    spec = msgspec.structs.replace(found.spec, digest=digest(found.spec))
-    return Loaded(spec, tuple(os.path.join(folder, file) for file in found.files), found.warnings)
+        context = PlatformContext(PlatformSpec("platform", {}), os.path.abspath(directory))
+    checks = Checks(environment=dict(os.environ), home=context.home)
+    app = load_shown(Path(directory).resolve(), directory, context, checks)
+    spec = msgspec.structs.replace(app.spec, digest=digest(app.spec))
+    return Loaded(spec, tuple(os.path.join(directory, file) for file in app.files), app.warnings)
 
 
 def choose_home(cli: CliContext, named: list[str], *, move: bool) -> None:
-    """Determine the home: the one that the user named, else that of the platform which these files describe. Raises
-    Refused when it belongs to another folder, unless `move` is set, and all mistakes when the files have no name.
+    """Select the home: the one that the user specified, or else that of the platform in these files.
+
+    Raises Refused if it belongs to another directory, unless `move` is set. If the platform's name cannot be read,
+    raises all configuration errors.
     """
     given = cli.home_given or os.environ.get("HEADWORKS_HOME")
-    folder = os.path.dirname(as_typed(file_of(named[0])))
+    directory = os.path.dirname(as_typed(file_of(named[0])))
     if given:
-        cli.home_given = str(find_home.home_named(given))  # loading asks for the home, too
-        if not move and not find_home.is_path(given):  # a path of a home is explicit, as in scripts
-            find_home.check_folder(cli.home, folder)
+        cli.home_given = str(find_home.home_named(given))  # loading needs the home too
+        if not move and not find_home.is_path(given):  # a home given as a path, as in scripts, is not checked
+            find_home.check_folder(cli.home, directory)
         return
     try:
         name = name_of_platform(named)
     except Refused:
         from headworks.config import load
 
-        load(named)  # it reports all mistakes
+        load(named)  # reports all errors
         raise
-    cli.home_given = str(find_home.home_for(name, folder, move=move))
+    cli.home_given = str(find_home.home_for(name, directory, move=move))
 
 
 @click.command()
@@ -180,8 +182,8 @@ def validate(cli: CliContext, path: str | None, more: tuple[str, ...]) -> None:
         loaded = read(cli, path, more) if app is None else _read_app(cli, app)
     except ConfigError as error:
         if cli.is_program:
-            told = {"schema": "hw.validate/1", "valid": False, "mistakes": error.detail["mistakes"]}
-            cli.show(told, lambda *_: ())
+            report = {"schema": "hw.validate/1", "valid": False, "mistakes": error.detail["mistakes"]}
+            cli.show(report, lambda *_: ())
         raise
     answer: Answer = {
         "schema": "hw.validate/1", "valid": True, "platform": loaded.spec.name, "digest": loaded.spec.digest, "files":
@@ -213,8 +215,12 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     replicas = planned_replicas(cli, loaded)
     has_changes = planned.changed or downloads or replicas
     answer = plan_answer(planned, replicas) | ({"downloads": downloads} if downloads else {})
-    named = shlex.join([*([path] if path else []), *(word for file in more for word in ("-f", file))])
-    step = f"hw up {named or '.'}" if _is_new(cli) else f"hw apply {named} --plan {planned.token}".replace("  ", " ")
+    arguments = shlex.join([*([path] if path else []), *(word for file in more for word in ("-f", file))])
+    step = (
+        f"hw up {arguments or '.'}"
+        if _is_new(cli)
+        else f"hw apply {arguments} --plan {planned.token}".replace("  ", " ")
+    )
     step += " --move" if cli.move else ""
     footer = [*download_lines(downloads), "", f"run `{step}` to apply this plan"] if has_changes else []
     cli.show(answer, lambda _, display: [*plan_lines(planned, display, replicas), *footer], lambda _: [planned.token])
@@ -296,7 +302,7 @@ def warn_of_abandoned_data(cli: CliContext, old: PlatformSpec | None, new: Platf
 
 
 def move_apps(cli: CliContext, loaded: Loaded, *, runs: bool) -> None:
-    """Have the deployed apps where the file wants them."""
+    """Move the deployed apps to the configured apps directory."""
     from headworks.host.releases.apps_directory import use_apps_directory
 
     home = cli.home.absolute()
@@ -305,18 +311,18 @@ def move_apps(cli: CliContext, loaded: Loaded, *, runs: bool) -> None:
 
 
 def refuse_deployed(loaded: Loaded, answer: Answer) -> None:
-    """Raises Refused when the files declare an app that was deployed: each app has one source."""
+    """Raise Refused if the files declare an app that is already deployed: each app has one source."""
     deployed = answer.get("deployed") or {}
     for unit in loaded.spec.units.values():
         if unit.app in deployed:
             release = f"{unit.app} {deployed[unit.app]}"
-            told = f"app `{unit.app}` is declared in {unit.origin} but is already deployed as {release}"
+            problem = f"app `{unit.app}` is declared in {unit.origin} but is already deployed as {release}"
             hint = "remove the app from the file; `hw app ls` lists deployed apps"
-            raise Refused(f"cannot apply this configuration: {told}", hint=hint, code="two_sources")
+            raise Refused(f"cannot apply this configuration: {problem}", hint=hint, code="two_sources")
 
 
 def print_warnings(cli: CliContext, loaded: Loaded) -> None:
-    """What is allowed but probably not meant."""
+    """Print the warnings and hints for a configuration."""
     for warning in loaded.warnings:
         cli.message(warning.render(terminal_width(sys.stderr)), "yellow")
     for hint in hints(loaded):
@@ -324,13 +330,13 @@ def print_warnings(cli: CliContext, loaded: Loaded) -> None:
 
 
 def print_note(cli: CliContext, answer: Answer) -> None:
-    """The parts of an applied configuration that are not in effect yet."""
+    """Print the note on parts of an applied configuration that are not in effect yet."""
     if note := answer.get("note"):
         cli.message(note, "yellow")
 
 
 def _is_new(cli: CliContext) -> bool:
-    """Whether this platform was never started."""
+    """Whether the platform has never been started."""
     return not (cli.home / Layout.STORE_FOLDER).exists()
 
 
@@ -339,18 +345,18 @@ def plan_answer(planned: Plan, replicas: list[Answer] | None = None) -> Answer:
     import msgspec
 
     changes, topics = msgspec.to_builtins(planned.changes), msgspec.to_builtins(planned.topics)
-    told = {"token": planned.token, "changed": planned.changed, "changes": changes, "topics": topics}
+    fields = {"token": planned.token, "changed": planned.changed, "changes": changes, "topics": topics}
     if replicas:
-        told |= {"changed": True, "replicated": replicas}
+        fields |= {"changed": True, "replicated": replicas}
     if planned.pools:
-        told["pools"] = msgspec.to_builtins(planned.pools)
+        fields["pools"] = msgspec.to_builtins(planned.pools)
     if planned.store is not None:
-        told["store"] = {"from": planned.store[0], "to": planned.store[1]}
-    return {"schema": "hw.plan/1", **told}
+        fields["store"] = {"from": planned.store[0], "to": planned.store[1]}
+    return {"schema": "hw.plan/1", **fields}
 
 
 def plan_lines(planned: Plan, display: Display, replicas: list[Answer] | None = None) -> list[str]:
-    """A plan for people: what changes, and why. Units without a change are only counted."""
+    """A plan as a table of changes and their reasons. Unchanged units are only counted."""
     rows = []
     for change in planned.changes:
         if change.step != "none":
@@ -361,12 +367,14 @@ def plan_lines(planned: Plan, display: Display, replicas: list[Answer] | None = 
         first, *rest = topic.why
         rows.append([display.paint(topic.step, STEP_COLOURS[topic.step]), f"topic {topic.topic}", first])
         rows += [["", "", reason] for reason in rest]
-    rows += [[display.paint(one.step, STEP_COLOURS[one.step]), f"pool {one.pool}", one.why] for one in planned.pools]
+    rows += [
+        [display.paint(pool.step, STEP_COLOURS[pool.step]), f"pool {pool.pool}", pool.why] for pool in planned.pools
+    ]
     if planned.store is not None:
         moves = f"engines.store: {' → '.join(planned.store)}"
         rows.append([display.paint("change", STEP_COLOURS["change"]), "cluster store", moves])
-    same = sum(change.step == "none" for change in planned.changes)
-    counted = [f"{many(same, 'unit')} unchanged"] if same else []
+    unchanged = sum(change.step == "none" for change in planned.changes)
+    counted = [f"{many(unchanged, 'unit')} unchanged"] if unchanged else []
     if replicas:
         return [*replica_lines(replicas), *(plan_lines(planned, display) if rows else counted)]
     if not rows:
@@ -377,11 +385,11 @@ def plan_lines(planned: Plan, display: Display, replicas: list[Answer] | None = 
 
 
 def _known_fields(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:
-    """Fields that shells complete, one level at a time."""
+    """Field names for shell completion, one level at a time."""
     from headworks.config.schema.describe import fields_below
 
-    above, dot, begun = incomplete.rpartition(".")
-    return [f"{above}{dot}{name}" for name in fields_below(above) if name.startswith(begun)]
+    parent, dot, prefix = incomplete.rpartition(".")
+    return [f"{parent}{dot}{name}" for name in fields_below(parent) if name.startswith(prefix)]
 
 
 @click.command()
@@ -429,9 +437,9 @@ def config(cli: CliContext, path: str | None, more: tuple[str, ...], origin: boo
             f"cannot find {path}", hint="specify a file or directory; to inspect a unit, run `hw status NAME`"
         )
     if not path and not more and find_home.file_above(find_home.here()) is None:
-        path = (cli.client().config().get("spec") or {}).get("root")  # where what is applied came from
+        path = (cli.client().config().get("spec") or {}).get("root")  # the directory of the applied configuration
     loaded = read(cli, path, more)
-    rows = [{"path": one.path, "value": one.value, "origin": one.origin} for one in settings(loaded)]
+    rows = [{"path": setting.path, "value": setting.value, "origin": setting.origin} for setting in settings(loaded)]
     shown = rows if origin else [row for row in rows if row["origin"] != "default"]
     cli.show({"schema": "hw.settings/1", "settings": shown}, _settings, lambda _: [row["path"] for row in shown])
 
@@ -443,7 +451,7 @@ def _settings(answer: Answer, display: Display) -> list[str]:
 
 
 def _applied(answer: Answer, display: Display) -> list[str]:
-    """The applied units in YAML, without what is empty or default."""
+    """The applied configuration as YAML, omitting empty fields."""
     from headworks.cli.yaml_text import yaml_lines
 
     spec = answer.get("spec")
@@ -465,9 +473,7 @@ def _applied(answer: Answer, display: Display) -> list[str]:
 
 
 def applied(client: Client, *, everything: bool = False) -> Any:
-    """The `PlatformSpec` of files that is wanted now; None when nothing was applied yet. `everything`: also the
-    units of deployed apps.
-    """
+    """The `PlatformSpec` applied from files, or None if there is none yet. `everything` includes deployed apps."""
     return spec_in(client.config(everything=everything))
 
 

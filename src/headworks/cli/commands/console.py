@@ -1,6 +1,6 @@
-"""`hw console`: start the web page of the platform, and say who may use it.
+"""`hw console`: starts the web console and manages access to it.
 
-The page itself: `headworks/console/`.
+The server is in `headworks/console/`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from headworks.cli.options import answer_options, of_platform
 from headworks.cli.text import Display, age, columns
 from headworks.client import ANY_BYTES, Answer
 
-START_S = 60.0  # for its first start on a busy machine
+START_S = 60.0  # allows for a first start on a busy machine
 VIEWER = click.option("--viewer", is_flag=True, help="Grant read-only access.")
 
 
@@ -35,8 +35,8 @@ def console(context: click.Context, viewer: bool) -> None:
     cli.show(answer, lambda shown, _: [shown["url"]], lambda shown: [shown["url"]])
     if cli.is_person:
         is_local = answer["url"].startswith(("http://127.", "http://localhost", "http://[::1]"))
-        more = "; for remote access, forward the port with ssh -L" if is_local else ""
-        cli.message(f"this single-use link expires in 10 minutes{more}", "dim")
+        advice = "; for remote access, forward the port with ssh -L" if is_local else ""
+        cli.message(f"this single-use link expires in 10 minutes{advice}", "dim")
 
 
 @console.command()
@@ -60,13 +60,15 @@ def token(cli: CliContext, name: str, viewer: bool) -> None:
 def tokens(cli: CliContext) -> None:
     """List tokens and open sessions."""
     answer = cli.client().call("GET", "/v1/console/access")
-    cli.show(answer, _table, lambda shown: [one["name"] for one in shown["access"] if one["kind"] == "token"])
+    cli.show(answer, _table, lambda shown: [grant["name"] for grant in shown["access"] if grant["kind"] == "token"])
 
 
 def _table(answer: Answer, display: Display) -> list[str]:
     if not answer["access"]:
         return ["no tokens and no sessions"]
-    rows = [[one["kind"], one["name"], one["role"], age(one["since_at"], display)] for one in answer["access"]]
+    rows = [
+        [grant["kind"], grant["name"], grant["role"], age(grant["since_at"], display)] for grant in answer["access"]
+    ]
     return columns(["KIND", "NAME", "ROLE", "AGE"], rows, display)
 
 

@@ -1,4 +1,4 @@
-"""`hw debug state`: numbers that the system process keeps about itself."""
+"""`hw debug`: internal statistics and control of the system process."""
 
 from __future__ import annotations
 
@@ -47,27 +47,27 @@ def system(cli: CliContext, action: str) -> None:
 
 
 def change_system(cli: CliContext, action: str) -> Answer:
-    """Have boot do this with the system process; what boot then says of it."""
+    """Ask boot to apply an action to the system process, and return the resulting status."""
     with connect_to_boot(cli.home) as boot:
         old = boot.call("hello")["system"]
-        found: Answer = boot.call("system", action="stop" if action == "hold" else action)["system"]
-        return _replaced(boot, old) if action == "restart" else found
+        status: Answer = boot.call("system", action="stop" if action == "hold" else action)["system"]
+        return _wait_for_replacement(boot, old) if action == "restart" else status
 
 
-def _replaced(boot: BootConnection, old: Answer) -> Answer:
-    """The system process once it is another one that answers, or once that could not be started."""
-    until = time.monotonic() + REPLACED_S
+def _wait_for_replacement(boot: BootConnection, old: Answer) -> Answer:
+    """Return the system process's status once its replacement is up or has failed to start."""
+    deadline = time.monotonic() + REPLACED_S
     while True:
-        found: Answer = boot.call("hello")["system"]
-        is_new = found["state"] == "up" and found["pid"] != old["pid"]
-        has_failed = found["state"] == "waiting" and found["restarts"] > old["restarts"] + 1
-        if is_new or has_failed or found["state"] == "held" or time.monotonic() > until:
-            return found
+        status: Answer = boot.call("hello")["system"]
+        is_new = status["state"] == "up" and status["pid"] != old["pid"]
+        has_failed = status["state"] == "waiting" and status["restarts"] > old["restarts"] + 1
+        if is_new or has_failed or status["state"] == "held" or time.monotonic() > deadline:
+            return status
         time.sleep(LOOK_S)
 
 
 def flat(value: Any, path: str = "") -> Iterator[tuple[str, str]]:
-    """Nested values as `a.b.c`, value."""
+    """Flatten nested dicts into (`a.b.c`, value) pairs."""
     if isinstance(value, dict) and value:
         for name, inner in value.items():
             yield from flat(inner, f"{path}.{name}" if path else name)

@@ -1,7 +1,7 @@
-"""`hw deploy`: from a folder or an archive to a running release.
+"""`hw deploy`: builds a release from a directory or archive and activates it.
 
-The source is copied, built and tested while everything runs on as it is. Then the platform replaces the units that have
-changed, and returns to the release before when they do not become healthy.
+The source is copied, built and tested without affecting running units. The platform then replaces the units that
+changed, and rolls back if they do not become healthy.
 
 Read next: `operations/releases/preparation.py`, `operations/releases/deployment.py`.
 """
@@ -49,10 +49,10 @@ def deploy(
     path = Path(source)
     if not path.exists():
         raise NotFound(f"cannot find {source}", hint="specify an app directory or archive")
-    found = Source(path, os.path.normpath(source)) if path.is_dir() else deployment.archive_source(path)
+    app_source = Source(path, os.path.normpath(source)) if path.is_dir() else deployment.archive_source(path)
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
-    found = replace(found, label=label or found.label, deadline=deadline, again=again)
-    answer = deployment.deploy(Listener(cli.message), cli.client(), found, allow_move=allow_move)
+    app_source = replace(app_source, label=label or app_source.label, deadline=deadline, again=again)
+    answer = deployment.deploy(Listener(cli.message), cli.client(), app_source, allow_move=allow_move)
     _show(cli, answer)
 
 
@@ -63,7 +63,7 @@ def _show(cli: CliContext, answer: Answer) -> None:
 
 
 def deploy_candidate(cli: CliContext, archive: Path, timeout_s: float | None) -> None:
-    """Deploy an archive that waits in the folder of the apps. Then it belongs to its app: it moves to its folder."""
+    """Deploy an archive from the apps directory, then move it into the directory of its app."""
     from dataclasses import replace
 
     from headworks.host.releases.folders import CHECKSUM, SIGNATURE, AppFolder
@@ -73,10 +73,10 @@ def deploy_candidate(cli: CliContext, archive: Path, timeout_s: float | None) ->
     answer = deployment.deploy(
         Listener(cli.message), cli.client(), replace(deployment.archive_source(archive), deadline=deadline)
     )
-    place = AppFolder(cli.home.absolute(), answer["app"]).deploy / archive.name
-    for ending in (CHECKSUM, SIGNATURE):
+    destination = AppFolder(cli.home.absolute(), answer["app"]).deploy / archive.name
+    for suffix in (CHECKSUM, SIGNATURE):
         with suppress(FileNotFoundError):
-            os.replace(f"{archive}{ending}", f"{place}{ending}")
-    archive.rename(place)
-    deployment.note_result(place, deployment.result_text(answer), place.stat().st_ctime_ns)
+            os.replace(f"{archive}{suffix}", f"{destination}{suffix}")
+    archive.rename(destination)
+    deployment.note_result(destination, deployment.result_text(answer), destination.stat().st_ctime_ns)
     _show(cli, answer)

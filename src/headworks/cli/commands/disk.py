@@ -1,7 +1,7 @@
-"""`hw disk` and `hw keep`: what the platform occupies, and what is never to be removed.
+"""`hw disk` and `hw keep`: disk usage, and protection from cleanup.
 
-What is removed to keep the usage below `disk_limit`: `system/cleanup/disk_cleaner.py`. Old backups are removed by
-`hw backup --keep` and `--keep-for` (`operations/backup/old_backups.py`).
+`system/cleanup/disk_cleaner.py` enforces `disk_limit`. Old backups are removed by `hw backup --keep` and `--keep-for`
+(`operations/backup/old_backups.py`).
 """
 
 from __future__ import annotations
@@ -28,12 +28,14 @@ def disk(cli: CliContext) -> None:
     Set `disk_limit` in platform.yaml to limit it. Use `hw keep` to protect data from cleanup.
     """
     answer = cli.client().call("GET", "/v1/disk")
-    cli.show(answer, disk_lines, lambda shown: [one["name"] for one in shown["kept"]])
+    cli.show(answer, disk_lines, lambda shown: [entry["name"] for entry in shown["kept"]])
 
 
 def disk_lines(answer: Answer, display: Display) -> list[str]:
-    """`hw.disk/1`: a table, and what is important about the limit."""
-    lines = columns(["CATEGORY", "SIZE"], [[one["name"], size(one["size_bytes"])] for one in answer["parts"]], display)
+    """`hw.disk/1` as a table, followed by notes on the limit."""
+    lines = columns(
+        ["CATEGORY", "SIZE"], [[part["name"], size(part["size_bytes"])] for part in answer["parts"]], display
+    )
     limit = answer["limit_bytes"]
     used = f"{size(answer['used_bytes'])} used"
     lines.append(f"{used} of {size(limit)}" if limit is not None else f"{used}; no `disk_limit` is set")
@@ -43,7 +45,7 @@ def disk_lines(answer: Answer, display: Display) -> list[str]:
         lines.append(f"logs are currently limited to {size(answer['output_bytes_max'])} per unit")
     if answer["trouble"]:
         lines.append(display.paint(answer["trouble"], "red"))
-    kept = [f"{one['kind']} {short(one['name'])}" for one in answer["kept"]]
+    kept = [f"{entry['kind']} {short(entry['name'])}" for entry in answer["kept"]]
     return [*lines, f"protected from cleanup: {', '.join(kept)}"] if kept else lines
 
 
@@ -115,6 +117,8 @@ def _mark(cli: CliContext, kind: str, name: str, *, undo: bool) -> None:
 
 
 def _show(cli: CliContext, marked: Answer, *, undo: bool) -> None:
-    told = "is no longer protected from cleanup" if undo else "is protected from cleanup"
+    outcome = "is no longer protected from cleanup" if undo else "is protected from cleanup"
     answer = {"schema": "hw.kept/1", **marked, "kept": not undo}
-    cli.show(answer, lambda one, _: [f"{one['kind']} {short(one['name'])} {told}"], lambda one: [one["name"]])
+    cli.show(
+        answer, lambda entry, _: [f"{entry['kind']} {short(entry['name'])} {outcome}"], lambda entry: [entry["name"]]
+    )

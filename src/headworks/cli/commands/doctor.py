@@ -1,4 +1,4 @@
-"""`hw doctor`: many small checks, each with what to do about what it finds. The checks themselves: `checks/`."""
+"""`hw doctor`: runs the checks in `checks/`, and suggests a fix for each problem."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from headworks.exit_codes import Exit
 from headworks.file_timeouts import in_time
 
 NOWHERE = Path("/nowhere")
-CHECK_S_MAX = 20.0  # of one that was not named
+CHECK_S_MAX = 20.0  # timeout of a check that was not requested by name
 
 
 @click.command()
@@ -50,14 +50,14 @@ def doctor(cli: CliContext, names: tuple[str, ...], verbose: bool) -> None:
     cli.show(
         answer,
         lambda shown, display: view(shown, display, verbose),
-        lambda shown: [one["name"] for one in shown["checks"] if one["troubles"]],
+        lambda shown: [result["name"] for result in shown["checks"] if result["troubles"]],
     )
-    if any(one["troubles"] for one in answer["checks"]):
+    if any(result["troubles"] for result in answer["checks"]):
         raise click.exceptions.Exit(Exit.FAILED)
 
 
 def _home(cli: CliContext) -> Path | None:
-    """The home that is meant; None before the first `hw up`. Raises Refused when several may be meant."""
+    """The selected home, or None before the first `hw up`. Raises Refused if the choice is ambiguous."""
     try:
         home = cli.home.absolute()
     except Refused:
@@ -68,15 +68,15 @@ def _home(cli: CliContext) -> Path | None:
 
 
 def examine(place: CheckedPlatform, checks: dict[str, Check]) -> Answer:
-    """`hw.doctor/1`: every check with the troubles that it found."""
-    found = []
+    """Run the checks and return their results as `hw.doctor/1`."""
+    results = []
     for name, check in checks.items():
         remarks = []
         try:
-            told = list(check(place)) if place.thorough else in_time(partial(list, check(place)), CHECK_S_MAX)
-            troubles = [one._asdict() for one in told if isinstance(one, Problem)]
-            remarks = [one.text for one in told if isinstance(one, Remark)]
-        except Exception as error:  # one that cannot look is a finding, not the end of the examination
+            findings = list(check(place)) if place.thorough else in_time(partial(list, check(place)), CHECK_S_MAX)
+            troubles = [finding._asdict() for finding in findings if isinstance(finding, Problem)]
+            remarks = [finding.text for finding in findings if isinstance(finding, Remark)]
+        except Exception as error:  # report the failure as a problem and continue with the other checks
             troubles = [
                 Problem(
                     f"cannot run this check ({type(error).__name__}: {error})",
@@ -85,21 +85,21 @@ def examine(place: CheckedPlatform, checks: dict[str, Check]) -> Answer:
             ]
         place.reported.extend(trouble["text"] for trouble in troubles)
         title = (check.__doc__ or name).strip().splitlines()[0]
-        found.append({"name": name, "title": title, "ok": not troubles, "troubles": troubles, "remarks": remarks})
-    return {"schema": "hw.doctor/1", "home": str(place.home), "checks": found}
+        results.append({"name": name, "title": title, "ok": not troubles, "troubles": troubles, "remarks": remarks})
+    return {"schema": "hw.doctor/1", "home": str(place.home), "checks": results}
 
 
 def view(answer: Answer, display: Display, verbose: bool = False) -> list[str]:
-    """The findings for people; what is in order is only counted."""
+    """The problems and their fixes. Passed checks are only counted, unless `verbose` is set."""
     lines = []
-    for one in answer["checks"]:
-        name = display.paint(one["name"], "dim")
-        if verbose and not one["troubles"]:
-            lines.append(f"{display.paint('✓', 'green')} {one['title']}  {name}")
-        for trouble in one["troubles"]:
+    for check in answer["checks"]:
+        name = display.paint(check["name"], "dim")
+        if verbose and not check["troubles"]:
+            lines.append(f"{display.paint('✓', 'green')} {check['title']}  {name}")
+        for trouble in check["troubles"]:
             lines += [f"{display.paint('✗', 'red')} {trouble['text']}  {name}"]
             lines += [f"    {display.paint('fix', 'cyan')} {trouble['fix']}"]
-    bad = sum(not one["ok"] for one in answer["checks"])
-    good = many(len(answer["checks"]) - bad, "check")
-    lines.append(f"{good} passed" + (f", {bad} failed" if bad else ""))
-    return [*lines, *(display.paint(remark, "dim") for one in answer["checks"] for remark in one["remarks"])]
+    failed = sum(not check["ok"] for check in answer["checks"])
+    passed = many(len(answer["checks"]) - failed, "check")
+    lines.append(f"{passed} passed" + (f", {failed} failed" if failed else ""))
+    return [*lines, *(display.paint(remark, "dim") for check in answer["checks"] for remark in check["remarks"])]

@@ -1,4 +1,4 @@
-"""`hw down`: boot stops everything in order, whether the system process lives or not, and then itself."""
+"""`hw down`: boot stops all units in order, with or without the system process, and then exits."""
 
 from __future__ import annotations
 
@@ -44,16 +44,16 @@ def down(cli: CliContext, force: bool, timeout_s: float | None) -> None:
 
 
 def stop_platform(cli: CliContext, timeout_s: float | None = None) -> None:
-    """Take the platform down and tell how it goes; exit 124 when it takes longer than `timeout_s`."""
-    home, began = cli.home, time.monotonic()
+    """Stop the platform and report progress. Exits with status 124 after `timeout_s`."""
+    home, started = cli.home, time.monotonic()
     pid = pid_of(home)
     if pid is None:
         from headworks.host.boot_process import stop_boot
 
-        # A boot that was killed may have left children: a new one takes them over and ends them in order.
-        was_left = stop_boot(home, timeout_s or LONGEST_S)
+        # A killed boot process may have left children. A new one adopts them and stops them in order.
+        had_orphans = stop_boot(home, timeout_s or LONGEST_S)
         _stop_pause_process(home)
-        if was_left:
+        if had_orphans:
             cli.message("stopped the platform's remaining processes")
         elif (home / Layout.RUNTIME).exists():
             cli.message(f"the platform {cli.platform} was not running")
@@ -61,23 +61,23 @@ def stop_platform(cli: CliContext, timeout_s: float | None = None) -> None:
             cli.message(str(not_running(home)))
         return
     others = _other_nodes(home)
-    with suppress(OSError):  # a boot that was stopped (SIGSTOP) could not hear us
+    with suppress(OSError):  # a boot process suspended by SIGSTOP would not respond
         os.kill(pid, signal.SIGCONT)
     try:
-        ended = _follow(cli, timeout_s, began)
-    except Unavailable:  # it ended while we asked, or its socket is gone: the signal asks for the same
+        ended = _follow(cli, timeout_s, started)
+    except Unavailable:  # boot exited during the request, or its socket is gone; SIGTERM has the same effect
         ended = None
         if pid_of(home) == pid:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
-    left_s = LONGEST_S if timeout_s is None else max(0.0, began + timeout_s - time.monotonic())
-    if not wait_gone(pid, left_s):
+    remaining_s = LONGEST_S if timeout_s is None else max(0.0, started + timeout_s - time.monotonic())
+    if not wait_gone(pid, remaining_s):
         cli.message("shutdown continues in the background")
         raise click.exceptions.Exit(Exit.TIMEOUT)
     _stop_pause_process(home)
-    what = "this node of" if others else "the platform"
+    subject = "this node of" if others else "the platform"
     runs = "" if ended is None else f"{many(ended, 'run')} and "
-    cli.message(f"stopped {runs}{what} {cli.platform} in {span(time.monotonic() - began)}")
+    cli.message(f"stopped {runs}{subject} {cli.platform} in {span(time.monotonic() - started)}")
     if others:
         cli.message(others)
 
@@ -91,39 +91,37 @@ def _stop_pause_process(home: Path) -> None:
 
 
 def _other_nodes(home: Path) -> str:
-    """What becomes of the nodes on other machines; empty when there are none."""
+    """A note on the other nodes that keep running; empty if there are none."""
     if not (home / Layout.NODE_IDENTITY).exists():
         return ""
     try:
         nodes = Client(home).call("GET", "/v1/nodes", timeout_s=SLOW_S)["nodes"]
     except Error:
         return "the other nodes keep running"
-    running = sum(one["state"] != "down" and not one["here"] for one in nodes)
+    running = sum(node["state"] != "down" and not node["here"] for node in nodes)
     if not running:
         return ""
     keep, their = ("keeps", "its") if running == 1 else ("keep", "their")
-    is_first = any(one["here"] and one["first"] for one in nodes)
+    is_first = any(node["here"] and node["first"] for node in nodes)
     alone = f" on {their} own until this node, the first node, is started again" if is_first else ""
     return f"{many(running, 'other node')} {keep} running{alone}"
 
 
-def _follow(cli: CliContext, timeout_s: float | None, began: float) -> int:
-    """Ask boot to end everything; tell how it goes once that takes longer than people like to wait. The result is how
-    many runs there were.
-    """
-    # boot answers once it has asked all to end
+def _follow(cli: CliContext, timeout_s: float | None, started: float) -> int:
+    """Ask boot to shut down, and report progress if that is slow. Returns the number of runs that were active."""
+    # boot responds only after it has told all runs to stop
     with connect_to_boot(cli.home, timeout_s=timeout_s or LONGEST_S) as boot:
         runs = [run for run in boot.call("list")["runs"] if not run["run"].startswith("@")]  # only units
-        living = {run["run"] for run in runs if not run.get("ended")}
-        count = len(living)
-        with suppress(Unavailable):  # it ended while we asked
+        active = {run["run"] for run in runs if not run.get("ended")}
+        count = len(active)
+        with suppress(Unavailable):  # boot exited during the request
             boot.call("subscribe", after=0)
             boot.call("shutdown")
-            while not boot.hung_up and (timeout_s is None or time.monotonic() - began < timeout_s):
+            while not boot.hung_up and (timeout_s is None or time.monotonic() - started < timeout_s):
                 for event in boot.events(timeout_s=SLOW_S if timeout_s is None else min(SLOW_S, timeout_s)):
                     if event["event"] == "ended":
-                        living.discard(event.get("run"))
-                if living and not boot.hung_up:
-                    more = f" and {len(living) - 5} more" if len(living) > 5 else ""
-                    cli.message(f"waiting for {', '.join(map(short, sorted(living)[:5]))}{more} to stop")
+                        active.discard(event.get("run"))
+                if active and not boot.hung_up:
+                    more = f" and {len(active) - 5} more" if len(active) > 5 else ""
+                    cli.message(f"waiting for {', '.join(map(short, sorted(active)[:5]))}{more} to stop")
     return count

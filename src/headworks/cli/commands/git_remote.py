@@ -1,4 +1,4 @@
-"""`hw git-remote`: makes the repository of an app. What is pushed there is built, tested and released.
+"""`hw git-remote`: creates an app's Git repository. Each push is built, tested and deployed.
 
 Read next: `operations/releases/git_hooks.py`.
 """
@@ -46,16 +46,22 @@ def git_remote(cli: CliContext, app: str) -> None:
     if shutil.which("git") is None:
         raise NotFound("cannot create a repository: `git` is not installed", hint="install git on this machine")
     home = cli.home.absolute()
-    cli.client().platform()  # the platform must be there
+    cli.client().platform()  # fails unless the platform is running
     check_owner(home)
-    folder = AppFolder(home, app)
-    folder.path.parent.mkdir(mode=0o755, exist_ok=True)
-    folder.create()
+    app_directory = AppFolder(home, app)
+    app_directory.path.parent.mkdir(mode=0o755, exist_ok=True)
+    app_directory.create()
     hooks = {hook: HOOK.format(python=shlex.quote(sys.executable), hook=hook, app=app) for hook in HOOKS}
-    for reference in install(folder, hooks):
+    for reference in install(app_directory, hooks):
         cli.message(f"removed the corrupt reference {reference}; push it again", "yellow")
-    url = f"{login_name()}@{socket.gethostname()}:{folder.repository}"
-    answer = {"schema": "hw.git-remote/1", "app": app, "path": str(folder.repository), "url": url, "branch": BRANCH}
+    url = f"{login_name()}@{socket.gethostname()}:{app_directory.repository}"
+    answer = {
+        "schema": "hw.git-remote/1",
+        "app": app,
+        "path": str(app_directory.repository),
+        "url": url,
+        "branch": BRANCH,
+    }
     cli.show(answer, lambda shown, _: _lines(shown, cli.platform), lambda shown: [shown["path"]])
 
 

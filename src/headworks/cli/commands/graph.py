@@ -1,4 +1,4 @@
-"""`hw graph`: what depends on what, and what starts after what."""
+"""`hw graph`: the dependencies, triggers and data flow between units."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from headworks.connectors.table import shown_address
 from headworks.model.stages import without_topic_options
 from headworks.names import short
 
-WORDS = {"after": "after ", "feeds": "through "}  # before a condition
-LEVELS_MAX = 30  # of a tree: a chain of thousands of units would be wider than any screen
+WORDS = {"after": "after ", "feeds": "through "}  # prefixes of edge labels
+LEVELS_MAX = 30  # tree depth; a chain of thousands of units would be wider than any screen
 
 
 @click.command()
@@ -41,19 +41,19 @@ def graph(cli: CliContext, style: str | None) -> None:
 def edges(config: Answer) -> Answer:
     """`hw.graph/1`, from `hw.config/1`."""
     units = (config.get("spec") or {}).get("units") or {}
-    found = []
+    links = []
     for name, unit in units.items():
-        found += [
-            {"from": needed, "to": name, "kind": "needs", "condition": how}
-            for needed, how in (unit.get("depends_on") or {}).items()
+        links += [
+            {"from": needed, "to": name, "kind": "needs", "condition": condition}
+            for needed, condition in (unit.get("depends_on") or {}).items()
         ]
         for trigger in unit.get("triggers") or []:
-            found += [
-                {"from": source, "to": name, "kind": "after", "condition": how}
-                for source, how in (trigger.get("units") or {}).items()
+            links += [
+                {"from": source, "to": name, "kind": "after", "condition": condition}
+                for source, condition in (trigger.get("units") or {}).items()
             ]
     stages = {name: unit["stage"] for name, unit in units.items() if unit.get("stage")}
-    found += [
+    links += [
         {"from": name, "to": reader, "kind": "feeds", "condition": other["source"]}
         for name, stage in stages.items()
         for reader, other in stages.items()
@@ -61,52 +61,53 @@ def edges(config: Answer) -> Answer:
     ]
     ends = {
         name: {
-            "from": shown_address(one["source"]),
-            "to": list(map(shown_address, one["targets"])),
+            "from": shown_address(stage["source"]),
+            "to": list(map(shown_address, stage["targets"])),
             "bypass": bool(units[name].get("bypass")),
         }
-        for name, one in stages.items()
+        for name, stage in stages.items()
     }
-    return {"schema": "hw.graph/1", "units": list(units), "edges": found, "stages": ends}
+    return {"schema": "hw.graph/1", "units": list(units), "edges": links, "stages": ends}
 
 
 def _flow(answer: Answer, name: str, gap: str) -> str:
-    """What a stage reads and writes; empty for other units."""
+    """The source and targets of a stage; empty for other units."""
     ends = answer.get("stages", {}).get(name)
     return f"{gap}{ends['from']} → {', '.join(ends['to'])}{' (bypassed)' * ends['bypass']}" if ends else ""
 
 
 def tree(answer: Answer, display: Display) -> list[str]:
-    """Units with what hangs on them; one that hangs on several is written out once, and so is a unit after `LEVELS_MAX`
-    others: it begins a tree of its own.
+    """The graph as trees of units and their dependents.
+
+    Each unit is expanded only once. A unit at depth `LEVELS_MAX` starts a new tree.
     """
-    below: dict[str, list[Answer]] = {}
+    outgoing: dict[str, list[Answer]] = {}
     for edge in answer["edges"]:
-        below.setdefault(edge["from"], []).append(edge)
-    held = {edge["to"] for edge in answer["edges"]}
-    roots = deque(name for name in answer["units"] if name not in held)
-    roots += [name for name in answer["units"] if name in held]  # triggers may go round in a circle
+        outgoing.setdefault(edge["from"], []).append(edge)
+    dependents = {edge["to"] for edge in answer["edges"]}
+    roots = deque(name for name in answer["units"] if name not in dependents)
+    roots += [name for name in answer["units"] if name in dependents]  # triggers may form a cycle
     lines: list[str] = []
     written: set[str] = set()
     while roots:
         root = roots.popleft()
-        left = [] if root in written else [_Branch(root)]
-        while left:
-            one = left.pop()
-            edges = below.get(one.name, [])
-            elsewhere = bool(edges) and (one.name in written or one.level >= LEVELS_MAX)
-            label = one.label + _flow(answer, one.name, ": " if one.label else "  ")
-            lines.append(f"{one.start}{short(one.name)}{display.paint(label, 'dim')}{' …' if elsewhere else ''}")
+        stack = [] if root in written else [_Branch(root)]
+        while stack:
+            branch = stack.pop()
+            edges = outgoing.get(branch.name, [])
+            elsewhere = bool(edges) and (branch.name in written or branch.level >= LEVELS_MAX)
+            label = branch.label + _flow(answer, branch.name, ": " if branch.label else "  ")
+            lines.append(f"{branch.start}{short(branch.name)}{display.paint(label, 'dim')}{' …' if elsewhere else ''}")
             if elsewhere:
-                roots.appendleft(one.name)
+                roots.appendleft(branch.name)
             else:
-                written.add(one.name)
-                left += reversed([one.branch(edge, is_last=edge is edges[-1]) for edge in edges])
+                written.add(branch.name)
+                stack += reversed([branch.branch(edge, is_last=edge is edges[-1]) for edge in edges])
     return lines or ["no units yet; run `hw up DIRECTORY`"]
 
 
 class _Branch(NamedTuple):
-    """A line of the tree. `margin` stands before the lines below it."""
+    """A line of the tree. `margin` is the prefix for the lines of its children."""
 
     name: str
     margin: str = ""
@@ -115,14 +116,14 @@ class _Branch(NamedTuple):
     level: int = 0
 
     def branch(self, edge: Answer, *, is_last: bool) -> _Branch:
-        """The line of what hangs on this one."""
+        """The line for the child that this edge leads to."""
         label = f"  {WORDS.get(edge['kind'], '')}{edge['condition']}"
         margin = self.margin + ("   " if is_last else "│  ")
         return _Branch(edge["to"], margin, self.margin + ("└─ " if is_last else "├─ "), label, self.level + 1)
 
 
 def dot(answer: Answer) -> list[str]:
-    """For Graphviz."""
+    """The graph in Graphviz's DOT language."""
     lines = [f'  "{short(name)}";' for name in answer["units"]]
     for edge in answer["edges"]:
         style = ', style="dashed"' if edge["kind"] == "after" else ""
@@ -133,10 +134,10 @@ def dot(answer: Answer) -> list[str]:
 
 
 def mermaid(answer: Answer) -> list[str]:
-    """For Markdown."""
-    number = {name: f"u{at}" for at, name in enumerate(answer["units"])}
-    lines = [f'  {number[name]}["{short(name)}{_flow(answer, name, "<br>")}"]' for name in answer["units"]]
+    """The graph as a Mermaid flowchart."""
+    ids = {name: f"u{index}" for index, name in enumerate(answer["units"])}
+    lines = [f'  {ids[name]}["{short(name)}{_flow(answer, name, "<br>")}"]' for name in answer["units"]]
     for edge in answer["edges"]:
         arrow = "-.->" if edge["kind"] == "after" else "-->"
-        lines.append(f"  {number[edge['from']]} {arrow}|{edge['condition']}| {number[edge['to']]}")
+        lines.append(f"  {ids[edge['from']]} {arrow}|{edge['condition']}| {ids[edge['to']]}")
     return ["flowchart LR", *lines]

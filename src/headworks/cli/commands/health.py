@@ -1,4 +1,4 @@
-"""`hw health`: how well the platform and its machine work, the worst first; now, or at a time of the last day."""
+"""`hw health`: the health of the platform and its machine, worst first, now or at a time in the last day."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from headworks.errors import Refused
 from headworks.exit_codes import Exit
 from headworks.names import short, short_names, split_node
 
-PROBLEMS_MAX = 10  # of one group
+PROBLEMS_MAX = 10  # per group
 
 
 @click.command()
@@ -38,19 +38,19 @@ def health(cli: CliContext, part: str | None, at: str | None) -> None:
     if part and split_node(part)[1]:
         part, cli.node = split_node(part)
     answer = cli.all_nodes().health(part=part, at=None if at is None else past(at, time.time()))
-    cli.show(answer, part_view if part else view, lambda shown: [one["id"] for one in shown["parts"]])
+    cli.show(answer, part_view if part else view, lambda shown: [entry["id"] for entry in shown["parts"]])
     if (answer["enabled"] and not is_healthy(answer, whole=not part)) or unreachable_servers(answer):
         raise click.exceptions.Exit(Exit.UNMET)
 
 
 def is_healthy(answer: Answer, *, whole: bool = True) -> bool:
-    """Whether the platform, or the part that was asked for, has no fault. What is transient is none."""
-    parts = [one for one in answer["parts"] if one["counted"] or not whole]
-    return all(one["state"] == "ok" or one.get("transient") for one in parts)
+    """Whether the platform, or the requested part, is healthy. Transient problems are ignored."""
+    parts = [part for part in answer["parts"] if part["counted"] or not whole]
+    return all(part["state"] == "ok" or part.get("transient") for part in parts)
 
 
 def past(text: str, now: float) -> float:
-    """An instant that has passed. A time of day is the last one: `23:50` was yesterday, in the morning."""
+    """Parse a past instant. A time of day means its last occurrence: in the morning, `23:50` is yesterday."""
     at = instant(text, now)
     if at > now and is_time(text):
         at = (datetime.fromtimestamp(at) - timedelta(days=1)).timestamp()
@@ -60,26 +60,26 @@ def past(text: str, now: float) -> float:
 
 
 def view(answer: Answer, display: Display) -> list[str]:
-    """`hw.health/1` for people: a line for each group, with its problems below it. Groups of other nodes have one only
-    if something is wrong.
-    """
+    """`hw.health/1` as a line per group, followed by its problems. Healthy groups of other nodes are omitted."""
     lines = [headline(answer, display)]
-    groups = [one for one in answer["parts"] if one.get("node") == answer.get("node") or one["state"] != "ok"]
-    fine = {one.get("node") for one in answer["parts"]} - {one.get("node") for one in groups}
-    width = max((len(one["name"]) for one in groups), default=0)
+    groups = [group for group in answer["parts"] if group.get("node") == answer.get("node") or group["state"] != "ok"]
+    healthy_nodes = {group.get("node") for group in answer["parts"]} - {group.get("node") for group in groups}
+    width = max((len(group["name"]) for group in groups), default=0)
     for group in groups:
-        wrong = list(problems(group))
+        faults = list(problems(group))
         state = display.state(group["state"]) + " " * (9 - len(group["state"]))
-        text = f"{many(len(wrong), 'problem')}:" if wrong else without_controls(group["reason"])
+        text = f"{many(len(faults), 'problem')}:" if faults else without_controls(group["reason"])
         lines += wrapped(f"  {state} {group['name'].ljust(width)}  {text}", display.width, hang=width + 14)
-        for one in wrong[:PROBLEMS_MAX]:
-            lines += wrapped(f"    {display.paint('✗', 'red')} {reason_text(one, display)}", display.width, hang=6)
-        if len(wrong) > PROBLEMS_MAX:
-            lines.append(f"    … and {len(wrong) - PROBLEMS_MAX} more: hw health {group['name']}")
-    if fine:
-        lines += wrapped(f"  {display.state('ok')}        {', '.join(sorted(fine))}", display.width, hang=12)
-    tries = list(dict.fromkeys(one["try"] for group in answer["parts"] for one in problems(group) if one["try"]))
-    return [*lines, *(["", f"  try     {display.paint(tries[0], 'cyan')}"] if tries else [])]
+        for problem in faults[:PROBLEMS_MAX]:
+            lines += wrapped(f"    {display.paint('✗', 'red')} {reason_text(problem, display)}", display.width, hang=6)
+        if len(faults) > PROBLEMS_MAX:
+            lines.append(f"    … and {len(faults) - PROBLEMS_MAX} more: hw health {group['name']}")
+    if healthy_nodes:
+        lines += wrapped(f"  {display.state('ok')}        {', '.join(sorted(healthy_nodes))}", display.width, hang=12)
+    suggestions = list(
+        dict.fromkeys(problem["try"] for group in answer["parts"] for problem in problems(group) if problem["try"])
+    )
+    return [*lines, *(["", f"  try     {display.paint(suggestions[0], 'cyan')}"] if suggestions else [])]
 
 
 def headline(answer: Answer, display: Display) -> str:
@@ -93,32 +93,32 @@ def headline(answer: Answer, display: Display) -> str:
 
 
 def reason_text(one: Answer, display: Display) -> str:
-    """The reason of a problem, and since when it is there."""
+    """A problem's reason and start time."""
     since = f" (since {clock(one['since_at'], now=display.now)})" if one["since_at"] else ""
     return f"{short_names(without_controls(one['reason']))}{display.paint(since, 'dim')}"
 
 
 def problems(part: Answer) -> Iterator[Answer]:
-    """The parts without parts below them that are not well."""
-    for one in part["parts"]:
-        if one["state"] != "ok" and one["counted"] and not one.get("transient"):
-            yield from problems(one) if one["parts"] else [one]
+    """Yield the unhealthy leaves under a part."""
+    for child in part["parts"]:
+        if child["state"] != "ok" and child["counted"] and not child.get("transient"):
+            yield from problems(child) if child["parts"] else [child]
 
 
 def part_view(answer: Answer, display: Display) -> list[str]:
-    """One part with all below it."""
+    """One part and its descendants."""
     lines = [headline(answer, display)]
 
-    def below(part: Answer, depth: int) -> None:
+    def add_part(part: Answer, depth: int) -> None:
         state = display.state(part["state"]) + " " * (9 - len(part["state"]))
         start = f"  {state} {'  ' * depth}{short(part['name'])}: "
         text = short_names(without_controls(part["reason"])).removeprefix(f"{short(part['name'])}: ")
         lines.extend(wrapped(f"{start}{text}", display.width, hang=14 + 2 * depth))
-        for one in part["parts"]:
-            below(one, depth + 1)
+        for child in part["parts"]:
+            add_part(child, depth + 1)
         if part["more"]:
             lines.append(f"{' ' * (14 + 2 * depth)}and {part['more']} more that are ok")
 
-    for one in answer["parts"]:
-        below(one, 0)
+    for root in answer["parts"]:
+        add_part(root, 0)
     return lines

@@ -1,4 +1,4 @@
-"""`hw events`, `requests`, `archive`: what happened, which changes people asked for, and how to put both away."""
+"""`hw events`, `requests`, `archive`: the event history, the requests of users, and archives of both."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ KIND_COLOURS = (
     ("Ready", "green"),
 )
 WAIT_S = 25.0
-AGAIN_S = 2.0  # after a node gave no answer
+AGAIN_S = 2.0  # retry delay after a node failed to respond
 STATUS_COLOURS = {"waiting": "yellow", "open": "yellow", "done": "green", "failed": "red"}
 
 
@@ -80,36 +80,37 @@ def events(cli: CliContext, name: str | None, follow: bool, limit: int, since: s
     with until_output_closes():
         show(answer)
         if "next_of" in answer:
-            for events in _from_all(client, answer, query):
+            for events in _follow_nodes(client, answer, query):
                 show({"events": events})
         while True:
             answer = retry_unavailable(client, partial(client.events, after=answer["next"], wait_s=WAIT_S, **query))
             show(answer)
 
 
-def _from_all(client: Client, answer: Answer, query: dict[str, Any]) -> Iterator[list[Answer]]:
-    """New events of several nodes as they come. Each node counts its own, so each is asked by a thread of its own; one
-    that is away is asked again.
+def _follow_nodes(client: Client, answer: Answer, query: dict[str, Any]) -> Iterator[list[Answer]]:
+    """Yield new events from several nodes as they arrive.
+
+    Each node has its own sequence numbers, so each is polled by its own thread. Unreachable nodes are retried.
     """
-    found = SimpleQueue[list[Answer]]()
+    batches = SimpleQueue[list[Answer]]()
 
     def follow(node: str, after: int | None) -> None:
         while True:
             try:
                 if after is None:
                     after = client.events(limit=0, node=node)["next"]
-                told = client.events(after=after, wait_s=WAIT_S, **{**query, "node": node})
-                after = told["next"]
-                if told["events"]:
-                    found.put(told["events"])
+                response = client.events(after=after, wait_s=WAIT_S, **{**query, "node": node})
+                after = response["next"]
+                if response["events"]:
+                    batches.put(response["events"])
             except Error:
                 time.sleep(AGAIN_S)
 
-    away = {one["node"]: None for one in answer["unreachable"]}
-    for node, after in {**away, **answer["next_of"]}.items():
+    unreachable = {entry["node"]: None for entry in answer["unreachable"]}
+    for node, after in {**unreachable, **answer["next_of"]}.items():
         Thread(target=follow, args=(node, after), daemon=True).start()
     while True:
-        yield found.get()
+        yield batches.get()
 
 
 def _check_kind(kind: str) -> None:
@@ -121,18 +122,18 @@ def _check_kind(kind: str) -> None:
 
 
 def _about(client: Client, name: str | None) -> str | None:
-    """A unit's events are those of all its instances; what is no unit may be the id of a request."""
+    """Resolve NAME to an event filter: an instance, a unit with all its instances, or a request ID."""
     from headworks.host.output.files import was_unit
 
     if name is None or re.fullmatch(r"[0-9a-f]{12}|platform", name):
         return name
     if was_unit(client.home, unit_of(name)) and not any(
-        unit_of(name) in spellings(split_node(one)[0]) for one in client.names()
+        unit_of(name) in spellings(split_node(instance)[0]) for instance in client.names()
     ):
-        return instance_of(name)  # the events of a removed unit stay
-    found, node = client.resolve(name)[0], split_node(name)[1]
-    found = found if number_of(name) is not None else unit_of(found)
-    return on_node(split_node(found)[0], node) if node else found
+        return instance_of(name)  # a removed unit keeps its events
+    subject, node = client.resolve(name)[0], split_node(name)[1]
+    subject = subject if number_of(name) is not None else unit_of(subject)
+    return on_node(split_node(subject)[0], node) if node else subject
 
 
 def event_lines(answer: Answer, display: Display) -> list[str]:
@@ -141,13 +142,15 @@ def event_lines(answer: Answer, display: Display) -> list[str]:
 
 
 def event_line(event: Answer, display: Display) -> str:
-    """An event in one line, with a date when it was on another day."""
+    """An event as one line, with the date unless it is from today."""
     colour = next((colour for part, colour in KIND_COLOURS if part in event["kind"]), "")
     at, kind = display.paint(clock(event["at"], now=display.now), "dim"), display.paint(event["kind"], colour)
     about, text = short(event["about"]), short_names(without_controls(event.get("text") or ""))
-    begins = instance_of(text.partition(" ")[0]) == about  # `api.2#7@edge-1` is a run of `api.2@edge-1`
-    is_said = begins or re.match(rf"{re.escape(about)}(?![\w-])", text)  # the text begins with the name itself
-    return f"{at}  {kind}  {text if is_said else ': '.join(filter(None, [about, text]))}"
+    starts_with_run = instance_of(text.partition(" ")[0]) == about  # `api.2#7@edge-1` is a run of `api.2@edge-1`
+    has_subject = starts_with_run or re.match(
+        rf"{re.escape(about)}(?![\w-])", text
+    )  # the text already starts with the name
+    return f"{at}  {kind}  {text if has_subject else ': '.join(filter(None, [about, text]))}"
 
 
 @click.command()
@@ -170,19 +173,19 @@ def requests(cli: CliContext, id: str | None, only_open: bool, old_too: bool, of
     """
     client = cli.client() if of_sessions or tree else cli.all_nodes()
     if id and not tree:
-        found = [client.request(id)]
+        matches = [client.request(id)]
     else:
         answer = client.requests(only_open=only_open, old_too=old_too or tree, of_sessions=of_sessions or tree)
-        found = relatives(answer["requests"], client.request(id)) if id else answer["requests"]
+        matches = relatives(answer["requests"], client.request(id)) if id else answer["requests"]
     cli.show(
-        {"schema": "hw.requests/1", "requests": found},
+        {"schema": "hw.requests/1", "requests": matches},
         request_tree if tree else request_table,
         lambda shown: [request["id"] for request in shown["requests"]],
     )
 
 
 def relatives(requests: Sequence[Answer], one: Answer) -> list[Answer]:
-    """What a request follows from, itself, and what follows from it."""
+    """A request with its ancestors and descendants."""
     return [
         other for other in requests if other["id"] in (one["id"], *one["ancestors"]) or one["id"] in other["ancestors"]
     ]
@@ -194,18 +197,18 @@ def request_table(answer: Answer, display: Display) -> list[str]:
 
 
 def request_tree(answer: Answer, display: Display) -> list[str]:
-    """`hw.requests/1` as a table in which each request stands below the one that it follows from."""
+    """`hw.requests/1` as a table, with each request nested under its parent."""
     children: dict[str | None, list[Answer]] = {}
     known = {request["id"] for request in answer["requests"]}
     for request in answer["requests"]:
         children.setdefault(request["parent"] if request["parent"] in known else None, []).append(request)
 
-    def below(id: str | None, depth: int) -> Iterator[tuple[int, Answer]]:
+    def descendants(id: str | None, depth: int) -> Iterator[tuple[int, Answer]]:
         for request in children.get(id, ()):
             yield depth, request
-            yield from below(request["id"], depth + 1)
+            yield from descendants(request["id"], depth + 1)
 
-    return _rows(list(below(None, 0)), display)
+    return _rows(list(descendants(None, 0)), display)
 
 
 def _rows(requests: Sequence[tuple[int, Answer]], display: Display) -> list[str]:
@@ -229,14 +232,14 @@ def _request_row(depth: int, request: Answer, display: Display) -> list[str]:
 
 
 def _outcome(request: Answer, display: Display) -> str:
-    """The units, for when, and how it ended; of a line in a session the line, and its last words when it failed."""
+    """The targets, times and result; for a session command, the command and, if it failed, its last line of output."""
     result = request.get("result") or ""
     if request["verb"] != "do":
         args = request.get("args") or {}
         when = [f"{word} {clock(args[word], now=display.now)}" for word in ("at", "until") if args.get(word)]
         return ": ".join(filter(None, [" ".join([*map(short, request["targets"]), *when]), result]))
-    said = [line for line in result.splitlines() if line[:1].strip()]  # not the hint below an error
-    last = said[-1] if said and request["status"] == "failed" else ""
+    output = [line for line in result.splitlines() if line[:1].strip()]  # skips the indented hint below an error
+    last = output[-1] if output and request["status"] == "failed" else ""
     return f"{request['args']['line']} → {last}" if last else str(request["args"]["line"])
 
 
@@ -258,7 +261,7 @@ def archive(cli: CliContext, only_list: bool, restore: str | None) -> None:
 
 
 def archive_table(answer: Answer, display: Display) -> list[str]:
-    """`hw.archives/1` as a table. Their names are milliseconds since 1970."""
+    """`hw.archives/1` as a table. Archive names are milliseconds since the epoch."""
     if not answer["archives"]:
         return ["no archives"]
     return columns(

@@ -1,6 +1,6 @@
-"""`hw import`: from the configurations of other tools to ours.
+"""`hw import`: converts the configuration files of other tools.
 
-Read next: `headworks/config/importers/`, which does it.
+Read next: `headworks/config/importers/`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from headworks.files import sync_tree
 
 WRITTEN = "platform.yaml"
 SCRIPTS = (".js", ".cjs", ".mjs")
-# Where a platform.yaml would be in the way.
+# Directories in which a platform.yaml does not belong.
 SYSTEM_FOLDERS = re.compile(r"/(?:etc|lib|run|usr/(?:local/)?(?:lib|share)|var/spool)(?:/.*)?")
 
 
@@ -67,24 +67,33 @@ def import_file(
 
     if not files and not from_system:
         raise click.UsageError("specify a file or --from-system")
-    folder = Path() if from_system else _folder(files)
-    target = folder / (WRITTEN if app is None else "app.yaml")
+    directory = Path() if from_system else _folder(files)
+    target = directory / (WRITTEN if app is None else "app.yaml")
     if write and target.exists():
         raise Conflict(
             f"cannot write {target}: the file already exists", hint="move the file, or omit --write to print the result"
         )
-    old = [read_file(file) for file in files if not from_system or is_file(file)]
+    sources = [read_file(file) for file in files if not from_system or is_file(file)]
     if from_system:
-        old += [*systemd_units(name for name in files if not is_file(name)), *crontabs(cli.message)]
+        sources += [*systemd_units(name for name in files if not is_file(name)), *crontabs(cli.message)]
     if evaluate:
-        old = [replace(one, text=evaluated(one.path)) if one.name.endswith(SCRIPTS) else one for one in old]
-    name = folder.resolve().name or os.uname().nodename
-    converted = convert_files(old, zone=local_zone(), platform=name, folder=folder, environment=environment)
+        sources = [
+            replace(source, text=evaluated(source.path)) if source.name.endswith(SCRIPTS) else source
+            for source in sources
+        ]
+    name = directory.resolve().name or os.uname().nodename
+    converted = convert_files(sources, zone=local_zone(), platform=name, folder=directory, environment=environment)
     if app is not None:
         converted = replace(converted, text=converted.as_app(app))
     remarks = [
-        {"file": one.location.file, "line": one.location.line, "key": one.key, "text": one.text, "kind": one.kind}
-        for one in converted.remarks
+        {
+            "file": remark.location.file,
+            "line": remark.location.line,
+            "key": remark.key,
+            "text": remark.text,
+            "kind": remark.kind,
+        }
+        for remark in converted.remarks
     ]
     answer = {"schema": "hw.import/1", "format": converted.format, "text": converted.text, "remarks": remarks}
     for remark in converted.remarks:
@@ -100,12 +109,12 @@ def import_file(
 
 
 def _folder(files: tuple[str, ...]) -> Path:
-    """Where platform.yaml belongs."""
-    folders = {Path(file).parent for file in files}
-    folder = folders.pop()
-    return Path() if folders or SYSTEM_FOLDERS.fullmatch(str(folder.resolve())) else folder
+    """The directory for platform.yaml: that of the input files, unless they differ or are system files."""
+    directories = {Path(file).parent for file in files}
+    directory = directories.pop()
+    return Path() if directories or SYSTEM_FOLDERS.fullmatch(str(directory.resolve())) else directory
 
 
 def _lines(text: str, display: Display) -> list[str]:
-    """The file as it is, its comments dimmed on a terminal."""
+    """The file's lines, with comments dimmed on a terminal."""
     return [display.paint(line, "dim") if line.startswith("#") else line for line in text.rstrip("\n").split("\n")]

@@ -1,9 +1,9 @@
-"""`hw init`: a first platform.yaml, or a copy of an example.
+"""`hw init`: writes a starter platform.yaml, or copies an example.
 
-The examples and the JSON Schema are in the folders `examples` and `schemas`: at the root of a clone, and beside the
-modules of an installed package (`pyproject.toml` puts them there).
+The examples and the JSON Schema are in the directories `examples` and `schemas`, at the root of a clone or inside the
+installed package (see `pyproject.toml`).
 
-Read next: `examples/station/README.md`, the example that shows most.
+Read next: `examples/station/README.md`, the most complete example.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ tasks:                      # programs that run to completion
 
 
 class Example(NamedTuple):
-    """What `hw init --list` says about an example. `module`: what its programs import, and the extra that brings it."""
+    """An entry of `hw init --list`. The example's programs import `module`, which `extra` provides."""
 
     about: str
     needs: str = ""
@@ -98,7 +98,7 @@ def init(cli: CliContext, directory: Path | None, example: str | None, listing: 
     hw init --example station
     """
     if listing:
-        rows = [{"name": name, "about": one.about, "needs": one.needs} for name, one in EXAMPLES.items()]
+        rows = [{"name": name, "about": entry.about, "needs": entry.needs} for name, entry in EXAMPLES.items()]
         cli.show({"schema": "hw.examples/1", "examples": rows}, _list, lambda _: EXAMPLES)
         return
     target = directory or Path(example or "")
@@ -113,49 +113,49 @@ def init(cli: CliContext, directory: Path | None, example: str | None, listing: 
         files = _first(target)
     _write(target, files)
     up = f"hw up {shlex.quote(str(target))}"
-    before = missing(EXAMPLES[example]) if example else []
+    prerequisites = missing(EXAMPLES[example]) if example else []
     written = [str(target / name) for name in files]
-    answer = {"schema": "hw.init/1", "folder": str(target), "files": written, "next": [*before, up]}
+    answer = {"schema": "hw.init/1", "folder": str(target), "files": written, "next": [*prerequisites, up]}
     cli.show(answer, _written, lambda _: written)
 
 
 def packaged(name: str) -> Path:
-    """The folder `examples` or `schemas`."""
+    """The path of the `examples` or `schemas` directory."""
     package = Path(headworks.__file__).parent
     installed = package / name
     return installed if installed.is_dir() else package.parents[1] / name
 
 
-def _first(folder: Path) -> dict[Path, bytes]:
-    """The files of a new platform. Its name is that of the folder, unless another platform of this user has it."""
+def _first(directory: Path) -> dict[Path, bytes]:
+    """The files of a new platform. It is named after the directory, unless this user already has one of that name."""
     from headworks.config.importers.merging import free_name, plain_name
 
-    name = free_name(plain_name(folder.resolve().name) or "platform", set(map(name_of, known_homes())))
+    name = free_name(plain_name(directory.resolve().name) or "platform", set(map(name_of, known_homes())))
     files = {Path(FILE_NAME): FIRST.replace("NAME", name).encode()}
-    if not (folder / SCHEMA).exists():
+    if not (directory / SCHEMA).exists():
         files[Path(SCHEMA)] = (packaged("schemas") / SCHEMA).read_bytes()
     return files
 
 
-def _write(folder: Path, files: dict[Path, bytes]) -> None:
-    """Write all of them, or none."""
-    if folder.exists() and not folder.is_dir():
-        raise Conflict(f"cannot write into {folder}: it is a file", hint="specify a directory: hw init DIRECTORY")
-    wanted = dict.fromkeys([*map(Path, FILE_NAMES), *files])
-    if there := [str(folder / name) for name in wanted if (folder / name).exists()]:
-        more = f" and {len(there) - 1} more" if len(there) > 1 else ""
+def _write(directory: Path, files: dict[Path, bytes]) -> None:
+    """Write all the files or none."""
+    if directory.exists() and not directory.is_dir():
+        raise Conflict(f"cannot write into {directory}: it is a file", hint="specify a directory: hw init DIRECTORY")
+    names = dict.fromkeys([*map(Path, FILE_NAMES), *files])
+    if existing := [str(directory / name) for name in names if (directory / name).exists()]:
+        more = f" and {len(existing) - 1} more" if len(existing) > 1 else ""
         raise Conflict(
-            f"cannot write {there[0]}{more}: the file already exists",
+            f"cannot write {existing[0]}{more}: the file already exists",
             hint="specify another directory as the last argument",
         )
     written = []
     try:
         for name, data in files.items():
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            with (folder / name).open("xb") as file:
-                written.append(folder / name)
+            (directory / name).parent.mkdir(parents=True, exist_ok=True)
+            with (directory / name).open("xb") as file:
+                written.append(directory / name)
                 file.write(data)
-            sync_tree(folder / name)
+            sync_tree(directory / name)
     except OSError:
         for path in written:
             path.unlink(missing_ok=True)
@@ -163,20 +163,26 @@ def _write(folder: Path, files: dict[Path, bytes]) -> None:
 
 
 def missing(example: Example) -> list[str]:
-    """The command that installs what the example's programs import, if it is not there: they run with the Python of
-    Headworks. It names the packages of the extra themselves, since pip may not know where Headworks came from.
+    """The command that installs the example's missing dependencies, if any.
+
+    Its programs run with the Python of Headworks. The command lists the extra's packages, because pip may not know
+    where Headworks came from.
     """
     if absent := [extra for extra in example.connector_extras if not extras.is_installed(extra)]:
         return [extras.install_command(",".join(absent))]
     if not example.module or find_spec(example.module):
         return []
-    needs = [line.partition(";") for line in metadata.requires("headworks") or []]
-    packages = [shlex.quote(need.strip()) for need, _, when in needs if re.search(rf"\b{example.extra}\b", when)]
+    requirements = [line.partition(";") for line in metadata.requires("headworks") or []]
+    packages = [
+        shlex.quote(requirement.strip())
+        for requirement, _, marker in requirements
+        if re.search(rf"\b{example.extra}\b", marker)
+    ]
     return [" ".join([_installer(), *packages])]
 
 
 def _installer() -> str:
-    """What adds a package to the environment of Headworks. Those made by uv have no pip."""
+    """The command that adds a package to the environment of Headworks. Environments created by uv have no pip."""
     if Path(sys.prefix, "pipx_metadata.json").exists():
         return f"pipx inject {shlex.quote(Path(sys.prefix).name)}"
     python = shlex.quote(sys.executable)
@@ -184,7 +190,7 @@ def _installer() -> str:
 
 
 def _list(answer: Answer, display: Display) -> list[str]:
-    rows = [[one["name"], one["about"], one["needs"]] for one in answer["examples"]]
+    rows = [[example["name"], example["about"], example["needs"]] for example in answer["examples"]]
     return [
         *columns(["EXAMPLE", "DESCRIPTION", "REQUIRES"], rows, display),
         "",
@@ -193,7 +199,7 @@ def _list(answer: Answer, display: Display) -> list[str]:
 
 
 def _written(answer: Answer, _: Display) -> list[str]:
-    """What is there now; the last line is the next command."""
+    """A summary of the written files, ending with the next command."""
     first, *more = answer["files"]
     *missing, up = answer["next"]
     also = f" and {len(more)} more files" if len(more) > 1 else f" and {more[0]}" if more else ""

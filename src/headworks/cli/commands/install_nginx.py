@@ -1,7 +1,7 @@
-"""`hw install-nginx`: other machines reach this node on port 443 only.
+"""`hw install-nginx`: makes this node reachable through port 443 alone.
 
-The configuration, and who gets where: `headworks/nodes/nginx.py`. This nginx is a service of the machine with a user of
-its own. It runs without the platform, too. The service of Debian's package is not touched.
+`headworks/nodes/nginx.py` defines the configuration and routing. This nginx is a system service that runs as its own
+user, independently of the platform. The service from Debian's package is not modified.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ from headworks.nodes.identity import Identity, Peer, host_and_port, load
 
 SERVICE = "nginx-headworks"
 CONFIGURATION = Path("/etc/headworks/nginx.conf")
-ACCOUNTS = ("www-data", "nginx", "nobody")  # the first that there is
+ACCOUNTS = ("www-data", "nginx", "nobody")  # the first that exists is used
 OPEN_FILES = 2 * front.CONNECTIONS_MAX + 100
 TRY_S = 10.0
-NO_SSH = "--no-ssh"  # remembered
+NO_SSH = "--no-ssh"  # recorded in the configuration file
 
 
 @click.command("install-nginx")
@@ -50,41 +50,43 @@ def install_nginx(cli: CliContext, ssh: bool | None) -> None:
     """
     cli.stays_root = True
     home = cli.home.absolute()
-    own = load(home)
-    if own is None:
+    identity = load(home)
+    if identity is None:
         hint = "create a cluster with `hw node invite`, or join one with `hw node join`"
         raise Refused("cannot set up nginx: this node is not part of a cluster", hint=hint, code="one_node")
     if os.geteuid():
         raise Denied("cannot use port 443: root privileges are required", hint="sudo hw install-nginx")
-    if own.edge:
+    if identity.edge:
         needrestart.write_exceptions()
-        cli.message(f"{own.name} is an edge node, which accepts no connections; port {front.PORT} was not opened")
+        cli.message(f"{identity.name} is an edge node, which accepts no connections; port {front.PORT} was not opened")
         return
     if not _is_active():
-        if _leads_here(own):
+        if _reaches_node(identity):
             _use_port(cli, home)
-            cli.message(f"port {front.PORT} is already forwarded to node {own.name}")
+            cli.message(f"port {front.PORT} is already forwarded to node {identity.name}")
             return
         if holder := holder_of(front.PORT):
-            text = f"cannot use port {front.PORT} for node {own.name}: it is in use by {holder}"
-            raise Conflict(text, hint=front.instructions(own), code="port_taken", exit_code=Exit.UNMET)
+            text = f"cannot use port {front.PORT} for node {identity.name}: it is in use by {holder}"
+            raise Conflict(text, hint=front.instructions(identity), code="port_taken", exit_code=Exit.UNMET)
     program, module = front.program()
-    closed = _was_closed() if ssh is None else not ssh
-    places = [] if closed else sshd.addresses()
-    answering = next(filter(sshd.answers, places), None)
-    settings = front.MachineSettings(_listen(), joined(*(answering or places[0])) if places else "", module=module)
-    if closed:
+    ssh_disabled = _ssh_was_disabled() if ssh is None else not ssh
+    addresses = [] if ssh_disabled else sshd.addresses()
+    responding = next(filter(sshd.answers, addresses), None)
+    settings = front.MachineSettings(
+        _listen(), joined(*(responding or addresses[0])) if addresses else "", module=module
+    )
+    if ssh_disabled:
         settings = settings._replace(command=f"{settings.command} {NO_SSH}")
-    _serve(own, program, settings)
-    own = _use_port(cli, home)
-    _serve(own, program, settings)
+    _serve(identity, program, settings)
+    identity = _use_port(cli, home)
+    _serve(identity, program, settings)
     needrestart.write_exceptions()
-    if not _leads_here(own, TRY_S):
+    if not _reaches_node(identity, TRY_S):
         raise Refused(f"cannot reach this node on port {front.PORT}", hint=f"journalctl -u {SERVICE}; hw node ls")
-    has_ssh = answering is not None and _leads_to_sshd()
-    cli.message(f"nginx forwards port {front.PORT} to node {own.name}{' and sshd' if has_ssh else ''}")
-    if not has_ssh and (places or ssh):
-        cli.message(_without_ssh(places, answering), "yellow")
+    has_ssh = responding is not None and _reaches_sshd()
+    cli.message(f"nginx forwards port {front.PORT} to node {identity.name}{' and sshd' if has_ssh else ''}")
+    if not has_ssh and (addresses or ssh):
+        cli.message(_ssh_warning(addresses, responding), "yellow")
     _check_penalties(cli, may_configure=bool(ssh))
 
 
@@ -109,64 +111,64 @@ def _check_penalties(cli: CliContext, *, may_configure: bool) -> None:
 
 
 def _is_active() -> bool:
-    """Whether it is our nginx that runs."""
+    """Whether our nginx service is running."""
     with suppress(Error):
         systemctl("is-active", "--quiet", SERVICE)
         return True
     return False
 
 
-def _leads_here(own: Identity, within_s: float = 0.0) -> bool:
-    """Whether other nodes reach this one through port 443, as they would do it."""
-    until = time.monotonic() + within_s
+def _reaches_node(identity: Identity, within_s: float = 0.0) -> bool:
+    """Whether this node is reachable through port 443, using the same request path as other nodes."""
+    deadline = time.monotonic() + within_s
     while True:
         with suppress(Error):
-            return call(own, Peer(own.name, f"127.0.0.1:{front.PORT}"), "GET", "/v1/nodes")[0] == 200
-        if time.monotonic() >= until:
+            return call(identity, Peer(identity.name, f"127.0.0.1:{front.PORT}"), "GET", "/v1/nodes")[0] == 200
+        if time.monotonic() >= deadline:
             return False
         time.sleep(0.1)
 
 
 def _listen() -> list[str]:
-    """On all addresses of the machine; nginx does not start when it shall use IPv6 and there is none."""
+    """The wildcard listen addresses. nginx fails to start if it is given an IPv6 address on a host without IPv6."""
     return [str(front.PORT), *([f"[::]:{front.PORT}"] if Path("/proc/net/if_inet6").exists() else [])]
 
 
-def _was_closed() -> bool:
-    """Whether the configuration that is there was written with --no-ssh."""
+def _ssh_was_disabled() -> bool:
+    """Whether the existing configuration was written with --no-ssh."""
     with suppress(OSError):
         return NO_SSH in CONFIGURATION.read_text().partition("\n")[0]
     return False
 
 
-def _leads_to_sshd() -> bool:
-    """Whether it answers through port 443. nginx takes a moment to read a new configuration."""
-    until = time.monotonic() + TRY_S
+def _reaches_sshd() -> bool:
+    """Whether sshd responds through port 443. Retries, because nginx takes a moment to reload."""
+    deadline = time.monotonic() + TRY_S
     while not sshd.answers(("127.0.0.1", front.PORT)):
-        if time.monotonic() >= until:
+        if time.monotonic() >= deadline:
             return False
         time.sleep(0.1)
     return True
 
 
-def _without_ssh(places: list[sshd.Address], answering: sshd.Address | None) -> str:
-    """The warning for a user who may be about to close the port of ssh."""
-    if answering is not None:
-        why, remedy = f"nginx cannot reach sshd at {joined(*answering)}", f"see `journalctl -u {SERVICE}`"
-    elif places:
-        why = f"sshd is not responding at {', '.join(joined(*one) for one in places)}"
+def _ssh_warning(addresses: list[sshd.Address], responding: sshd.Address | None) -> str:
+    """The warning for a user who may be about to close the SSH port."""
+    if responding is not None:
+        reason, remedy = f"nginx cannot reach sshd at {joined(*responding)}", f"see `journalctl -u {SERVICE}`"
+    elif addresses:
+        reason = f"sshd is not responding at {', '.join(joined(*address) for address in addresses)}"
         remedy = "start or restart sshd (`sshd -t` checks its configuration)"
     else:
-        why, remedy = "sshd is not installed", "run `apt-get install openssh-server`"
+        reason, remedy = "sshd is not installed", "run `apt-get install openssh-server`"
     return (
-        f"ssh does not work through port {front.PORT}: {why}\nkeep the SSH port open; {remedy}, then rerun `sudo hw "
+        f"ssh does not work through port {front.PORT}: {reason}\nkeep the SSH port open; {remedy}, then rerun `sudo hw "
         "install-nginx`"
     )
 
 
-def _serve(own: Identity, program: str, settings: front.MachineSettings) -> None:
-    """Have nginx run with what these files shall say. Open connections stay."""
-    changed = _write(CONFIGURATION, front.configuration(own, settings))
+def _serve(identity: Identity, program: str, settings: front.MachineSettings) -> None:
+    """Write the configuration and unit file, and start or reload nginx. Open connections survive."""
+    changed = _write(CONFIGURATION, front.configuration(identity, settings))
     if _write(SYSTEM_UNITS / f"{SERVICE}.service", unit_file(program)):
         systemctl("daemon-reload")
     set_enabled(SERVICE, enabled=True)
@@ -174,7 +176,7 @@ def _serve(own: Identity, program: str, settings: front.MachineSettings) -> None
 
 
 def _write(file: Path, text: str) -> bool:
-    """Whether this has changed the file."""
+    """Write the file, and return whether its content changed."""
     if file.exists() and file.read_text() == text:
         return False
     try:
@@ -186,7 +188,7 @@ def _write(file: Path, text: str) -> bool:
 
 
 def unit_file(program: str) -> str:
-    """The service, for systemd."""
+    """The systemd unit file for nginx."""
     names = {entry.pw_name for entry in pwd.getpwall()}
     return f"""\
 # Written by `hw install-nginx`; calling it again writes it again.
@@ -215,15 +217,15 @@ WantedBy=multi-user.target
 
 
 def _use_port(cli: CliContext, home: Path) -> Identity:
-    """Have other nodes use port 443, and the platform listen for this machine only."""
-    own = load(home)
-    assert own is not None
+    """Advertise port 443 to other nodes, and bind the platform to loopback."""
+    identity = load(home)
+    assert identity is not None
     body = {}
-    if host_and_port(own.address)[1] != front.PORT:
-        body = {"address": str(front.PORT), "listen": own.listen}  # else it would listen on the port of the address
-    host, port = host_and_port(own.listen)
+    if host_and_port(identity.address)[1] != front.PORT:
+        body = {"address": str(front.PORT), "listen": identity.listen}  # or it would bind to port 443
+    host, port = host_and_port(identity.listen)
     if host not in ("127.0.0.1", "::1", "localhost"):
-        body["listen"] = joined("127.0.0.1", port + 1 if port == API_PORT else API_PORT)  # the old one is still open
+        body["listen"] = joined("127.0.0.1", port + 1 if port == API_PORT else API_PORT)  # the old port is still bound
     if body:
         cli.client().call("PUT", "/v1/nodes/address", body)
-    return load(home) or own
+    return load(home) or identity

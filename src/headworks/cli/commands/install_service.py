@@ -1,20 +1,19 @@
-"""`hw install-service`: the platform starts with the machine, under systemd.
+"""`hw install-service`: installs a systemd service that starts the platform at boot.
 
-What the unit file says, and why:
+The settings in the unit file:
 
-* `Type=notify`: systemd waits until boot serves, and boot asks for more time while it stops everything in order.
-* `KillMode=process`: when boot dies, its children live on, and the next boot takes them over. systemd must not end
-them.
-* `Delegate=yes`: the cgroup below belongs to the platform.
-* `Restart=always` without a limit; only an ordered end (`hw down`, exit code 0) is respected.
-* `OOMPolicy=continue`: a child that ate the memory is the platform's business, not a reason to stop the rest.
-* `TasksMax=infinity`: the limit of systemd would be one for all processes and threads of all units together.
-* `User=`: root installs the platform of another user as a service of the machine, which runs as that user.
+* `Type=notify`: systemd waits until boot is serving, and boot extends the timeout during an orderly shutdown.
+* `KillMode=process`: if boot dies, its children must survive so that the next boot process can adopt them.
+* `Delegate=yes`: the platform manages its cgroup subtree.
+* `Restart=always`, without a start limit, except after an orderly shutdown (`hw down`, exit status 0).
+* `OOMPolicy=continue`: the platform handles an OOM kill of a child; the other units keep running.
+* `TasksMax=infinity`: systemd's limit would apply to the processes and threads of all units combined.
+* `User=`: root can install another user's platform as a system service that runs as that user.
 * `Slice=`, with `User=`: shared with the service that holds the cgroups of runs (`host/cgroups/delegation.py`).
-* `After=` with databases: at a shutdown of the machine units write their last records before these end. systemd ignores
-names that it does not have.
+* `After=` with databases: at shutdown, units can write their last records before these stop. systemd ignores unknown
+  names.
 * `After=time-sync.target` without `Wants=`: it waits for NTP only on machines that are set up to wait at boot.
-* No sandboxing: every line of it would be inherited by all children.
+* No sandboxing: all children would inherit it.
 """
 
 from __future__ import annotations
@@ -41,9 +40,9 @@ from headworks.host.containers.support import prepare_user
 from headworks.host.platform_versions import launcher_argv
 from headworks.host.systemd import by_hand, missing_variable, systemctl, units_folder
 
-# They start before the platform and end after it.
+# These start before the platform and stop after it.
 DATABASES = ("postgresql", "pgbouncer", "mariadb", "mysql", "redis-server")
-STOP_S = 90  # boot lengthens it for as long as units take
+STOP_S = 90  # boot extends this while units are stopping
 SYSTEM_UID_MAX = 999  # logind leaves the shared memory of these users alone
 
 
@@ -70,9 +69,9 @@ def install_service(cli: CliContext, only_print: bool, remove: bool) -> None:
     if not home.exists() and not only_print:
         raise Refused(f"cannot install a service: no platform exists in {home}", hint=not_running(home).hint)
     user = user_of(home, new=True) if os.geteuid() == 0 else None
-    if user is not None and (closed := closed_code(user)):
+    if user is not None and (unreadable := closed_code(user)):
         hint = "install Headworks where all users can read it, such as /opt"
-        raise Refused(f"cannot run {home} as {user.pw_name}: that user cannot read {closed}", hint=hint)
+        raise Refused(f"cannot run {home} as {user.pw_name}: that user cannot read {unreadable}", hint=hint)
     if not only_print:
         with acting_as(user):
             env = saved_env(home) or preserved_environment()
@@ -107,7 +106,7 @@ def _write(cli: CliContext, path: Path, text: str) -> None:
 
 
 def linger_warning(user: pwd.struct_passwd) -> str:
-    """For a service of the machine that runs as this user; empty when a log-out does it no harm (RemoveIPC)."""
+    """A warning if logging out would delete the shared memory of this user's units (RemoveIPC); otherwise empty."""
     if user.pw_uid <= SYSTEM_UID_MAX or systemd.lingers(user.pw_name):
         return ""
     return (
@@ -117,7 +116,7 @@ def linger_warning(user: pwd.struct_passwd) -> str:
 
 
 def _expected_argv(home: Path) -> list[str]:
-    """What `boot_argv` will say once the home is installed."""
+    """The value that `boot_argv` will return once the home is installed."""
     import sys
 
     interpreter = getattr(sys, "_base_executable", None) or sys.executable
@@ -131,7 +130,7 @@ def unit_name(platform: str) -> str:
 
 
 def unit_file(platform: str, argv: list[str], *, root: bool, user: str = "", home: Path | None = None) -> str:
-    """The whole text. `user`: who it runs as, if that is not the user of the manager. Pure."""
+    """The text of the unit file. `user` is the account to run as, if it differs from the manager's. Pure."""
     program = " ".join(quoted(word) for word in argv)
     after = " ".join(
         ["network-online.target", "time-set.target", "time-sync.target", *(f"{name}.service" for name in DATABASES)]
@@ -166,13 +165,13 @@ WantedBy={"multi-user.target" if root else "default.target"}
 
 
 def quoted(word: str) -> str:
-    """A word of a command line as systemd reads it."""
+    """Quote a command-line argument for systemd."""
     word = word.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%").replace("$", "$$")
     return f'"{word}"' if re.search(r"""[\s'"\\;]""", word) else word
 
 
 def _remove(cli: CliContext, path: Path) -> None:
-    """Undo what this command did. systemd forgets the links of a unit only while its file is there."""
+    """Uninstall the service. systemd can disable a unit only while its file exists."""
     if not path.exists():
         raise NotFound(
             f"cannot remove {path}: no such file", hint="select a platform with --home NAME; `hw ls` lists them"
@@ -212,7 +211,7 @@ def _enable(cli: CliContext, unit: str) -> None:
 
 
 def next_steps(home: Path, unit: str) -> Iterator[str]:
-    """What a person may want to do now."""
+    """Suggested commands to run after the installation."""
     start = by_hand("start", unit)
     yield f"to move a running platform under systemd: {command(home)} down; {start}"
     if systemd.scope():

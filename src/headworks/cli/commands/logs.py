@@ -1,8 +1,8 @@
-"""`hw logs`: the output of units, merged in time.
+"""`hw logs`: the output of units, merged by timestamp.
 
-Read from the journals in the home, so it works the same when nothing runs. Other nodes are asked for theirs:
-`cli/node_logs.py`. A line is shown as `web.1 | text`, each instance in its own colour; `--raw` gives the bytes alone,
-as the program wrote them.
+Logs are read from the journals in the home, so the command also works while the platform is down. `cli/node_logs.py`
+fetches those of other nodes. Lines are printed as `web.1 | text`, with a colour per instance; `--raw` prints only the
+bytes that the program wrote.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ if TYPE_CHECKING:
     from headworks.host.output.reader import LogQuery
 
 NAME_COLOURS = ("cyan", "yellow", "green", "magenta", "blue")
-TAIL = 100  # without -f and without limits of time: so many, as a whole day does not help on a terminal
+TAIL = 100  # default number of lines, so that a whole day does not flood the terminal
 
 
 @click.command()
@@ -73,47 +73,47 @@ TAIL = 100  # without -f and without limits of time: so many, as a whole day doe
 @which_node
 @answer_options
 @click.pass_obj
-def logs(cli: CliContext, /, names: tuple[str, ...], follow: bool, raw: bool, times: bool, **choice: Any) -> None:
+def logs(cli: CliContext, /, names: tuple[str, ...], follow: bool, raw: bool, times: bool, **options: Any) -> None:
     """Show the logs of units.
 
     NAMES are units, instances or a single run (`web#12`). Without NAMES, the logs of all units are merged in
     chronological order.
     """
-    choice_of = Selector(choice.pop("labels"), choice.pop("app"))
+    selector = Selector(options.pop("labels"), options.pop("app"))
     if cli.node is None and not follow and len(nodes := {split_node(name)[1] for name in names}) == 1:
         cli.node = nodes.pop() or None  # a single node gets more time to respond
     others = OtherNodes.of(cli, follow=follow)
-    chosen = _instances(cli, names, choice_of, others)
+    chosen = _instances(cli, names, selector, others)
     if not chosen:
         return
     run = named_run(names, chosen)
     if run is not None and not follow:
         from headworks.host.output.written import wait_for_output
 
-        _see_that_it_was(cli, run)
+        _check_run_exists(cli, run)
         if pid_of(cli.home, "system") is not None and "@" not in run:
             wait_for_output(cli.home, run)
-    wanted = _wanted(run, choice, all_of_it=not sys.stdout.isatty() and not follow)
+    query = _wanted(run, options, all_of_it=not sys.stdout.isatty() and not follow)
     printer = Printer(cli, chosen, raw=raw, times=times)
-    sources = _Sources(cli, others, chosen, is_all=not names and not any(choice_of))
+    sources = _Sources(cli, others, chosen, is_all=not names and not any(selector))
     if not follow:
-        found = sources.past(wanted, choice)
+        past_lines = sources.past(query, options)
         if cli.form in ("json", "yaml") and not raw:
-            lines = [entry(line, None if others is None else others.here) for line in found]
+            lines = [entry(line, None if others is None else others.here) for line in past_lines]
             more = {} if others is None else {"node": others.here, "unreachable": others.missing}
             print_lines(format_answer({"schema": "hw.logs/1", "lines": lines, **more}, cli.form))
         else:
-            printer.print(found)
+            printer.print(past_lines)
             if names and cli.is_person and not raw and not printer.has_printed:
-                cli.message(_no_line(cli, chosen, choice))
+                cli.message(_explain_empty(cli, chosen, options))
         if pid_of(cli.home, "system") is None:
-            who = "the platform is not running" if pid_of(cli.home) is None else "the system process is unavailable"
-            cli.message(f"{who}; reading logs from disk", "yellow")
+            reason = "the platform is not running" if pid_of(cli.home) is None else "the system process is unavailable"
+            cli.message(f"{reason}; reading logs from disk", "yellow")
             raise click.exceptions.Exit(Exit.UNREACHABLE)
         return
     if pid_of(cli.home, "system") is None:
         cli.message("the system process is unavailable; following logs on disk", "yellow")
-    with sources.follower(wanted, choice) as follower, until_output_closes():
+    with sources.follower(query, options) as follower, until_output_closes():
         printer.print(follower.past())
         while True:
             follower.wait(1.0)
@@ -121,7 +121,7 @@ def logs(cli: CliContext, /, names: tuple[str, ...], follow: bool, raw: bool, ti
 
 
 class _Sources:
-    """Where the chosen output is. `is_all`: that of all units, also of those that come later."""
+    """The local and remote sources of the selected logs. `is_all` selects all units, including later ones."""
 
     def __init__(self, cli: CliContext, others: OtherNodes | None, chosen: Sequence[str], *, is_all: bool) -> None:
         self._home, self._others, self._is_all = cli.home, others, is_all
@@ -130,32 +130,32 @@ class _Sources:
         self._is_here = bool(self._own) or (is_all and (others is None or cli.node in (None, EVERY, others.here)))
 
     def past(self, wanted: LogQuery, choice: dict[str, Any]) -> Iterator[Line]:
-        """The lines that there are."""
+        """The lines logged so far."""
         from headworks.host.output.reader import read_logs
 
-        own = read_logs(self._home, self._own, wanted) if self._own else iter(())
+        local = read_logs(self._home, self._own, wanted) if self._own else iter(())
         if self._others is None or not (self._elsewhere or self._is_all):
-            return own
-        return self._others.past(own, self._named, remote_query(wanted, choice["grep"], choice["level"]))
+            return local
+        return self._others.past(local, self._named, remote_query(wanted, choice["grep"], choice["level"]))
 
     def follower(self, wanted: LogQuery, choice: dict[str, Any]) -> Follower | AllFollower:
-        """Follows them."""
+        """A follower for the selected logs."""
         from headworks.host.output.follower import Follower
 
-        own = Follower(self._home, [] if self._is_all else self._own, wanted) if self._is_here else None
+        local = Follower(self._home, [] if self._is_all else self._own, wanted) if self._is_here else None
         if self._others is None or not (self._elsewhere or self._is_all):
-            assert own is not None
-            return own
-        return self._others.follower(own, self._named, remote_query(wanted, choice["grep"], choice["level"]))
+            assert local is not None
+            return local
+        return self._others.follower(local, self._named, remote_query(wanted, choice["grep"], choice["level"]))
 
     @property
     def _named(self) -> list[str]:
         return [] if self._is_all else self._elsewhere
 
 
-def _no_line(cli: CliContext, chosen: list[str], choice: dict[str, Any]) -> str:
-    """What to say when there is nothing to show."""
-    if choice["tail"] == 0 or any(value for name, value in choice.items() if name != "tail"):
+def _explain_empty(cli: CliContext, chosen: list[str], options: dict[str, Any]) -> str:
+    """The message to print when there are no lines."""
+    if options["tail"] == 0 or any(value for name, value in options.items() if name != "tail"):
         return "no matching lines"
     names = ", ".join(map(short, chosen))
     with suppress(Error):
@@ -163,68 +163,68 @@ def _no_line(cli: CliContext, chosen: list[str], choice: dict[str, Any]) -> str:
         answer = client.units()
         units = {name_of(unit): unit for unit in answer["units"]}
         if not any(name in units for name in chosen):
-            is_whole = "stale" not in answer and not answer.get("unreachable")
-            return f"no output from {names}{', which was removed from the platform' if is_whole else ''}"
+            is_complete = "stale" not in answer and not answer.get("unreachable")
+            return f"no output from {names}{', which was removed from the platform' if is_complete else ''}"
         if not any(units[name]["started_at"] or units[name]["exit"] for name in chosen if name in units):
             return f"{names} {'has' if len(chosen) == 1 else 'have'} not run yet"
         if len({unit_of(name) for name in chosen}) == 1:
             unit = short(unit_of(chosen[0]))
-            runs = [one["last"] for one in client.unit(unit_of(chosen[0]))["instances"] if one["last"]]
+            runs = [instance["last"] for instance in client.unit(unit_of(chosen[0]))["instances"] if instance["last"]]
             if runs and all(run.get("skipped") for run in runs):
                 return f"no output from {names}: it was skipped (`skip: true`); use `hw run {unit}` to run it"
-    own = "if it runs a program, check whether that writes its own log file or redirects output with `>`"
-    return f"no output from {names}; {own}"
+    advice = "if it runs a program, check whether that writes its own log file or redirects output with `>`"
+    return f"no output from {names}; {advice}"
 
 
 def _instances(
-    cli: CliContext, names: tuple[str, ...], choice: Selector, others: OtherNodes | None = None
+    cli: CliContext, names: tuple[str, ...], selector: Selector, others: OtherNodes | None = None
 ) -> list[str]:
-    """The chosen instances of which there is output."""
+    """The selected instances that have logs."""
     from headworks.host.output.files import instances
 
     here = "" if others is None else others.here
-    written_by = instances(cli.home) if others is None or cli.node in (None, EVERY, here) else []
-    if not written_by and pid_of(cli.home) is None:
-        why = not_running(cli.home)
-        raise NotFound(why.message, hint=why.hint)
+    with_logs = instances(cli.home) if others is None or cli.node in (None, EVERY, here) else []
+    if not with_logs and pid_of(cli.home) is None:
+        error = not_running(cli.home)
+        raise NotFound(error.message, hint=error.hint)
     client = cli.all_nodes()
-    written_by += [] if others is None else others.instances
-    chosen = _resolve(client, names, written_by, here) if names else written_by
+    with_logs += [] if others is None else others.instances
+    chosen = _resolve(client, names, with_logs, here) if names else with_logs
     if len(names) == 1 and "#" in names[0]:  # each node numbers its own runs
         chosen = [name for name in chosen if not split_node(name)[1]] or chosen
-    if chosen and not (chosen := fitting(client, choice, chosen)):
+    if chosen and not (chosen := fitting(client, selector, chosen)):
         cli.message(NO_UNIT)
-    written = set(written_by)
+    written = set(with_logs)
     if missing := set(chosen) - written:
         _explain_missing(cli, missing)
     return [name for name in chosen if name in written]
 
 
-def _resolve(client: Client, words: Sequence[str], written_by: Sequence[str], here: str) -> list[str]:
-    """Whole names with output need no platform. It says which unit another word means, as for all commands."""
-    whole = {spelling for name in written_by for spelling in spellings(split_node(name)[0])}
-    with_output, found = Names(written_by, here=here), list[str]()
+def _resolve(client: Client, words: Sequence[str], with_logs: Sequence[str], here: str) -> list[str]:
+    """Resolve names to instances. Exact names with logs need no running platform; it resolves the other words."""
+    exact = {spelling for name in with_logs for spelling in spellings(split_node(name)[0])}
+    with_output, resolved = Names(with_logs, here=here), list[str]()
     for word in words:
         known = with_output
-        if instance_of(split_node(word)[0]) not in whole:
+        if instance_of(split_node(word)[0]) not in exact:
             with suppress(NotFound, Unavailable):
                 unit = split_node(unit_of(client.at_once().resolve(word)[0]))[0]
-                known = Names([name for name in written_by if split_node(unit_of(name))[0] == unit], here=here)
+                known = Names([name for name in with_logs if split_node(unit_of(name))[0] == unit], here=here)
         try:
-            found += known.resolve(word)
+            resolved += known.resolve(word)
         except NotFound:
-            found += client.resolve(word)  # it may exist without ever having run
-    return list(dict.fromkeys(found))
+            resolved += client.resolve(word)  # it may exist without ever having run
+    return list(dict.fromkeys(resolved))
 
 
 def _explain_missing(cli: CliContext, missing: set[str]) -> None:
-    """Say why these instances have no folder with output."""
+    """Explain why these instances have no log directory."""
     from headworks.host.output.files import instances
 
     running: set[str] = set()
     with suppress(Error):
         running = {name_of(unit) for unit in cli.client().at_once().units()["units"] if unit["pid"]}
-        running -= set(instances(cli.home))  # these have started just now
+        running -= set(instances(cli.home))  # these have only just started
     for name in sorted(missing):
         if name in running:
             cli.message(f"the logs of {short(name)} were deleted; run `hw restart {short(name)}` to resume logging")
@@ -232,14 +232,16 @@ def _explain_missing(cli: CliContext, missing: set[str]) -> None:
             cli.message(f"{short(name)} has not run yet")
 
 
-def _see_that_it_was(cli: CliContext, run: str) -> None:
-    """Raises NotFound for a run that never was: of one that was and said nothing there is nothing to show either."""
+def _check_run_exists(cli: CliContext, run: str) -> None:
+    """Raise NotFound for a run that never existed, to distinguish it from a run without output."""
     name, number = split_run(run)
     try:
-        known = [one for one in cli.client().at_once().unit(name)["instances"] if name_of(one["unit"]) == name]
+        known = [
+            instance for instance in cli.client().at_once().unit(name)["instances"] if name_of(instance["unit"]) == name
+        ]
     except Error:
-        return  # then the files are all that can be asked
-    runs = [one[which]["id"] for one in known for which in ("run", "last") if one[which]]
+        return  # only the log files are available
+    runs = [instance[key]["id"] for instance in known for key in ("run", "last") if instance[key]]
     newest = max(map(run_number, runs), default=0)
     if not number.isdecimal() or not 0 < int(number) <= newest:
         hint = f"for the latest run, use `hw logs '{short(name)}#{newest}'`" if newest else "the unit has not run yet"
@@ -247,7 +249,7 @@ def _see_that_it_was(cli: CliContext, run: str) -> None:
 
 
 def entry(line: Line, here: str | None = None) -> dict[str, object]:
-    """A line as in `hw.logs/1`. `here`: the name of this node, if there are others."""
+    """A line in the format of `hw.logs/1`. `here` is the name of this node, if it is in a cluster."""
     text = line.data.decode("utf-8", "replace")
     more = {} if here is None else {"node": split_node(line.run)[1] or here}
     return {
@@ -261,12 +263,12 @@ def entry(line: Line, here: str | None = None) -> dict[str, object]:
     }
 
 
-def _wanted(run: str | None, choice: dict[str, Any], *, all_of_it: bool) -> LogQuery:
-    """What the options ask for."""
+def _wanted(run: str | None, options: dict[str, Any], *, all_of_it: bool) -> LogQuery:
+    """Build the query from the command's options."""
     from headworks.cli.times import instant
     from headworks.host.output.reader import LogQuery
 
-    since, until, tail, grep, level = (choice[name] for name in ("since", "until", "tail", "grep", "level"))
+    since, until, tail, grep, level = (options[name] for name in ("since", "until", "tail", "grep", "level"))
     try:
         pattern = re.compile(os.fsencode(grep)) if grep else None
     except re.error as error:
@@ -277,15 +279,15 @@ def _wanted(run: str | None, choice: dict[str, Any], *, all_of_it: bool) -> LogQ
     if level:
         pattern = _with_level(str(level), pattern)
     now = time.time()
-    unlimited = all_of_it or since or choice["previous"] or run
+    unlimited = all_of_it or since or options["previous"] or run
     return LogQuery(
         since=instant(str(since), now) if since else None,
         until=instant(str(until), now) if until else None,
         tail=int(str(tail)) if tail is not None else None if unlimited else TAIL,
         grep=pattern,
-        stream="stderr" if choice["only_stderr"] else None,
+        stream="stderr" if options["only_stderr"] else None,
         run=run,
-        previous=bool(choice["previous"]),
+        previous=bool(options["previous"]),
         unread=True,
     )
 
@@ -295,12 +297,12 @@ def _with_level(level: str, inner: re.Pattern[bytes] | None) -> re.Pattern[bytes
 
 
 class Printer:
-    """Lines of output, as the user wants to read them."""
+    """Prints log lines in the selected output format."""
 
     def __init__(
         self, cli: CliContext, names: Iterable[str], *, raw: bool = False, times: bool = False, aside: bool = False
     ) -> None:
-        """`aside`: for people, on stderr, as stdout is kept for an answer."""
+        """With `aside`, print readable lines to stderr, leaving stdout for the command's result."""
         self._stream = sys.stderr if aside else sys.stdout
         self._display = cli.display(self._stream)
         self._form = "raw" if raw else "table" if aside else cli.form
@@ -310,11 +312,13 @@ class Printer:
         self.has_printed = False
 
     def print(self, lines: Iterable[Line]) -> None:
-        """Write them; what is written is there at once."""
-        some = iter(lines)
-        for first in some:
+        """Write the lines and flush."""
+        remaining = iter(lines)
+        for first in remaining:
             self.has_printed = True
-            self._stream.buffer.writelines(map(_raw if self._form == "raw" else self._written, chain((first,), some)))
+            self._stream.buffer.writelines(
+                map(_raw if self._form == "raw" else self._written, chain((first,), remaining))
+            )
         self._stream.buffer.flush()
 
     def _written(self, line: Line) -> bytes:
@@ -323,11 +327,11 @@ class Printer:
         return self._pretty(line)
 
     def _pretty(self, line: Line) -> bytes:
-        place = (line.run, line.stream)
-        prefix = b"" if place in self._open else prefix_of(line.instance, self._width, self._display).encode()
+        key = (line.run, line.stream)
+        prefix = b"" if key in self._open else prefix_of(line.instance, self._width, self._display).encode()
         if self._times and prefix:
             prefix = self._display.paint(clock(line.at), "dim").encode() + b" " + prefix
-        (self._open.add if line.continued else self._open.discard)(place)
+        (self._open.add if line.continued else self._open.discard)(key)
         data = line.data
         if self._display.width is not None:
             data = without_controls(data.decode("utf-8", "replace")).encode()
@@ -344,6 +348,6 @@ def _raw(line: Line) -> bytes:
 
 @lru_cache(maxsize=4096)
 def prefix_of(instance: str, width: int, display: Display) -> str:
-    """`web.1 | `, always in the same colour."""
+    """The prefix `web.1 | `, in a colour that is stable for the instance."""
     colour = NAME_COLOURS[sum(instance.encode()) % len(NAME_COLOURS)]
     return display.paint(f"{short(instance):<{width}} |", colour) + " "

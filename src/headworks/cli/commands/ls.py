@@ -1,4 +1,4 @@
-"""`hw ls`: the platforms of this user, with the names that `--home` takes."""
+"""`hw ls`: lists this user's platforms under the names that `--home` accepts."""
 
 from __future__ import annotations
 
@@ -31,15 +31,15 @@ def ls(cli: CliContext) -> None:
         platforms.append(
             {
                 "name": name_of(home),
-                "platform": shown_name(home),  # as its configuration says
+                "platform": shown_name(home),  # the name in its configuration
                 "state": "stopped" if boot is None else "running",
-                "folder": applied_from(home).folder or None,  # that it was configured from
+                "folder": applied_from(home).folder or None,  # the directory of its configuration
                 "home": str(home),
                 "boot_pid": boot,
             }
         )
     answer = {"schema": "hw.ls/1", "platforms": platforms}
-    cli.show(answer, view, lambda shown: [one["name"] for one in shown["platforms"]])
+    cli.show(answer, view, lambda shown: [entry["name"] for entry in shown["platforms"]])
     if cli.is_person and not platforms:
         cli.message("no platforms yet; create one with `hw init DIRECTORY` and start it with `hw up DIRECTORY`")
 
@@ -47,9 +47,9 @@ def ls(cli: CliContext) -> None:
 def view(answer: Answer, display: Display) -> list[str]:
     """One line for each platform."""
     rows = []
-    for one in answer["platforms"]:
-        is_called = "" if one["platform"] == one["name"] else f" (platform: {one['platform']})"
-        state, folder = one["state"], one["folder"] or ""
-        gone = "" if not folder or os.path.isdir(folder) else " (missing)"
-        rows.append([f"{one['name']}{is_called}", display.paint(state, STATE_COLOURS[state]), f"{folder}{gone}"])
+    for platform in answer["platforms"]:
+        alias = "" if platform["platform"] == platform["name"] else f" (platform: {platform['platform']})"
+        state, directory = platform["state"], platform["folder"] or ""
+        missing = "" if not directory or os.path.isdir(directory) else " (missing)"
+        rows.append([f"{platform['name']}{alias}", display.paint(state, STATE_COLOURS[state]), f"{directory}{missing}"])
     return columns(["PLATFORM", "STATE", "DIRECTORY"], rows, display) if rows else []

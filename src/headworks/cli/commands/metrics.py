@@ -1,7 +1,7 @@
-"""`hw metrics`: the platform's metrics, once or as a web server that Prometheus asks.
+"""`hw metrics`: prints the platform's metrics, or serves them for Prometheus to scrape.
 
-The API has them, too. But it listens on a Unix socket, which Prometheus cannot use, and a proxy in front of it would
-let others control the platform. This server has nothing but the metrics.
+The API also has them, but it listens on a Unix socket, which Prometheus cannot use, and a proxy in front of it would
+expose control of the platform. This server exposes only the metrics.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from headworks.client import Client
 from headworks.errors import Error, Refused, from_dict
 
 TEXT = "text/plain; version=0.0.4; charset=utf-8"
-READ_S = 5.0  # Prometheus gives up after 10 s by itself
+READ_S = 5.0  # Prometheus's default scrape timeout is 10 s
 REQUEST_S = 10.0  # for a client to send its request
 PATHS = ("/", "/metrics")
 
@@ -49,15 +49,15 @@ def metrics(cli: CliContext, listen: str | None) -> None:
 
 
 def address(text: str) -> tuple[str, int]:
-    """`127.0.0.1:9464` or `[::1]:9464`."""
-    found = re.fullmatch(r"(?:\[([0-9A-Fa-f:.]+)\]|([^\s:\[\]]+)):(\d{1,5})", text, re.ASCII)
-    if found is None or int(found[3]) > 65535:
+    """Parse `127.0.0.1:9464` or `[::1]:9464`."""
+    match = re.fullmatch(r"(?:\[([0-9A-Fa-f:.]+)\]|([^\s:\[\]]+)):(\d{1,5})", text, re.ASCII)
+    if match is None or int(match[3]) > 65535:
         raise Refused(f"cannot listen on {text!r}: invalid address", hint="use HOST:PORT, such as 127.0.0.1:9464")
-    return found[1] or found[2], int(found[3])
+    return match[1] or match[2], int(match[3])
 
 
 def read(client: Client) -> str:
-    """The metrics as text. Raises what the API answers."""
+    """Fetch the metrics in text format. Raises the API's error on failure."""
     status, body = client.exchange("GET", "/v1/metrics")
     if status != HTTPStatus.OK:
         raise from_dict(json.loads(body))
@@ -65,7 +65,7 @@ def read(client: Client) -> str:
 
 
 class MetricsServer(ThreadingHTTPServer):
-    """Answers GET /metrics."""
+    """Serves GET /metrics."""
 
     daemon_threads = True
 
@@ -77,13 +77,13 @@ class MetricsServer(ThreadingHTTPServer):
 
 
 class Handler(BaseHTTPRequestHandler):
-    """One request."""
+    """Handles a scrape request."""
 
     server: MetricsServer
     timeout = REQUEST_S
 
     def do_GET(self) -> None:
-        """Read the metrics now."""
+        """Fetch and return the current metrics."""
         if self.path.partition("?")[0] not in PATHS:
             self._answer(HTTPStatus.NOT_FOUND, "the metrics are at /metrics\n")
             return
@@ -93,7 +93,7 @@ class Handler(BaseHTTPRequestHandler):
             self._answer(HTTPStatus.SERVICE_UNAVAILABLE, f"{error}\n")
 
     def do_HEAD(self) -> None:
-        """The same without the body, as checks of load balancers ask."""
+        """Like GET, but without a body. Load balancers use it for health checks."""
         self.do_GET()
 
     def _answer(self, status: HTTPStatus, text: str) -> None:
@@ -105,4 +105,4 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(b"" if self.command == "HEAD" else data)
 
     def log_message(self, format: str, *args: object) -> None:
-        """Nothing: Prometheus asks every few seconds."""
+        """Suppress the access log, since Prometheus scrapes every few seconds."""

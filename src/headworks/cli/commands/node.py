@@ -1,6 +1,6 @@
-"""`hw node`: several machines as one platform.
+"""`hw node`: manages the nodes of a cluster.
 
-What a node is: `headworks/nodes/`. Who does what these commands ask: `system/nodes/membership.py`.
+Nodes are defined in `headworks/nodes/`. `system/nodes/membership.py` handles the requests.
 """
 
 from __future__ import annotations
@@ -32,19 +32,19 @@ EVERYWHERE = "it runs on every node"  # the reason for instances that no drain m
 STATE_COLOURS = {"up": "green", "down": "red", "unknown": "yellow"}
 
 
-def _labels(_: click.Context, __: click.Parameter, given: tuple[str, ...]) -> dict[str, str]:
-    """`site=north` as a name and its value; `site=` takes the label away."""
-    found = {}
-    for text in given:
+def _labels(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    """Parse labels such as `site=north`. An empty value, `site=`, removes the label."""
+    labels = {}
+    for text in values:
         name, equals, value = text.partition("=")
         if not name or not equals:
             raise click.BadParameter(f"invalid label {text!r}; use NAME=VALUE")
-        found[name] = value
-    return found
+        labels[name] = value
+    return labels
 
 
 def settings(function: Function) -> Function:
-    """Adds what a new node can be told."""
+    """Add the options that configure a new node."""
     for option in (
         click.option(
             "--label",
@@ -90,22 +90,22 @@ def node() -> None:
 )
 @answer_options
 @click.pass_obj
-def invite(cli: CliContext, /, cloud_init: bool, setup: Path | None, edge: bool, **given: Any) -> None:
+def invite(cli: CliContext, /, cloud_init: bool, setup: Path | None, edge: bool, **options: Any) -> None:
     """Create a join token for a new node.
 
     Prints a `hw node join` command to run on the other machine, where Headworks must be installed. The token is
     single-use and expires after an hour. The first invitation makes this machine the first node, from which the other
     nodes receive cluster updates. The options apply to this node.
     """
-    given |= {"edge": True} if edge else {}  # an older system process rejects the field
+    options |= {"edge": True} if edge else {}  # an older system process rejects the field
     if cloud_init:
         from headworks.cli.cloud_init import invite_with_user_data
 
-        answer = invite_with_user_data(cli.client(), given, setup, JOIN_S)
+        answer = invite_with_user_data(cli.client(), options, setup, JOIN_S)
     elif setup:
         raise click.UsageError("--setup requires --cloud-init")
     else:
-        answer = cli.client().call("POST", "/v1/nodes/invitations", given, timeout_s=JOIN_S)
+        answer = cli.client().call("POST", "/v1/nodes/invitations", options, timeout_s=JOIN_S)
     if not cli.is_person:
         cli.show(answer, lambda *_: [], lambda shown: [shown["word"]])
     else:
@@ -143,9 +143,9 @@ def add(cli: CliContext, /, host: str, **given: Any) -> None:
 
     if given["hw"] and given["setup"]:
         raise click.UsageError("--hw and --setup are mutually exclusive; use --hw if Headworks is already installed")
-    cli.stays_root = True  # the user of the platform has no keys for ssh
+    cli.stays_root = True  # the platform's user has no SSH keys
     client, options = cli.client(), _options(given)
-    client.call("GET", "/v1/nodes")  # a platform that is down fails before ssh asks for a password
+    client.call("GET", "/v1/nodes")  # if the platform is down, fail before ssh prompts for a password
 
     def invite() -> str:
         return str(
@@ -155,11 +155,11 @@ def add(cli: CliContext, /, host: str, **given: Any) -> None:
         )
 
     machine, code = NewMachine(given["ssh"], host, invite), 0
-    if folder := given["setup"] or (None if given["hw"] else own_setup()):
-        code = machine.set_up(setup_files(folder), options)
+    if directory := given["setup"] or (None if given["hw"] else own_setup()):
+        code = machine.set_up(setup_files(directory), options)
     else:
         joined = machine.join(given["hw"] or "hw", options)
-        name = next(one["name"] for one in joined["nodes"] if one["here"])
+        name = next(entry["name"] for entry in joined["nodes"] if entry["here"])
         cli.message(f"{name} joined the cluster; run `hw install-service` on it to start it at boot")
         if joined["warning"]:
             cli.message(f"the node is not yet visible to the cluster: {joined['warning']}; retrying", "yellow")
@@ -168,15 +168,15 @@ def add(cli: CliContext, /, host: str, **given: Any) -> None:
         raise click.exceptions.Exit(code)
 
 
-def _options(given: dict[str, Any]) -> list[str]:
-    """The `settings` for the other machine, checked. boot.sh wants the address first."""
+def _options(options: dict[str, Any]) -> list[str]:
+    """Validate the `settings` options and return them as arguments. boot.sh needs the address first."""
     from headworks.nodes.identity import checked_name, host_and_port
 
-    host_and_port(given["address"]), host_and_port(given["listen"])
-    if given["node"]:
-        checked_name(given["node"])
-    named = [word for name in ("address", "listen", "node") if given[name] for word in (f"--{name}", given[name])]
-    return [*named, *(word for name, value in given["labels"].items() for word in ("--label", f"{name}={value}"))]
+    host_and_port(options["address"]), host_and_port(options["listen"])
+    if options["node"]:
+        checked_name(options["node"])
+    named = [word for name in ("address", "listen", "node") if options[name] for word in (f"--{name}", options[name])]
+    return [*named, *(word for name, value in options["labels"].items() for word in ("--label", f"{name}={value}"))]
 
 
 @node.command()
@@ -184,7 +184,7 @@ def _options(given: dict[str, Any]) -> list[str]:
 @settings
 @answer_options
 @click.pass_obj
-def join(cli: CliContext, /, word: str, **given: Any) -> None:
+def join(cli: CliContext, /, word: str, **options: Any) -> None:
     """Join this machine to a cluster.
 
     TOKEN is the join token printed by `hw node invite` on the first node. Pass `-` to read it from stdin, which hides
@@ -199,13 +199,13 @@ def join(cli: CliContext, /, word: str, **given: Any) -> None:
     cli.may_start = True
     word = sys.stdin.readline(WORD_CHARS_MAX).strip() if word == "-" else word
     invited = joining.located(invitation.read(word))
-    host_and_port(given["address"]), host_and_port(given["listen"])  # a mistake is told before anything starts
-    given["node"] = given["node"] or os.environ.get("HEADWORKS_NODE", "")
-    name = checked_name(given["node"] or usual_name())
+    host_and_port(options["address"]), host_and_port(options["listen"])  # validate before anything starts
+    options["node"] = options["node"] or os.environ.get("HEADWORKS_NODE", "")
+    name = checked_name(options["node"] or usual_name())
     if not cli.home_given and not os.environ.get("HEADWORKS_HOME"):
-        cli.home_given = str(find_home.home_for_node(invited.platform, name if given["node"] else ""))
+        cli.home_given = str(find_home.home_for_node(invited.platform, name if options["node"] else ""))
     joining.check_home(cli.home, invited)
-    name = given["node"] or former_membership.load(cli.home).node or name
+    name = options["node"] or former_membership.load(cli.home).node or name
     joining.ask_to_join(invited, joining.authority_of(invited), name=name, check=True)
     early = EarlyBoot.begin(cli.home)
     with nothing_left(cli.home, early):
@@ -213,7 +213,7 @@ def join(cli: CliContext, /, word: str, **given: Any) -> None:
             early.join()
         client = cli.client().at_once()
         start(client)
-        answer = client.call("POST", "/v1/nodes/membership", {**given, "word": word}, timeout_s=JOIN_S)
+        answer = client.call("POST", "/v1/nodes/membership", {**options, "word": word}, timeout_s=JOIN_S)
     cli.show(answer, _table, _names)
     if cli.is_person:
         hw = find_home.command(cli.home)
@@ -332,19 +332,19 @@ def label(cli: CliContext, name: str, labels: dict[str, str]) -> None:
 @click.option("--first", default="", metavar="HOST:PORT", help="New address of the first node.")
 @answer_options
 @click.pass_obj
-def address(cli: CliContext, /, **given: str) -> None:
+def address(cli: CliContext, /, **options: str) -> None:
     """Change the address of this node or the first node.
 
     This node's new address is propagated to the cluster. Use `--first` if the first node's address changed while this
     node was offline.
     """
-    if not any(given.values()):
+    if not any(options.values()):
         raise click.UsageError("specify an address, --listen or --first")
-    cli.show(cli.client().call("PUT", "/v1/nodes/address", given, timeout_s=JOIN_S), _table, _names)
+    cli.show(cli.client().call("PUT", "/v1/nodes/address", options, timeout_s=JOIN_S), _table, _names)
 
 
 def _path(name: str, kind: str = "nodes") -> str:
-    """Where the API has this node, or its share."""
+    """The API path of a node or, with `kind="shares"`, of its assignment."""
     if not name:
         raise NotFound("cannot find the node: the name is empty", hint="run `hw node ls` to list nodes")
     return f"/v1/{kind}/{quote(name, safe='', errors=ANY_BYTES)}"
@@ -380,24 +380,24 @@ def drain(cli: CliContext, name: str, ends: bool, force: bool, timeout_s: float 
 
 
 def _until_empty(cli: CliContext, client: Client, name: str, timeout_s: float | None) -> Answer:
-    """What a node still runs when nothing moves or ends any more. Exit 124 when that takes longer than `timeout_s`."""
-    deadline, told = None if timeout_s is None else time.monotonic() + timeout_s, set[str]()
-    has_begun = False
+    """Wait until no instance is moving or stopping, and return the assignment. Exits with 124 after `timeout_s`."""
+    deadline, reported = None if timeout_s is None else time.monotonic() + timeout_s, set[str]()
+    has_started = False
     while True:
-        known = retry_unavailable(client, lambda: client.call("GET", "/v1/shares"))["shares"]
-        share: Answer = next((one for one in known if one["node"] == name), {"draining": False})
-        if has_begun and not share["draining"]:
+        shares = retry_unavailable(client, lambda: client.call("GET", "/v1/shares"))["shares"]
+        share: Answer = next((entry for entry in shares if entry["node"] == name), {"draining": False})
+        if has_started and not share["draining"]:
             raise Conflict(
                 f"cannot drain {name}: the drain was cancelled or the node was removed",
                 hint="check the node with `hw node ls`",
             )
-        has_begun, waits = share["draining"], _waits(share)
-        if waits is None:
+        has_started, pending = share["draining"], _waits(share)
+        if pending is None:
             return share
-        for text in waits:
-            if text not in told:
+        for text in pending:
+            if text not in reported:
                 cli.message(text)
-                told.add(text)
+                reported.add(text)
         if deadline is not None and time.monotonic() > deadline:
             cli.message(
                 f"timed out after {timeout_s:g} s; the drain continues, run `hw node drain {name}` to keep waiting"
@@ -407,20 +407,20 @@ def _until_empty(cli: CliContext, client: Client, name: str, timeout_s: float | 
 
 
 def _waits(share: Answer) -> list[str] | None:
-    """What a drain waits for, as far as that is worth a line; None when it is over."""
+    """Progress lines for the instances that a drain is waiting for; None once it has finished."""
     if not share["draining"]:
         return []
-    if leaving := sorted(one for one, reason in share["instances"].items() if not reason):
-        return [f"{one} is moving to another node" for one in leaving]
+    if leaving := sorted(instance for instance, reason in share["instances"].items() if not reason):
+        return [f"{instance} is moving to another node" for instance in leaving]
     if not share["up"] or share["refuses"] or (share["taken"] and not share["ending"]):
         return None
-    return [f"{one} is stopping on {share['node']}" for one in share["ending"]]
+    return [f"{instance} is stopping on {share['node']}" for instance in share["ending"]]
 
 
 def _left(share: Answer, _: Display) -> list[str]:
-    """What stays on a node that was drained, with the reasons."""
-    name, stays = share["node"], share["instances"]
-    reasons = [f"  {instance}: {reason}" for instance, reason in stays.items()]
+    """The instances that remain on a drained node, with the reasons."""
+    name, remaining = share["node"], share["instances"]
+    reasons = [f"  {instance}: {reason}" for instance, reason in remaining.items()]
     if share["refuses"]:
         text = f"{name} is ignoring the cluster store and keeps its current units: {share['refuses']}"
         return [f"{text}; run `hw node accept {name}` to accept the store"]
@@ -443,7 +443,7 @@ def accept(cli: CliContext, name: str | None) -> None:
     stop or start units or revert to earlier releases. Defaults to this node.
     """
     client = cli.client()
-    here = next((one["name"] for one in client.call("GET", "/v1/nodes")["nodes"] if one["here"]), "this")
+    here = next((entry["name"] for entry in client.call("GET", "/v1/nodes")["nodes"] if entry["here"]), "this")
     answer = client.call("POST", f"/v1/shares/{quote(name or here, safe='', errors=ANY_BYTES)}/accepted")
     cli.show(answer, lambda shown, _: [f"{shown['node']} follows the cluster store"], lambda shown: [shown["node"]])
 
@@ -473,7 +473,7 @@ def topics(cli: CliContext, use: str | None, yes: bool) -> None:
 
 
 def _topics_view(answer: Answer, _: Display) -> list[str]:
-    """`hw.node-topics/1`."""
+    """A summary of `hw.node-topics/1`."""
     node, here = answer["node"], answer["here"]
     lines = [f"{node} stores the topics" if node else "topics will be stored on whichever node needs them first"]
     lines += [f"{name} has its own local topics" for name in answer["own"]]
@@ -495,26 +495,26 @@ def _topics_view(answer: Answer, _: Display) -> list[str]:
 def _warn(cli: CliContext, answer: Answer) -> None:
     if answer["warning"]:
         cli.message(answer["warning"], "yellow")
-    for one in answer["nodes"]:
-        if one.get("refuses"):
-            text = f"{one['name']} is ignoring the cluster store and keeps its current units: {one['refuses']}"
-            cli.message(f"{text}; run `hw node accept {one['name']}` to accept the store", "yellow")
+    for node in answer["nodes"]:
+        if node.get("refuses"):
+            text = f"{node['name']} is ignoring the cluster store and keeps its current units: {node['refuses']}"
+            cli.message(f"{text}; run `hw node accept {node['name']}` to accept the store", "yellow")
 
 
 def _names(answer: Answer) -> list[str]:
-    return [one["name"] for one in answer["nodes"]]
+    return [node["name"] for node in answer["nodes"]]
 
 
 def _table(answer: Answer, display: Display) -> list[str]:
-    """`hw.nodes/1`: one line for each node."""
+    """`hw.nodes/1` as a table."""
     rows = []
-    for one in answer["nodes"]:
-        words = ("first", one["first"]), ("this node", one["here"]), ("drained", one.get("draining"))
-        notes = [text for text, is_so in words if is_so]
-        state = display.paint(one["state"], STATE_COLOURS.get(one["state"], ""))
-        if one["state"] == "down":
-            state += f" since {clock(one['since_at'], now=display.now)}"
-        labels = " ".join(f"{name}={value}" for name, value in sorted(one["labels"].items()))
-        units = "" if one["units"] is None else str(one["units"])
-        rows.append([one["name"], one["address"], state, ", ".join(notes), one["version"], units, labels])
+    for node in answer["nodes"]:
+        flags = ("first", node["first"]), ("this node", node["here"]), ("drained", node.get("draining"))
+        notes = [text for text, applies in flags if applies]
+        state = display.paint(node["state"], STATE_COLOURS.get(node["state"], ""))
+        if node["state"] == "down":
+            state += f" since {clock(node['since_at'], now=display.now)}"
+        labels = " ".join(f"{name}={value}" for name, value in sorted(node["labels"].items()))
+        units = "" if node["units"] is None else str(node["units"])
+        rows.append([node["name"], node["address"], state, ", ".join(notes), node["version"], units, labels])
     return columns(["NODE", "ADDRESS", "STATE", "", "VERSION", "UNITS", "LABELS"], rows, display) if rows else []

@@ -1,4 +1,4 @@
-"""`hw plugin`: the packages with plugins that a platform has. None of this needs the platform to run.
+"""`hw plugin`: manages a platform's plugin packages. The platform need not be running.
 
 Read next: `headworks/plugins.py`.
 """
@@ -69,30 +69,30 @@ def add_plugin(cli: CliContext, package: str) -> None:
         _install(new, package)
         name = _checked(home, new.path, package)
         _run([*PYTHON, "-B", "-m", "headworks.stage.plugin", str(new.path), name], new, package)
-        place = home / Layout.PLUGINS / name
-        place.parent.mkdir(mode=0o755, exist_ok=True)
+        destination = home / Layout.PLUGINS / name
+        destination.parent.mkdir(mode=0o755, exist_ok=True)
         sync_tree(new.path)  # before the previous version is removed
-        _remove(place)
-        new.rename_to(place)
-        sync_tree(place)  # a rename to another disk makes a copy
+        _remove(destination)
+        new.rename_to(destination)
+        sync_tree(destination)  # a rename to another disk makes a copy
     except BaseException:
         new.discard()
         raise
     new.complete()
-    added = plugins.plugins_in(place, name)
+    added = plugins.plugins_in(destination, name)
     _show(cli, added)
-    with suppress(Error):  # the package is installed, and the stages try again by themselves
-        _restart_waiting(cli, {one.name for one in added})
+    with suppress(Error):  # the package is installed, and the stages retry on their own
+        _restart_waiting(cli, {entry.name for entry in added})
 
 
 def _restart_waiting(cli: CliContext, names: set[str]) -> None:
-    """Stages that have failed without these plugins would wait up to a minute for their next try."""
+    """Restart the stages that failed for lack of these plugins, instead of waiting out up to a minute of backoff."""
     if not find_home.is_running(cli.home):
         return
     client = cli.client().at_once()
     units = (client.config(everything=True)["spec"] or {}).get("units", {})
-    users = {name for name, one in units.items() if (one.get("stage") or {}).get("plugin") in names}
-    failing = [name_of(one) for one in client.units()["units"] if one["found"] in FAILING and one["wanted"] == "up"]
+    users = {name for name, unit in units.items() if (unit.get("stage") or {}).get("plugin") in names}
+    failing = [name_of(unit) for unit in client.units()["units"] if unit["found"] in FAILING and unit["wanted"] == "up"]
     if waiting := [name for name in failing if unit_of(name) in users]:
         client.ask("restart", waiting)
         cli.message(f"starting {', '.join(map(short, waiting))}")
@@ -107,16 +107,16 @@ def remove_plugin(cli: CliContext, name: str) -> None:
 
     Stages that use the plugins report an error and stop consuming records. Other units keep running.
     """
-    known, place = plugins.installed(cli.home), cli.home / Layout.PLUGINS / plugins.package_name(name)
-    if "/" in name or not name or not place.is_dir():
-        place = plugins.find(cli.home, name).folder
-    answer = listed([one for one in known if one.folder == place])
-    _remove(place)
-    cli.show(answer, lambda shown, _: [f"removed {place.name}: {', '.join(_names(shown)) or 'no plugins'}"], _names)
+    installed, directory = plugins.installed(cli.home), cli.home / Layout.PLUGINS / plugins.package_name(name)
+    if "/" in name or not name or not directory.is_dir():
+        directory = plugins.find(cli.home, name).folder
+    answer = listed([entry for entry in installed if entry.folder == directory])
+    _remove(directory)
+    cli.show(answer, lambda shown, _: [f"removed {directory.name}: {', '.join(_names(shown)) or 'no plugins'}"], _names)
 
 
-def _install(folder: ReleaseFolder, package: str) -> None:
-    """With pip, or else uv, and their settings on this machine."""
+def _install(directory: ReleaseFolder, package: str) -> None:
+    """Install the package with pip, or else uv, using their configuration on this machine."""
     if find_spec("pip") is not None:
         installer = [*PYTHON, "-m", "pip", "install", "--no-input", "--disable-pip-version-check"]
     elif uv := shutil.which("uv"):
@@ -126,80 +126,88 @@ def _install(folder: ReleaseFolder, package: str) -> None:
             f"cannot install {package}: neither pip nor uv is available", hint=f"{sys.executable} -m ensurepip"
         )
     file, bracket, extras = (package, "", "") if os.path.exists(package) else package.partition("[")
-    is_here = os.path.exists(file)
-    beside = ["--find-links", os.path.dirname(file) or "."] if is_here and file.endswith(".whl") else []
-    source = os.path.abspath(file) + bracket + extras if is_here else package
+    is_local = os.path.exists(file)
+    find_links = ["--find-links", os.path.dirname(file) or "."] if is_local and file.endswith(".whl") else []
+    source = os.path.abspath(file) + bracket + extras if is_local else package
     with tempfile.TemporaryDirectory() as scratch:
-        own = ["--constraint", str(_own_constraint(Path(scratch)))]
-        _run([*installer, "--quiet", "--target", str(folder.path), *own, *beside, "--", source], folder, package)
-    for about in folder.path.glob(f"{OWN_PACKAGE}-*.dist-info"):
-        shutil.rmtree(about)
+        constraint = ["--constraint", str(_own_constraint(Path(scratch)))]
+        _run(
+            [*installer, "--quiet", "--target", str(directory.path), *constraint, *find_links, "--", source],
+            directory,
+            package,
+        )
+    for dist_info in directory.path.glob(f"{OWN_PACKAGE}-*.dist-info"):
+        shutil.rmtree(dist_info)
 
 
-def _own_constraint(folder: Path) -> Path:
-    """A file that has a dependency on Headworks met by an empty package of this version. Installers see no installed
-    packages with `--target`, and would ask an index for one of this name.
+def _own_constraint(directory: Path) -> Path:
+    """Write a constraints file that satisfies a dependency on Headworks with an empty wheel of this version.
+
+    With `--target`, installers ignore installed packages and would look for Headworks on an index.
     """
     name = f"{OWN_PACKAGE}-{headworks.__version__}"
     files = {
         "METADATA": f"Metadata-Version: 2.1\nName: {OWN_PACKAGE}\nVersion: {headworks.__version__}\n",
         "WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
-        "RECORD": "".join(f"{name}.dist-info/{one},,\n" for one in ("METADATA", "WHEEL", "RECORD")),
+        "RECORD": "".join(f"{name}.dist-info/{file},,\n" for file in ("METADATA", "WHEEL", "RECORD")),
     }
-    wheel, constraint = folder / f"{name}-py3-none-any.whl", folder / "constraints.txt"
+    wheel, constraint = directory / f"{name}-py3-none-any.whl", directory / "constraints.txt"
     with zipfile.ZipFile(wheel, "w") as archive:
-        for one, text in files.items():
-            archive.writestr(f"{name}.dist-info/{one}", text)
+        for file, text in files.items():
+            archive.writestr(f"{name}.dist-info/{file}", text)
     constraint.write_text(f"{OWN_PACKAGE} @ {wheel.as_uri()}\n")
     return constraint
 
 
-def _run(command: list[str], folder: ReleaseFolder, package: str) -> None:
-    place = BuildContext(Path.cwd(), {"PATH": os.defpath, **os.environ, "PIP_USER": "0"}, folder.lock)
+def _run(command: list[str], directory: ReleaseFolder, package: str) -> None:
+    context = BuildContext(Path.cwd(), {"PATH": os.defpath, **os.environ, "PIP_USER": "0"}, directory.lock)
     lines: list[str] = []
     try:
-        run_command(command, place, lines.append)
+        run_command(command, context, lines.append)
     except Error as error:
-        said = "\n".join([line for line in lines if line.strip()][-LAST_LINES:]) or error.message
-        raise Error(f"cannot install {package}", hint=f"{said}\n{UNCHANGED}") from None
+        output = "\n".join([line for line in lines if line.strip()][-LAST_LINES:]) or error.message
+        raise Error(f"cannot install {package}", hint=f"{output}\n{UNCHANGED}") from None
 
 
-def _checked(home: Path, folder: Path, given: str) -> str:
-    """The name of the package that was asked for. Raises Refused or Conflict unless the platform can use it."""
-    found = plugins.plugins_in(folder, name) if (name := plugins.asked_for(folder, given)) else []
-    if not found:
+def _checked(home: Path, directory: Path, requirement: str) -> str:
+    """Return the name of the requested package. Raises Refused or Conflict if the platform cannot use it."""
+    provided = plugins.plugins_in(directory, name) if (name := plugins.asked_for(directory, requirement)) else []
+    if not provided:
         hint = f'its pyproject.toml needs [project.entry-points."{plugins.GROUP}"]; {UNCHANGED}'
-        raise Refused(f"cannot install {given}: it has no plugins", hint=hint)
+        raise Refused(f"cannot install {requirement}: it has no plugins", hint=hint)
     for other in plugins.installed(home):
-        if any(one.name == other.name and one.package != other.package for one in found):
-            told = f"cannot install {given}: {other.package} already provides the plugin `{other.name}`"
-            raise Conflict(told, hint=f"run `hw plugin remove {other.package}` first")
-    return found[0].package
+        if any(entry.name == other.name and entry.package != other.package for entry in provided):
+            message = f"cannot install {requirement}: {other.package} already provides the plugin `{other.name}`"
+            raise Conflict(message, hint=f"run `hw plugin remove {other.package}` first")
+    return provided[0].package
 
 
-def _remove(place: Path) -> None:
-    if (lock := lock_of(place)) is not None:
-        ReleaseFolder(place, lock).discard()
-        sync(place.parent)
-    elif place.exists():
-        raise Conflict(f"cannot change {place.name}: another `hw plugin` command is in progress", hint="try again")
+def _remove(directory: Path) -> None:
+    if (lock := lock_of(directory)) is not None:
+        ReleaseFolder(directory, lock).discard()
+        sync(directory.parent)
+    elif directory.exists():
+        raise Conflict(f"cannot change {directory.name}: another `hw plugin` command is in progress", hint="try again")
 
 
 def listed(found: list[plugins.InstalledPlugin]) -> Answer:
-    """`hw.plugins/1`."""
-    shown = [{**one._asdict(), "folder": str(one.folder), "digest": plugins.digest_of(one)} for one in found]
+    """The plugins as `hw.plugins/1`."""
+    shown = [{**entry._asdict(), "folder": str(entry.folder), "digest": plugins.digest_of(entry)} for entry in found]
     return {"schema": "hw.plugins/1", "plugins": shown}
 
 
 def _names(answer: Answer) -> list[str]:
-    return [one["name"] for one in answer["plugins"]]
+    return [entry["name"] for entry in answer["plugins"]]
 
 
-def _show(cli: CliContext, found: list[plugins.InstalledPlugin]) -> None:
-    cli.show(listed(found), plugin_table, _names)
+def _show(cli: CliContext, installed: list[plugins.InstalledPlugin]) -> None:
+    cli.show(listed(installed), plugin_table, _names)
 
 
 def plugin_table(answer: Answer, display: Display) -> list[str]:
     """`hw.plugins/1` as a table."""
-    rows = [[one["name"], one["package"], one["version"], one["digest"][:DIGEST_DIGITS]] for one in answer["plugins"]]
+    rows = [
+        [entry["name"], entry["package"], entry["version"], entry["digest"][:DIGEST_DIGITS]]
+        for entry in answer["plugins"]
+    ]
     return columns(["PLUGIN", "PACKAGE", "VERSION", "DIGEST"], rows, display) if rows else ["no plugins"]

@@ -1,4 +1,4 @@
-"""`hw ps`: one line an instance, wanted and found."""
+"""`hw ps`: one line per instance, with its desired and actual state."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from headworks.model.selection import Selector
 from headworks.names import resolve_all, short, unit_of
 from headworks.sizes import size
 
-SPARE = ("CPU", "MEMORY", "RESTARTS", "PID")  # the reason of a state is worth more than these
-STARTS_MAX = 1000  # instances whose next starts are asked for, too
-NEVER = "never started"  # says nothing about a task that waits for its schedule
+SPARE = ("CPU", "MEMORY", "RESTARTS", "PID")  # columns dropped to make room for INFO
+STARTS_MAX = 1000  # with more instances, next starts are not fetched
+NEVER = "never started"  # not informative for a task that waits for its schedule
 
 
 @click.command()
@@ -52,13 +52,13 @@ def ps(cli: CliContext, names: tuple[str, ...], labels: tuple[str, ...], app: st
 
 
 def _add_next_starts(client: Client, units: Sequence[Answer]) -> None:
-    """Add when schedules start the units next, which is what most people look for at a task that rests."""
+    """Add each unit's next scheduled start, which is the most useful fact about an idle task."""
     if len(units) > STARTS_MAX:
         return
     with suppress(Error):
-        coming = {one["unit"]: one["at"] for one in client.next(count=STARTS_MAX, each=1)["firings"]}
+        next_starts = {firing["unit"]: firing["at"] for firing in client.next(count=STARTS_MAX, each=1)["firings"]}
         for unit in units:
-            unit["next_at"] = coming.get(unit_of(name_of(unit)))
+            unit["next_at"] = next_starts.get(unit_of(name_of(unit)))
 
 
 def view(answer: Answer, display: Display) -> list[str]:
@@ -93,8 +93,7 @@ def _row(unit: Answer, display: Display) -> list[str]:
 
 
 def info(unit: Answer, display: Display) -> str:
-    """What a person wants to know beside the state: why it does not run, when it is tried again, how it last
-    ended, and what it is for if all is well."""
+    """The INFO column: why the instance is down, its last exit and next start, or its description if it is healthy."""
     parts = ["bypassed"] if unit.get("bypass") else []
     reason = unit.get("reason") if unit["found"] not in ("ready", "done") else ""
     next_at = None if unit.get("pid") or unit["found"] not in ("inactive", "done") else unit.get("next_at")
@@ -124,7 +123,7 @@ def info(unit: Answer, display: Display) -> str:
 
 
 def ending(exit: Answer) -> str:
-    """How a run ended, in short words."""
+    """A short description of how a run ended."""
     if not exit.get("known", True):
         return "exit status unknown"
     if exit.get("signal"):
@@ -133,7 +132,7 @@ def ending(exit: Answer) -> str:
 
 
 def summary(units: Iterable[Answer], display: Display) -> str:
-    """`3 ready, 1 backoff`: how many are in which state."""
+    """Instance counts by state, such as `3 ready, 1 backoff`."""
     counts: dict[str, int] = {}
     for unit in units:
         counts[unit["found"]] = counts.get(unit["found"], 0) + 1

@@ -178,7 +178,7 @@ def _chosen(catalog: Catalog, at: str | None) -> Cut:
 def _finish(
     cli: CliContext, home: Path, answer: Answer, fetch: Callable[[str], None], options: dict[str, Any]
 ) -> list[str]:
-    """Fit the home to this machine, and print the result. Returns the arguments that `hw up` needs."""
+    """Adapt the home to this machine, and print the result. Returns the arguments that `hw up` needs."""
     report, changed = msgspec.convert(answer, Report), {}
     if home.stat().st_uid == os.geteuid():  # otherwise `hw up` installs them as the owner
         reinstall_nginx(cli, home)
@@ -242,7 +242,7 @@ def _print_missing_config(cli: CliContext, home: Path, answer: Answer) -> bool:
 
 
 def _home_for(cli: CliContext, description: Answer) -> Path:
-    """The home that the user names; else the one of the same name among the homes of this user."""
+    """The home that the user specified, or else this user's home with the same name as the original."""
     if word := cli.home_given or os.environ.get("HEADWORKS_HOME"):
         return home_named(word)
     old = Path(description["home"])
@@ -253,6 +253,6 @@ def _home_for(cli: CliContext, description: Answer) -> Path:
 
 
 def restored_lines(answer: Answer, display: Display) -> list[str]:
-    """`hw.backup/1`: what was restored."""
+    """A summary of the restored `hw.backup/1`."""
     at = clock(answer["at"], now=display.now)
     return [f"restored {answer['platform']} as of {at} to {answer['restored']}: {content(answer)}"]

@@ -1,4 +1,4 @@
-"""`hw run`: run a task now, with its output here and its end as the exit code."""
+"""`hw run`: runs a task now, streams its output and reports the result in the exit status."""
 
 from __future__ import annotations
 
@@ -25,30 +25,30 @@ from headworks.errors import Error, Refused
 from headworks.exit_codes import Exit
 from headworks.names import instance_of, run_number, short, short_names
 
-LOOK_AGAIN_S = 2.0  # while a run waits
-OUTPUT_S = 30.0  # after a run's end its last lines may take so long on a busy disk
+LOOK_AGAIN_S = 2.0  # polling interval while a run is queued
+OUTPUT_S = 30.0  # on a busy disk, a run's last lines can arrive this long after it ends
 
 
 class _WithArguments(click.Command):
-    """A command that takes arguments of another program: only behind `--`, so that a second name is no argument."""
+    """A command that accepts the task's arguments only after `--`, so that a second name is not mistaken for one."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """As click does, without the words behind `--`."""
-        at = args.index("--") if "--" in args else len(args)
-        own, others = args[:at], args[at + 1 :]
+        """Parse the arguments before `--`, and store the rest in `arguments`."""
+        separator = args.index("--") if "--" in args else len(args)
+        own, task_args = args[:separator], args[separator + 1 :]
         try:
             rest = super().parse_args(ctx, list(own))
         except click.MissingParameter:  # `hw run -d -- NAME`
-            rest, others = super().parse_args(ctx, [*own, "--", *others[:1]]), others[1:]
+            rest, task_args = super().parse_args(ctx, [*own, "--", *task_args[:1]]), task_args[1:]
         except click.NoSuchOption as error:
             hint = f"Put task arguments after --, as in `hw run NAME -- {error.option_name}`"
             raise click.UsageError(f"{error.format_message()} {hint}", ctx) from None
         if ctx.params["arguments"]:
-            more = " ".join(ctx.params["arguments"])
+            extra = " ".join(ctx.params["arguments"])
             raise click.UsageError(
-                f"Only one task can be given. Put its arguments after --, as in `hw run NAME -- {more}`", ctx
+                f"Only one task can be given. Put its arguments after --, as in `hw run NAME -- {extra}`", ctx
             )
-        ctx.params["arguments"] = tuple(others)
+        ctx.params["arguments"] = tuple(task_args)
         return rest
 
 
@@ -71,7 +71,7 @@ class _WithArguments(click.Command):
 @timeout
 @answer_options
 @click.pass_obj
-def run(cli: CliContext, /, name: str, detach: bool, timeout_s: float | None, **how: Any) -> None:
+def run(cli: CliContext, /, name: str, detach: bool, timeout_s: float | None, **options: Any) -> None:
     """Run a task now and follow its output.
 
     ARGUMENTS are appended to the task's command for this run and its retries. A shell script such as `[sh, -c, '…']`
@@ -83,17 +83,17 @@ def run(cli: CliContext, /, name: str, detach: bool, timeout_s: float | None, **
     client = cli.client(node=cli.node)
     if is_about_this_node(cli, [name]):
         warn_of_edits(cli, client)
-    at, again = how["at"], how["again"]
+    at, again = options["at"], options["again"]
     if at is not None and again is not None:
         raise click.UsageError("`--again` cannot be combined with `--at`")
     args: dict[str, Any] = {} if at is None else {"at": ahead(at, time.time())}
     if again is not None:
         args = {"again": again}
-    if how["arguments"]:
+    if options["arguments"]:
         if again is not None:
             raise click.UsageError("`--again` reuses the original arguments and does not accept new ones")
-        args["arguments"] = [readable(one) for one in how["arguments"]]
-    if again is not None or how["arguments"]:
+        args["arguments"] = [readable(argument) for argument in options["arguments"]]
+    if again is not None or options["arguments"]:
         refuse_first_version(cli.client(), "pass arguments or `--again`")
     request = ask(cli, client, "run", [name], **args)
     turn = _Turn(cli, client, name, request)
@@ -111,14 +111,14 @@ def run(cli: CliContext, /, name: str, detach: bool, timeout_s: float | None, **
     if not cli.is_person:
         answer(cli, request)
         return
-    bad = request["status"] == "failed"
-    cli.message(request["result"], "red" if bad else "")
-    if bad:
+    has_failed = request["status"] == "failed"
+    cli.message(request["result"], "red" if has_failed else "")
+    if has_failed:
         raise click.exceptions.Exit(Exit.FAILED)
 
 
 def readable(argument: str) -> str:
-    """The argument, if it is text."""
+    """Return the argument, or raise Refused if it is not valid UTF-8."""
     try:
         argument.encode()
     except UnicodeEncodeError:
@@ -129,55 +129,57 @@ def readable(argument: str) -> str:
 
 
 class _Turn:
-    """Tells what a requested run waits for, and what it replaces."""
+    """Reports what a requested run is waiting for, or which run it replaces."""
 
     def __init__(self, cli: CliContext, client: Client, name: str, request: Answer) -> None:
         self._cli, self._client, self._name, self.request = cli, client, name, request
         self._told = ""
-        self._next_at = 0.0  # infinite once the run has begun
+        self._next_at = 0.0  # infinite once the run has started
 
     def update(self) -> None:
-        """Tell it, if there is something new."""
+        """Print the run's queue status if it has changed."""
         if self.request["status"] != "open" or time.monotonic() < self._next_at:
             return
         try:
             unit = self._client.at_once().unit(self._name)
-        except Error:  # the run continues without these words
+        except Error:  # the status is only informational
             return
-        has_begun, told = turn_of(unit["instances"], self.request)
-        self._next_at = math.inf if has_begun else time.monotonic() + LOOK_AGAIN_S
-        if told and told != self._told:
-            self._cli.message(short_names(told))
-            if not has_begun and not self._told:
+        has_started, status = turn_of(unit["instances"], self.request)
+        self._next_at = math.inf if has_started else time.monotonic() + LOOK_AGAIN_S
+        if status and status != self._told:
+            self._cli.message(short_names(status))
+            if not has_started and not self._told:
                 print_output_of_cause(self._cli, self._client.at_once(), self._name)
-            self._told = told
+            self._told = status
 
 
 def turn_of(instances: Iterable[Answer], request: Answer) -> tuple[bool, str]:
-    """Whether a requested run has begun; and what it replaces, or waits for. Pure."""
-    asked = (f"run requested by {request['by']}", f"run asked by {request['by']}")  # the latter in version 0.1.0
-    for one in instances:
-        runs = [run for run in (one["run"], one["last"]) if run is not None and run["request"] == request["id"]]
+    """Whether the requested run has started, and a note on what it replaces or waits for. Pure."""
+    prefixes = (f"run requested by {request['by']}", f"run asked by {request['by']}")  # the latter in version 0.1.0
+    for instance in instances:
+        runs = [
+            run for run in (instance["run"], instance["last"]) if run is not None and run["request"] == request["id"]
+        ]
         if runs:
-            what = runs[0]["cause"].removeprefix(asked[0]).removeprefix(asked[1]).removeprefix(", ")
-            told = [f"{short(runs[0]['id'])} starts {what}"] if what.startswith("in place of") else []
-            retries = [cause for cause in one["waiting"] if cause.startswith("retry ")]
-            return True, "; ".join([*told, *(f"next in the queue is {cause}" for cause in retries[:1])])
-    for one in instances:
-        if any(cause.startswith(asked) for cause in one["waiting"]):
-            run, unit = one["run"], one["unit"]
+            detail = runs[0]["cause"].removeprefix(prefixes[0]).removeprefix(prefixes[1]).removeprefix(", ")
+            notes = [f"{short(runs[0]['id'])} starts {detail}"] if detail.startswith("in place of") else []
+            retries = [cause for cause in instance["waiting"] if cause.startswith("retry ")]
+            return True, "; ".join([*notes, *(f"next in the queue is {cause}" for cause in retries[:1])])
+    for instance in instances:
+        if any(cause.startswith(prefixes) for cause in instance["waiting"]):
+            run, unit = instance["run"], instance["unit"]
             reason = f"{short(run['id'])} is still running" if run is not None else unit["reason"] or unit["found"]
             return False, f"{short(name_of(unit))} is queued: {reason}"
     return False, ""
 
 
 def _follow(cli: CliContext, client: Client, turn: _Turn, timeout_s: float | None) -> Answer:
-    """Print what the runs of this request write until they have ended."""
+    """Stream the output of the request's runs until they have ended."""
     from headworks.host.output.reader import LogQuery
     from headworks.host.output.written import all_taken_over
 
     request = turn.request
-    before: dict[str, int] = request["runs"]  # the newest run of each instance when this was asked
+    before: dict[str, int] = request["runs"]  # the newest run of each instance at the time of the request
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     query = LogQuery(since=request["at"] - 1.0)
     with follower_of(client, list(before), query, lambda text: cli.message(text, "yellow")) as follower:
@@ -188,7 +190,7 @@ def _follow(cli: CliContext, client: Client, turn: _Turn, timeout_s: float | Non
             return run_number(run) > before.get(instance_of(run), 1 << 60)
 
         def show() -> bool:
-            """Print for a second at most; whether there is more."""
+            """Print for at most a second, and return whether output may remain."""
             until = time.monotonic() + 1.0
             while lines := follower.lines():
                 printer.print(line for line in lines if is_new(line.run))
@@ -210,16 +212,16 @@ def _follow(cli: CliContext, client: Client, turn: _Turn, timeout_s: float | Non
             if request["failed"] > failed and request["status"] == "open":
                 names = " ".join(before)
                 cli.message(f"{names} failed and may be retried; see `hw why {names}`")
-        own = {name: number for name, number in before.items() if "@" not in name}
-        _until(lambda: all(all_taken_over(client.home, name, number) for name, number in own.items()), show)
+        local = {name: number for name, number in before.items() if "@" not in name}
+        _until(lambda: all(all_taken_over(client.home, name, number) for name, number in local.items()), show)
         printer.print(line for line in follower.rest() if is_new(line.run))
     return request
 
 
-def _until(over: Callable[[], bool], show: Callable[[], bool]) -> None:
-    """Print until it is over, and then what is left."""
+def _until(is_done: Callable[[], bool], show: Callable[[], bool]) -> None:
+    """Print until `is_done()` or for `OUTPUT_S`, then drain the remaining output."""
     deadline = time.monotonic() + OUTPUT_S
-    while not over() and time.monotonic() < deadline:
+    while not is_done() and time.monotonic() < deadline:
         if not show():
             time.sleep(0.02)
     while show():

@@ -1,4 +1,4 @@
-"""`hw next`, `pause`, `resume`, `cancel`, `backfill`: what the schedules will do, and how people change that."""
+"""`hw next`, `pause`, `resume`, `cancel`, `backfill`: previewing and controlling scheduled runs."""
 
 from __future__ import annotations
 
@@ -34,23 +34,27 @@ from headworks.names import short, unit_of
 FIRINGS, UNITS_MAX = 10, 1000
 
 
-def _ask(cli: CliContext, verb: str, which: Mapping[str, Any], timeout_s: float | None, **args: Any) -> None:
-    names, choice, everything = which["names"], Selector(which["labels"], which["app"]), which.get("everything")
-    if everything and (names or any(choice)):
+def _ask(cli: CliContext, verb: str, selection: Mapping[str, Any], timeout_s: float | None, **args: Any) -> None:
+    names, selector, everything = (
+        selection["names"],
+        Selector(selection["labels"], selection["app"]),
+        selection.get("everything"),
+    )
+    if everything and (names or any(selector)):
         raise Refused(
             f"cannot {verb}: --all cannot be combined with a selection of units",
             hint=f"use either `hw {verb} --all` or unit names",
         )
-    if not names and not any(choice) and not everything:
-        more = f" or `hw {verb} --all`" if "everything" in which else ""
+    if not names and not any(selector) and not everything:
+        more = f" or `hw {verb} --all`" if "everything" in selection else ""
         raise Refused(f"cannot {verb}: no units specified", hint=f"use `hw {verb} NAME`{more}")
     if everything:
         args["everything"] = True
     client = cli.client(node=cli.node)
-    if any(choice) and cli.node is None:
-        names = select(verb, client, names, choice)
-    elif any(choice):
-        args |= {"labels": list(choice.labels), "app": choice.app}
+    if any(selector) and cli.node is None:
+        names = select(verb, client, names, selector)
+    elif any(selector):
+        args |= {"labels": list(selector.labels), "app": selector.app}
     try:
         request = ask(cli, client, verb, names, **args)
     except NotFound as error:
@@ -82,7 +86,7 @@ def _ask(cli: CliContext, verb: str, which: Mapping[str, Any], timeout_s: float 
 @timeout
 @answer_options
 @click.pass_obj
-def pause(cli: CliContext, /, until: str | None, reason: str, timeout_s: float | None, **which: Any) -> None:
+def pause(cli: CliContext, /, until: str | None, reason: str, timeout_s: float | None, **selection: Any) -> None:
     """Pause schedules and triggers.
 
     Active runs continue, and `hw run` still works. Runs scheduled during the pause are skipped. Triggers for records,
@@ -91,7 +95,7 @@ def pause(cli: CliContext, /, until: str | None, reason: str, timeout_s: float |
     now = time.time()
     until_at = None if until is None else ahead(until, now)
     args = {"until": until_at, "reason": reason}
-    _ask(cli, "pause", which, timeout_s, **{name: value for name, value in args.items() if value})
+    _ask(cli, "pause", selection, timeout_s, **{name: value for name, value in args.items() if value})
     if until_at is not None:
         cli.message(f"until {clock(until_at, now=now)}")
 
@@ -104,9 +108,9 @@ def pause(cli: CliContext, /, until: str | None, reason: str, timeout_s: float |
 @timeout
 @answer_options
 @click.pass_obj
-def resume(cli: CliContext, /, timeout_s: float | None, **which: Any) -> None:
+def resume(cli: CliContext, /, timeout_s: float | None, **selection: Any) -> None:
     """Resume paused schedules and triggers."""
-    _ask(cli, "resume", which, timeout_s)
+    _ask(cli, "resume", selection, timeout_s)
 
 
 @click.command()
@@ -116,13 +120,13 @@ def resume(cli: CliContext, /, timeout_s: float | None, **which: Any) -> None:
 @timeout
 @answer_options
 @click.pass_obj
-def cancel(cli: CliContext, /, timeout_s: float | None, **which: Any) -> None:
+def cancel(cli: CliContext, /, timeout_s: float | None, **selection: Any) -> None:
     """Cancel pending runs.
 
     Cancels runs requested with `hw run --at` or `hw backfill`, and runs queued behind an active run. Active runs
     continue.
     """
-    _ask(cli, "cancel", which, timeout_s)
+    _ask(cli, "cancel", selection, timeout_s)
 
 
 @click.command()
@@ -179,7 +183,7 @@ def next(cli: CliContext, /, name: str | None, count: int | None, **options: Any
     suppressed = None if options["only_real"] else 1
     if cli.is_person and name is None and count is None and since is None and until is None:
         shown = client.next(count=UNITS_MAX, suppressed=suppressed, each=1)
-        units = [(one["unit"], one.get("node")) for one in shown["firings"]]
+        units = [(firing["unit"], firing.get("node")) for firing in shown["firings"]]
         if len(set(units)) < len(units):  # a system process of the 0.1.0 preview ignores `each`
             del shown["firings"][FIRINGS:]
     else:
@@ -188,11 +192,11 @@ def next(cli: CliContext, /, name: str | None, count: int | None, **options: Any
         cli.message(f"until {clock(until)}")
     cli.show(shown, firing_table, lambda shown: [firing["unit"] for firing in shown["firings"]])
     if cli.is_person and sys.stdout.isatty():
-        _tell_zones(cli, client)
+        _print_zones(cli, client)
 
 
-def _tell_zones(cli: CliContext, client: Client) -> None:
-    """The table has the times of this machine, and schedules may mean another place."""
+def _print_zones(cli: CliContext, client: Client) -> None:
+    """Point out schedules in other time zones, since the table shows this machine's local time."""
     from headworks.cli.commands.configuration import applied
     from headworks.cli.machine_hints import other_zones
 
@@ -208,14 +212,14 @@ def firing_table(answer: Answer, display: Display) -> list[str]:
     if not answer["firings"]:
         return ["no scheduled runs in this period; `hw why NAME` shows a unit's triggers"]
     rows = []
-    for one in answer["firings"]:
-        away_s = one["at"] - display.now
-        why_not = f"skipped: {one['suppressed']}" if one.get("suppressed") else ""
+    for firing in answer["firings"]:
+        delay_s = firing["at"] - display.now
+        skip_reason = f"skipped: {firing['suppressed']}" if firing.get("suppressed") else ""
         row = [
-            clock(one["at"], now=display.now),
-            span(away_s) if away_s >= 0 else f"{span(-away_s)} ago",
-            short(one["unit"]),
-            "; ".join(filter(None, [one["trigger"], why_not, one.get("note")])),
+            clock(firing["at"], now=display.now),
+            span(delay_s) if delay_s >= 0 else f"{span(-delay_s)} ago",
+            short(firing["unit"]),
+            "; ".join(filter(None, [firing["trigger"], skip_reason, firing.get("note")])),
         ]
-        rows.append([display.paint(cell, "dim") for cell in row] if why_not else row)
+        rows.append([display.paint(cell, "dim") for cell in row] if skip_reason else row)
     return columns(["AT", "IN", "UNIT", "TRIGGER"], rows, display)

@@ -1,4 +1,4 @@
-"""`hw schema-registry`: a web server that keeps the schemas of Kafka clients.
+"""`hw schema-registry`: an HTTP schema registry for Kafka clients.
 
 Read next: `headworks/schema_registry/__init__.py`.
 """
@@ -29,12 +29,12 @@ def schema_registry(cli: CliContext, listen: str, topic: str) -> None:
     from headworks.schema_registry.server import RegistryServer
     from headworks.schema_registry.topic import StoredRegistry
 
-    place = address(listen)
+    listen_address = address(listen)
     with connected(cli) as (cluster, _):
         stored = StoredRegistry(cluster, topic)
         stored.open()
         try:
-            server = RegistryServer(place, stored)
+            server = RegistryServer(listen_address, stored)
         except OSError as error:
             hint = "specify a free local port"
             raise Refused(f"cannot listen on {listen}: {error.strerror}", hint=hint) from None

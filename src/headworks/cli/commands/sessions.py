@@ -1,6 +1,6 @@
-"""`hw session`, `sessions`: work with the platform in a session of your own, and list the sessions of all people.
+"""`hw session`, `sessions`: opens an interactive session, and lists the sessions of all users.
 
-The session is a process of its own (`headworks/session/`). Read next: `cli/session_terminal.py`, its client.
+Each session is a separate process (`headworks/session/`). Read next: `cli/session_terminal.py`, its client.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def session(cli: CliContext, lines: tuple[str, ...], for_s: float | None) -> int
 def sessions(cli: CliContext, ended_too: bool) -> None:
     """List interactive sessions."""
     answer = cli.client().call("GET", "/v1/sessions", all=1 if ended_too else None)
-    cli.show(answer, session_table, lambda shown: [one["id"] for one in shown["sessions"]])
+    cli.show(answer, session_table, lambda shown: [entry["id"] for entry in shown["sessions"]])
 
 
 def session_table(answer: Answer, display: Display) -> list[str]:
@@ -62,9 +62,9 @@ def session_table(answer: Answer, display: Display) -> list[str]:
         return ["no sessions"]
     rows = [
         [
-            one["id"], one["by"], one["terminal"] or "-", age(one["since_at"], display), str(one["pid"] or "over"),
-            str(one["timers"]), str(one["triggers"]),
+            row["id"], row["by"], row["terminal"] or "-", age(row["since_at"], display), str(row["pid"] or "over"),
+            str(row["timers"]), str(row["triggers"]),
         ]
-        for one in answer["sessions"]
+        for row in answer["sessions"]
     ]  # fmt: skip
     return columns(["ID", "BY", "TERMINAL", "SINCE", "PID", "TIMERS", "TRIGGERS"], rows, display)

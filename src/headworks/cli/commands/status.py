@@ -1,4 +1,4 @@
-"""`hw status`: the state of the platform on one screen, with the command that is worth trying next."""
+"""`hw status`: the state of the platform on one screen, with a suggested next command."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ from headworks.names import instance_of, short, short_names, split_node, unit_of
 
 EVENTS, LINES = 5, 5
 POOLS_MAX, SKIPPED_MAX, TARGETS_MAX = 3, 3, 3
-NODES_MAX = 10  # named with their instances
-UNMET_MAX, REASON_LINES, WORDS = 5, 2, 2  # so that all fits on a screen of 24 lines
+NODES_MAX = 10  # with more nodes, their instance counts are omitted
+UNMET_MAX, REASON_LINES, WORDS = 5, 2, 2  # so that everything fits on 24 lines
 UNHEALTHY = ("topics_trouble", "without_node", "faults", "store_unreachable")  # exit status 3
 WARNINGS = ("conditions", "stale", "damages", "machine", "stage_problems", "stage_warnings")
 # These kinds of condition are printed from fields of their own, which older system processes also return.
@@ -60,7 +60,11 @@ def status(cli: CliContext, name: str | None, at: str | None, strict: bool) -> N
     answer = client.platform() if name is None else {**client.unit(name), **_unit_conditions(client, name)}
     view = platform_view if name is None else unit_view
     cli.show(answer, lambda shown, display: view(shown, display, _more(client.at_once(), name, answer)))
-    unmet = answer.get("unmet") if name is None else [one for one in answer["instances"] if not one["unit"]["ok"]]
+    unmet = (
+        answer.get("unmet")
+        if name is None
+        else [instance for instance in answer["instances"] if not instance["unit"]["ok"]]
+    )
     if (
         unmet
         or trouble_of(answer)
@@ -82,45 +86,44 @@ def _unit_conditions(client: Client, name: str) -> Answer:
 
 
 def _status_at(cli: CliContext, name: str | None, at: str) -> None:
-    """What the history of health has of that time: units with problems, and the machine."""
+    """Show the health history at that time: unhealthy units, and the machine."""
     from headworks.cli.commands.health import past, view
 
     if name is not None:
         raise Refused("cannot use --at with a unit name", hint=f"hw events {short(name)} --since {at!r}")
     answer = cli.all_nodes().health(at=past(at, time.time()))
     cli.show(answer, view)
-    if any(one["state"] != "ok" for one in answer["parts"] if split_node(one["id"])[0] == "units"):
+    if any(part["state"] != "ok" for part in answer["parts"] if split_node(part["id"])[0] == "units"):
         raise click.exceptions.Exit(Exit.UNMET)
 
 
 def _more(client: Client, name: str | None, answer: Answer) -> Answer:
-    """What a screen shows beside the answer: last events, last lines of output, for the platform whether its files were
-    edited, and for a unit the reason of its state."""
+    """Fetch recent events and output, plus configuration drift for the platform or the explanation for a unit."""
     from headworks.host.output.reader import LogQuery, read_logs
 
     digest = "" if name else answer.get("digest") or ""
-    more: dict[str, Any] = {"events": [], "lines": [], "edited": edited(client.home, digest)}
+    details: dict[str, Any] = {"events": [], "lines": [], "edited": edited(client.home, digest)}
     if name is None:
-        more |= {"label": label(client.home), "outdated": [*outdated(client), *without_folder(client.home)]}
-        more["older"] = older_system(client.home, answer.get("system_pid"))
+        details |= {"label": label(client.home), "outdated": [*outdated(client), *without_folder(client.home)]}
+        details["older"] = older_system(client.home, answer.get("system_pid"))
     try:
         about = client.unit(name)["name"] if name else None
-        more["events"] = client.events(limit=EVENTS, about=about)["events"]
+        details["events"] = client.events(limit=EVENTS, about=about)["events"]
         if name:
-            more["why"] = client.why(name)
+            details["why"] = client.why(name)
     except Error:
         pass
     try:
-        names = [_name(one) for one in client.unit(name)["instances"]] if name else []
+        names = [_name(instance) for instance in client.unit(name)["instances"]] if name else []
         if client.node is not None:
-            found = client.call("GET", "/v1/logs", name=name, tail=LINES)["lines"]
-            more["lines"] = [(instance_of(line["run"]), line["text"]) for line in found]
+            entries = client.call("GET", "/v1/logs", name=name, tail=LINES)["lines"]
+            details["lines"] = [(instance_of(line["run"]), line["text"]) for line in entries]
         else:
             lines = read_logs(client.home, names, LogQuery(tail=LINES, unread=True))
-            more["lines"] = [(line.instance, line.data[:1000].decode("utf-8", "replace")) for line in lines]
+            details["lines"] = [(line.instance, line.data[:1000].decode("utf-8", "replace")) for line in lines]
     except Error:
         pass  # nothing was written yet
-    return more
+    return details
 
 
 def _name(instance: Answer) -> str:
@@ -132,54 +135,54 @@ def _verdict(answer: Answer) -> tuple[str, str]:
     unmet = answer.get("unmet") or []
     count = sum(answer["counts"].values())
     if "stale" in answer:
-        good, colour = f"{many(count, 'instance')}; the system process is unavailable", "yellow"
+        headline, colour = f"{many(count, 'instance')}; the system process is unavailable", "yellow"
     elif trouble_of(answer):
-        good, colour = f"{many(count, 'instance')}; cannot persist state: {trouble_of(answer)}", "red"
+        headline, colour = f"{many(count, 'instance')}; cannot persist state: {trouble_of(answer)}", "red"
     elif answer.get("topics_trouble") and not unmet:
-        good, colour = f"{many(count, 'instance')}; topics have problems", "red"
+        headline, colour = f"{many(count, 'instance')}; topics have problems", "red"
     elif unmet:
-        good, colour = f"{len(unmet)} of {many(count, 'instance')} unhealthy", "red"
-    elif nowhere := answer.get("without_node"):
-        good, colour = f"{many(count, 'instance')}; {len(nowhere)} more cannot be placed", "red"
+        headline, colour = f"{len(unmet)} of {many(count, 'instance')} unhealthy", "red"
+    elif unplaced := answer.get("without_node"):
+        headline, colour = f"{many(count, 'instance')}; {len(unplaced)} more cannot be placed", "red"
     elif answer.get("store_unreachable"):
-        good, colour = f"{many(count, 'instance')}; the cluster store is unreachable", "red"
+        headline, colour = f"{many(count, 'instance')}; the cluster store is unreachable", "red"
     elif nodes := unreachable_servers(answer):
-        good, colour = f"{many(count, 'instance')}; {many(len(nodes), 'node')} unreachable", "red"
+        headline, colour = f"{many(count, 'instance')}; {many(len(nodes), 'node')} unreachable", "red"
     elif faults := answer.get("faults"):
-        good, colour = f"{many(count, 'instance')}; {many(len(faults), 'platform fault')}", "red"
+        headline, colour = f"{many(count, 'instance')}; {many(len(faults), 'platform fault')}", "red"
     elif degraded := _degraded(answer):
-        good, colour = f"{many(count, 'instance')}; {many(degraded, 'replicated service')} degraded", "red"
-    elif stages := {unit_of(told.partition(" ")[0]) for told in answer.get("stage_problems") or ()}:
-        good, colour = f"{many(count, 'instance')}; {many(len(stages), 'stage')} cannot deliver", "yellow"
+        headline, colour = f"{many(count, 'instance')}; {many(degraded, 'replicated service')} degraded", "red"
+    elif stages := {unit_of(problem.partition(" ")[0]) for problem in answer.get("stage_problems") or ()}:
+        headline, colour = f"{many(count, 'instance')}; {many(len(stages), 'stage')} cannot deliver", "yellow"
     elif warnings := answer.get("stage_warnings"):
-        good, colour = f"{many(count, 'instance')}; {many(len(warnings), 'stage warning')}", "yellow"
+        headline, colour = f"{many(count, 'instance')}; {many(len(warnings), 'stage warning')}", "yellow"
     elif edges := answer.get("unreachable"):
-        good, colour = f"{many(count, 'instance')} healthy; {many(len(edges), 'edge node')} unreachable", "yellow"
+        headline, colour = f"{many(count, 'instance')} healthy; {many(len(edges), 'edge node')} unreachable", "yellow"
     elif problems := answer.get("conditions") or answer.get("machine") or answer.get("damages"):
-        good, colour = f"{many(count, 'instance')}; {many(len(problems), 'warning')}", "yellow"
+        headline, colour = f"{many(count, 'instance')}; {many(len(problems), 'warning')}", "yellow"
     else:
-        good, colour = f"{many(count, 'instance')}, all healthy", "green"
-    return good, colour
+        headline, colour = f"{many(count, 'instance')}, all healthy", "green"
+    return headline, colour
 
 
 def platform_view(answer: Answer, display: Display, more: Answer) -> list[str]:
-    """`hw.status/1` for people."""
-    good, colour = _verdict(answer)
-    called = more.get("label") or answer["platform"]
-    name = display.paint(called if answer["platform"] else "unconfigured platform", "bold")
-    lines = [f"{name}  {display.paint(good, colour)}"]
+    """`hw.status/1` as text."""
+    headline, colour = _verdict(answer)
+    title = more.get("label") or answer["platform"]
+    name = display.paint(title if answer["platform"] else "unconfigured platform", "bold")
+    lines = [f"{name}  {display.paint(headline, colour)}"]
     lines.append("  " + ", ".join(f"{number} {display.state(word)}" for word, number in answer["counts"].items()))
     if instances := answer.get("instances"):
         lines.append("  " + _nodes(instances))
     boot = answer["boot"]
     version = f"Headworks {answer['version']}; " if answer.get("version") else ""
-    ran = f", running for {age(answer['started_at'], display)}" if answer.get("started_at") else ""
-    processes = f"boot {_process(boot.get('pid'))}, system {_process(answer['system_pid'])}{ran}"
+    uptime = f", running for {age(answer['started_at'], display)}" if answer.get("started_at") else ""
+    processes = f"boot {_process(boot.get('pid'))}, system {_process(answer['system_pid'])}{uptime}"
     lines.append(display.paint(f"  {version}home {answer['home']}; {processes}", "dim"))
     if answer.get("socket"):
         shared = [f"{app}/{name}" for app, names in answer["shared"].items() for name in names]
-        more_words = f"; its units share {', '.join(map(short, shared))}" if shared else ""
-        lines.append(display.paint(f"  listening on {answer['socket']}{more_words}", "dim"))
+        sharing = f"; its units share {', '.join(map(short, shared))}" if shared else ""
+        lines.append(display.paint(f"  listening on {answer['socket']}{sharing}", "dim"))
     lines += _fault_tolerance(answer.get("fault_tolerance"), display)
     lines += _offsite(answer.get("offsite") or [], display)
     lines += _pools(answer.get("pools") or [], len(instances or ()) > 1)
@@ -187,20 +190,23 @@ def platform_view(answer: Answer, display: Display, more: Answer) -> list[str]:
     lines += _stage_problems(answer.get("stage_warnings") or [], display)
     lines += _faults(answer.get("faults") or [], display) + _faults(_other_conditions(answer), display)
     if answer.get("topics_trouble"):
-        lines += ["", *(f"  {display.paint('✗', 'red')} {told}" for told in answer["topics_trouble"].splitlines())]
+        lines += [
+            "",
+            *(f"  {display.paint('✗', 'red')} {problem}" for problem in answer["topics_trouble"].splitlines()),
+        ]
     if machine := [*filter(None, [answer.get("shared_store")]), *(answer.get("machine") or ())]:
-        marked = (f"  {display.paint('✗', 'red')} {without_controls(told)}" for told in machine)
-        lines += ["", *(part for told in marked for part in wrapped(told, display.width, hang=4))]
+        marked = (f"  {display.paint('✗', 'red')} {without_controls(problem)}" for problem in machine)
+        lines += ["", *(part for problem in marked for part in wrapped(problem, display.width, hang=4))]
     for damage in answer.get("damages") or ():
         lines += ["", f"  {display.paint('✗', 'red')} {damage['text']}", f"    {display.paint(damage['fix'], 'dim')}"]
-    told = _upgrade_notes(answer)
-    told += _skipped(answer.get("skipped") or [])
-    hints = (*told, answer.get("topics_warning"), more.get("edited"), more.get("older"), *more.get("outdated", ()))
+    notes = _upgrade_notes(answer)
+    notes += _skipped(answer.get("skipped") or [])
+    hints = (*notes, answer.get("topics_warning"), more.get("edited"), more.get("older"), *more.get("outdated", ()))
     hints += tuple(answer.get("data_warnings", ())[:UNMET_MAX])
     for text in filter(None, hints):
         lines += ["", display.paint(f"  {text}", "yellow")]
     lines += [] if answer.get("unmet") else _tail(more, display)  # a crash loop would fill it with repetitions
-    return [*lines, "", f"  try     {display.paint(_worth_trying(answer), 'cyan')}"]
+    return [*lines, "", f"  try     {display.paint(_suggested_command(answer), 'cyan')}"]
 
 
 def _fault_tolerance(tolerance: Answer | None, display: Display) -> list[str]:
@@ -243,32 +249,33 @@ def _nodes(instances: dict[str, int]) -> str:
 def _pools(pools: list[Answer], with_nodes: bool) -> list[str]:
     """`pool database: 2 of 2 slots in use, 3 waiting`; the busiest first."""
     lines = []
-    for one in sorted(pools, key=lambda one: (-one["waiting"], -one["used"]))[:POOLS_MAX]:
-        node, waiting = f" on {one['node']}" if with_nodes else "", f", {one['waiting']} waiting" * bool(one["waiting"])
-        line = f"  pool {one['name']}{node}: {one['used']} of {many(one['slots'], 'slot')} in use{waiting}"
-        lines.append(line if one["declared"] else f"{line}; platform.yaml does not declare it")
+    for pool in sorted(pools, key=lambda pool: (-pool["waiting"], -pool["used"]))[:POOLS_MAX]:
+        node, waiting = (
+            f" on {pool['node']}" if with_nodes else "",
+            f", {pool['waiting']} waiting" * bool(pool["waiting"]),
+        )
+        line = f"  pool {pool['name']}{node}: {pool['used']} of {many(pool['slots'], 'slot')} in use{waiting}"
+        lines.append(line if pool["declared"] else f"{line}; platform.yaml does not declare it")
     more = len(pools) - POOLS_MAX
     return [*lines, f"  … and {many(more, 'more pool')}: hw status --json"] if more > 0 else lines
 
 
 def _skipped(tasks: list[str]) -> list[str]:
-    """A reminder: these look successful, and do nothing."""
+    """A reminder of the skipped tasks, which appear successful but do nothing."""
     more = f" and {len(tasks) - SKIPPED_MAX} more" if len(tasks) > SKIPPED_MAX else ""
     return [f"skipped because of `skip: true`: {', '.join(map(short, tasks[:SKIPPED_MAX]))}{more}"] if tasks else []
 
 
 def _unmet(answer: Answer, display: Display) -> list[str]:
-    """What is not as wanted, with the last words of programs that failed."""
-    unmet, said = _causes_first(answer), {one["instance"]: one["lines"] for one in answer.get("output") or ()}
+    """The unhealthy instances, with the last output of those that failed."""
+    unmet, output = _causes_first(answer), {entry["instance"]: entry["lines"] for entry in answer.get("output") or ()}
     lines = [""] if unmet else []
     for reason in unmet[:UNMET_MAX]:
         lines += wrapped(
             f"  {display.paint('✗', 'red')} {short_names(without_controls(reason))}", display.width, hang=4
         )[:REASON_LINES]
-        words = [line for line in said.get(reason.partition(" ")[0], ()) if any(map(str.isalnum, line))]  # no `^^^^`
-        lines += [
-            cut(f"      {display.paint(without_controls(line), 'dim')}", display.width) for line in words[-WORDS:]
-        ]
+        tail = [line for line in output.get(reason.partition(" ")[0], ()) if any(map(str.isalnum, line))]  # no `^^^^`
+        lines += [cut(f"      {display.paint(without_controls(line), 'dim')}", display.width) for line in tail[-WORDS:]]
     return [*lines, f"  … and {len(unmet) - UNMET_MAX} more: hw ps"] if len(unmet) > UNMET_MAX else lines
 
 
@@ -305,17 +312,17 @@ def _faults(faults: list[Answer], display: Display) -> list[str]:
 
 
 def _stage_problems(problems: list[str], display: Display) -> list[str]:
-    """Only warnings: records wait in the source, and at the edge that is normal."""
+    """Format stage problems as warnings: the records wait in the source, which is normal at the edge."""
     lines = [""] if problems else []
-    for told in problems[:TARGETS_MAX]:
-        marked = f"  {display.paint('!', 'yellow')} {short(without_controls(told))}"
+    for problem in problems[:TARGETS_MAX]:
+        marked = f"  {display.paint('!', 'yellow')} {short(without_controls(problem))}"
         lines += wrapped(marked, display.width, hang=4)[:REASON_LINES]
     more = len(problems) - TARGETS_MAX
     return [*lines, f"  … and {more} more: hw ps"] if more > 0 else lines
 
 
 def _causes_first(answer: Answer) -> list[str]:
-    """What is not as wanted. Units that only wait for others stand last."""
+    """The unhealthy instances, with those that only wait for others last."""
     return sorted(answer.get("unmet") or (), key=lambda reason: reason.split(" ", 3)[2] in ("waiting:", "skipped:"))
 
 
@@ -323,7 +330,7 @@ def _process(pid: int | None) -> str:
     return f"pid {pid}" if pid else "not running"
 
 
-def _worth_trying(answer: Answer) -> str:
+def _suggested_command(answer: Answer) -> str:
     if "stale" in answer:
         return "hw doctor" if answer["boot"].get("pid") else "hw up"
     if trouble_of(answer) or answer.get("damages"):
@@ -348,7 +355,7 @@ def _worth_trying(answer: Answer) -> str:
 
 
 def unit_view(answer: Answer, display: Display, more: Answer) -> list[str]:
-    """`hw.unit/1` for people."""
+    """`hw.unit/1` as text."""
     spec = answer.get("spec") or {}
     lines = [f"{display.paint(short(answer['name']), 'bold')}  {spec.get('kind', 'no longer in the configuration')}"]
     lines += [f"  {without_controls(spec['description'])}"] if spec.get("description") else []
@@ -361,8 +368,8 @@ def unit_view(answer: Answer, display: Display, more: Answer) -> list[str]:
     lines += [display.paint("  skip    triggers do not run the command", "yellow")] if spec.get("skip") else []
     lines += [display.paint("  bypass  records pass unchanged", "yellow")] if spec.get("bypass") else []
     for firing in answer["next"][:3]:
-        left = span(max(0.0, firing["at"] - display.now))
-        lines.append(f"  next    {clock(firing['at'], now=display.now)}, in {left}: {firing['trigger']}")
+        remaining = span(max(0.0, firing["at"] - display.now))
+        lines.append(f"  next    {clock(firing['at'], now=display.now)}, in {remaining}: {firing['trigger']}")
     if answer["stderr"] and not all(instance["unit"]["ok"] for instance in answer["instances"]):
         lines += [
             "",
@@ -397,11 +404,11 @@ def _instance(instance: Answer, display: Display) -> list[str]:
     return [*lines, *(f"    waits   {start}" for start in instance["waiting"])]
 
 
-def _tail(more: Answer, display: Display) -> list[str]:
-    lines = ["", "  recent events"] if more["events"] else []
-    lines += [cut(f"    {event_line(event, display)}", display.width) for event in more["events"]]
-    lines += ["", "  recent output"] if more["lines"] else []
+def _tail(details: Answer, display: Display) -> list[str]:
+    lines = ["", "  recent events"] if details["events"] else []
+    lines += [cut(f"    {event_line(event, display)}", display.width) for event in details["events"]]
+    lines += ["", "  recent output"] if details["lines"] else []
     return lines + [
         cut(f"    {display.paint(short(name), 'cyan')} {without_controls(text)}", display.width)
-        for name, text in more["lines"]
+        for name, text in details["lines"]
     ]

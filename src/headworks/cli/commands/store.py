@@ -1,6 +1,6 @@
-"""`hw store`: entries of one's own in the platform's store, such as the ones that `change` triggers wait for.
+"""`hw store`: user entries in the platform's store, such as those that `change` triggers watch.
 
-On a platform with several nodes, all of them have the same entries below `/shared`.
+In a cluster, all nodes see the same entries under `/shared`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from headworks.sizes import size
 
 SECONDS_MAX = 60.0
 LOOK_EVERY_S = 0.2
-MOVE_S = 600.0  # a large store to a slow server
+MOVE_S = 600.0  # allows for moving a large store to a slow server
 
 
 @click.group()
@@ -48,7 +48,7 @@ def ls(cli: CliContext, prefix: str) -> None:
         after = answer["entries"][-1]["key"]
         following = client.call("GET", "/v1/store", prefix=_rooted(prefix), after=after)
         answer = {**following, "entries": answer["entries"] + following["entries"]}
-    cli.show(answer, view, lambda shown: [one["key"] for one in shown["entries"]])
+    cli.show(answer, view, lambda shown: [entry["key"] for entry in shown["entries"]])
 
 
 @store.command()
@@ -110,8 +110,8 @@ def move(cli: CliContext, address: str, replace: bool, force: bool) -> None:
 
 
 def _show_location(cli: CliContext, answer: Answer) -> None:
-    place = f"on node {answer['node']}" if answer["node"] else f"at {answer['address']}"
-    cli.show(answer, lambda _, __: [f"the cluster store is {place}"], lambda _: [place])
+    location = f"on node {answer['node']}" if answer["node"] else f"at {answer['address']}"
+    cli.show(answer, lambda _, __: [f"the cluster store is {location}"], lambda _: [location])
     if warning := answer.get("warning"):
         cli.message(warning, "yellow")
 
@@ -173,12 +173,12 @@ def recover(cli: CliContext, file: Path | None, yes: bool) -> None:
         return
     from headworks.client.store_file import saved_entries
 
-    found = saved_entries(cli.home, file)
-    there = {one["key"] for one in cli.client().call("GET", "/v1/store", prefix="/user")["entries"]}
-    missing = {key: value for key, value in found.items() if key not in there}
+    saved = saved_entries(cli.home, file)
+    existing = {entry["key"] for entry in cli.client().call("GET", "/v1/store", prefix="/user")["entries"]}
+    missing = {key: value for key, value in saved.items() if key not in existing}
     for key, value in missing.items():
         _exchange(cli, "PUT", key, value)
-    cli.message(f"entries restored: {len(missing)}; already present: {len(found) - len(missing)}")
+    cli.message(f"entries restored: {len(missing)}; already present: {len(saved) - len(missing)}")
 
 
 @store.command()
@@ -192,33 +192,33 @@ def watch(cli: CliContext, prefix: str) -> None:
         while True:
             answer = retry_unavailable(client, partial(client.call, "GET", "/v1/changes", prefix=prefix, after=after))
             after = answer["revision"]
-            for one in answer["changes"]:
+            for change in answer["changes"]:
                 if cli.form in ("table", "wide"):
-                    print_lines([f"{clock(time.time())}  {one['key']}{'  removed' if one['removed'] else ''}"])
+                    print_lines([f"{clock(time.time())}  {change['key']}{'  removed' if change['removed'] else ''}"])
                 else:
-                    print_lines([one["key"]] if cli.form == "name" else format_answer(one, "json"))
+                    print_lines([change["key"]] if cli.form == "name" else format_answer(change, "json"))
             time.sleep(LOOK_EVERY_S)
 
 
 def _rooted(key: str) -> str:
-    """A key with the `/` that people leave out."""
+    """Normalize a key to start with `/`, which users may omit."""
     return f"/{key.lstrip('/')}"
 
 
 def _exchange(cli: CliContext, method: str, key: str, value: bytes | None = None) -> bytes:
-    """One call whose body or answer is bytes."""
+    """Send a request with a raw body, and return the raw response."""
     path = f"/v1/store/{quote(_rooted(key)[1:], errors=ANY_BYTES)}"
-    status, answer = cli.client().exchange(method, path, value, timeout_s=SECONDS_MAX)
+    status, body = cli.client().exchange(method, path, value, timeout_s=SECONDS_MAX)
     if status >= 400:
         import json
 
-        raise from_dict(json.loads(answer))
-    return answer
+        raise from_dict(json.loads(body))
+    return body
 
 
 def view(answer: Answer, display: Display) -> list[str]:
     """`hw.store/1` as a table."""
     if not answer["entries"]:
         return ["no matching entries"]
-    rows = [[one["key"], size(one["size_bytes"]), str(one["revision"])] for one in answer["entries"]]
+    rows = [[entry["key"], size(entry["size_bytes"]), str(entry["revision"])] for entry in answer["entries"]]
     return columns(["KEY", "SIZE", "REVISION"], rows, display)

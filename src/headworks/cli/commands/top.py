@@ -1,7 +1,7 @@
-"""`hw top`: the live view, which `hw up` shows as well. It is in `cli/top/`.
+"""`hw top`: the live view, which `hw up` also shows. It is implemented in `cli/top/`.
 
-In `hw up`, Ctrl-C asks what to do with the platform; a second Ctrl-C leaves it running, and so does a terminal that is
-lost. Without a terminal `hw up` prints one line for each change of a state.
+In `hw up`, Ctrl-C asks whether to detach or stop. A second Ctrl-C, or losing the terminal, leaves the platform running.
+Without a terminal, `hw up` prints a line for each state change.
 """
 
 from __future__ import annotations
@@ -61,14 +61,14 @@ def top(cli: CliContext) -> None:
 
 
 def _is_drawable() -> bool:
-    """Whether there is a terminal that can show pictures and send keys."""
+    """Whether stdin and stdout are a terminal that supports cursor movement."""
     from headworks.cli.top.screen import can_draw
 
     return sys.stdout.isatty() and sys.stdin.isatty() and can_draw(os.environ)
 
 
 def stay(cli: CliContext, client: Client) -> None:
-    """Show the platform until the user leaves it: `hw up` in the foreground."""
+    """Show the platform until the user detaches or stops it: the foreground mode of `hw up`."""
     from headworks.cli.top.live_view import watch
 
     if not _is_drawable():
@@ -86,7 +86,7 @@ def stay(cli: CliContext, client: Client) -> None:
         except KeyboardInterrupt:
             key = "d"
         _erase_question(cli)
-        if key in ("d", "s", "\x03"):  # a Ctrl-C that was typed while the view still had the terminal is a sign
+        if key in ("d", "s", "\x03"):  # a Ctrl-C typed while the view had the terminal arrives as a character
             break
     else:
         cli.message(f"{cli.platform} was stopped")
@@ -102,7 +102,7 @@ def stay(cli: CliContext, client: Client) -> None:
 
 
 def _erase_question(cli: CliContext) -> None:
-    """Else it would stay on the screen once for each time that it was asked."""
+    """Erase the prompt, so that repeated prompts do not accumulate on the screen."""
     if sys.stderr.isatty():
         width = cli.display(sys.stderr).width
         lines = sum(len(wrapped(line, width)) for line in QUESTION.split("\n"))
@@ -110,14 +110,14 @@ def _erase_question(cli: CliContext) -> None:
 
 
 def _key() -> str:
-    """One key, without waiting for Enter. What was typed before the question counts; click.getchar would drop it."""
+    """Read one key without waiting for Enter. Unlike click.getchar, this keeps type-ahead."""
     with _single_keys():
         return os.read(sys.stdin.fileno(), 1).decode("ascii", "replace").lower()
 
 
 @contextmanager
 def _single_keys() -> Iterator[None]:
-    """Keys come one by one and are not shown; Ctrl-C stays what it is."""
+    """Put the terminal in cbreak mode: no line buffering or echo, but Ctrl-C still raises SIGINT."""
     terminal = sys.stdin.fileno()
     before = termios.tcgetattr(terminal)
     try:
@@ -128,26 +128,26 @@ def _single_keys() -> Iterator[None]:
 
 
 def print_detached(cli: CliContext) -> None:
-    """What a user who leaves is told."""
+    """Tell the user that the platform keeps running."""
     hw = command(cli.home)
     cli.message(f"{cli.platform} keeps running; inspect it with `{hw} ps` or `{hw} logs -f`, stop it with `{hw} down`")
 
 
 def _print_changes(cli: CliContext, client: Client) -> None:
-    """Without a terminal: a line for each change, until a signal ends this command (and nothing else)."""
+    """Print a line for each state change until a signal ends this command. The platform keeps running."""
     cli.message("reporting changes until interrupted; use `hw up -d` to return immediately")
-    progress, told = Progress(cli, (), at_once=True), ""
-    heard = _remembered(signal.SIGINT, signal.SIGTERM)
+    progress, last_trouble = Progress(cli, (), at_once=True), ""
+    received = _remembered(signal.SIGINT, signal.SIGTERM)
     try:
-        while not heard:
+        while not received:
             try:
                 answer = client.call("GET", "/v1/units")
                 progress.update(answer["units"])
-                if (trouble := trouble_of(answer)) != told:
+                if (trouble := trouble_of(answer)) != last_trouble:
                     cli.message(
                         cannot_write(trouble) if trouble else "state can be persisted again", "red" if trouble else ""
                     )
-                told = trouble
+                last_trouble = trouble
             except Error as error:
                 if client.units_or_none() is None:
                     cli.message(f"{cli.platform} was stopped")
@@ -157,23 +157,25 @@ def _print_changes(cli: CliContext, client: Client) -> None:
     except (KeyboardInterrupt, SystemExit):
         pass
     print_detached(cli)
-    raise click.exceptions.Exit(Exit.TERMINATED if signal.SIGTERM in heard else Exit.INTERRUPTED)
+    raise click.exceptions.Exit(Exit.TERMINATED if signal.SIGTERM in received else Exit.INTERRUPTED)
 
 
 def _remembered(*numbers: signal.Signals) -> list[int]:
-    """The signals that come from now on. Their handlers raise as before, but Python drops an exception that comes while
-    it destroys an object, for example at the end of an import.
+    """Return a list that collects these signals from now on.
+
+    The existing handlers still raise, but Python discards an exception raised during a finalizer, for example at the
+    end of an import.
     """
-    heard: list[int] = []
+    received: list[int] = []
     for number in numbers:
         before = signal.getsignal(number)
-        if callable(before):  # else it is ignored, as in the background of a shell
+        if callable(before):  # otherwise it is ignored, as in a shell's background job
 
-            def remember(
+            def record(
                 number: int, frame: FrameType | None, before: Callable[[int, FrameType | None], Any] = before
             ) -> None:
-                heard.append(number)
+                received.append(number)
                 before(number, frame)
 
-            signal.signal(number, remember)
-    return heard
+            signal.signal(number, record)
+    return received

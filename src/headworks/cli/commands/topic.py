@@ -1,7 +1,7 @@
-"""`hw topic`: the topics of the platform, their records, and who reads them.
+"""`hw topic`: the platform's topics, their records and their consumers.
 
-The commands speak the Kafka protocol, so they work the same with the embedded broker and with a cluster. The first
-command that is used starts the embedded broker. What they do is in `cli/topics/`, which is imported only then.
+The commands speak the Kafka protocol, so they work with both the embedded broker and an external cluster. The first
+command starts the embedded broker. The implementation is in `cli/topics/`, which is imported lazily.
 """
 
 from __future__ import annotations
@@ -31,8 +31,9 @@ PATIENCE_S = 10.0
 
 @contextmanager
 def connected(cli: CliContext, *, shared: bool = False) -> Iterator[tuple[KafkaClient, Answer]]:
-    """A connection to wherever records live, and what the platform says about topics (`hw.topics/1`). `shared`: to
-    the topics of all nodes, also if this node has its own.
+    """Connect to the broker, and yield the client with the platform's `hw.topics/1`.
+
+    With `shared`, connect to the cluster's topics even if this node has its own.
     """
     from headworks.config.cluster_connection import connection_of
     from headworks.streams.client.connect import connect
@@ -45,21 +46,21 @@ def connected(cli: CliContext, *, shared: bool = False) -> Iterator[tuple[KafkaC
         from headworks.nodes import topic_location
         from headworks.streams.address import read
 
-        address = read(cli.home)  # the broker lives on while the system process is away
-        if address is not None and _listens(address.host, address.port):
-            known = topic_location.read(cli.home)
+        address = read(cli.home)  # the broker outlives the system process
+        if address is not None and _is_listening(address.host, address.port):
+            location = topic_location.read(cli.home)
             about = {"bootstrap": str(address), "engine": "embedded", "topics": {}, "faults": {}}
-            about["node"] = known.node if known.role == "uses" else ""
+            about["node"] = location.node if location.role == "uses" else ""
         else:
             about = cli.client().call("POST", "/v1/topics", timeout_s=START_S)
-    own = about["bootstrap"]
+    local_bootstrap = about["bootstrap"]
     if shared or _is_in_moving_unit(cli):
         about = _about_shared(cli, about)
-    place = connection_of(cli.home, about["engine"]) or about["bootstrap"]
-    node = about.get("node")  # then the files of this home say nothing about the topics; the link's folder has none
+    connection = connection_of(cli.home, about["engine"]) or about["bootstrap"]
+    node = about.get("node")  # if set, this home's broker files do not apply; the link's directory has none
     try:
-        with connect(place, PATIENCE_S, cli.home / Layout.LINK_FOLDER if node else cli.home) as cluster:
-            if about["bootstrap"] != own:
+        with connect(connection, PATIENCE_S, cli.home / Layout.LINK_FOLDER if node else cli.home) as cluster:
+            if about["bootstrap"] != local_bootstrap:
                 _wait_for_link(cluster, about)
             yield cluster, about
     except Error as error:
@@ -74,14 +75,14 @@ def connected(cli: CliContext, *, shared: bool = False) -> Iterator[tuple[KafkaC
 
 @contextmanager
 def _connected_for(cli: CliContext, name: str) -> Iterator[tuple[KafkaClient, Answer, str]]:
-    """As `connected`, for a name that may be `shared:TOPIC`; and the name of the topic there."""
+    """Like `connected`, for a name that may be `shared:TOPIC`. Also yields the name without the prefix."""
     shared = _shared_name(name)
     with connected(cli, shared=shared is not None) as (cluster, about):
         try:
             yield cluster, about, shared or name
         except NotFound as error:
             is_own = not shared and about["engine"].startswith("embedded")
-            if error.code == "no_such_topic" and is_own and (node := _node_beside_own(cli)):
+            if error.code == "no_such_topic" and is_own and (node := _shared_topics_node(cli)):
                 error.hint = (
                     f"{error.hint}\nthis node has its own topics; use `shared:NAME` for a topic on {node}".lstrip()
                 )
@@ -99,44 +100,44 @@ def _shared_name(name: str) -> str | None:
 
 
 def _own_name(cli: CliContext, name: str) -> str:
-    """For commands that work on the topics of this node only: `shared:TOPIC` counts where these are the shared ones."""
+    """Strip `shared:` for commands that use only this node's topics. Refuses it if those are not the shared ones."""
     shared = _shared_name(name)
-    if shared and (node := _node_beside_own(cli)):
+    if shared and (node := _shared_topics_node(cli)):
         hint = f"run this command on {node}; nothing was changed"
         raise Refused(f"cannot use {name} with this command: this node has its own local topics", hint=hint)
     return shared or name
 
 
-def _node_beside_own(cli: CliContext) -> str:
-    """The node with the shared topics, if names without `shared:` mean others here."""
+def _shared_topics_node(cli: CliContext) -> str:
+    """The node with the shared topics, if unprefixed names refer to this node's own topics; otherwise empty."""
     from headworks.nodes import topic_location
 
-    known = topic_location.read(cli.home)
-    return (known.node or "another node") if known.shared_address and not _is_in_moving_unit(cli) else ""
+    location = topic_location.read(cli.home)
+    return (location.node or "another node") if location.shared_address and not _is_in_moving_unit(cli) else ""
 
 
 def _is_in_moving_unit(cli: CliContext) -> bool:
-    """Whether a unit calls this that uses the shared topics on a node with its own."""
+    """Whether the caller is a unit that uses the shared topics on a node that has its own."""
     shared, home = os.environ.get("HEADWORKS_SHARED_BOOTSTRAP"), os.environ.get("HEADWORKS_HOME", "")
     return bool(shared) and shared == os.environ.get("HEADWORKS_BOOTSTRAP") and Path(home) == cli.home
 
 
 def _about_shared(cli: CliContext, about: Answer) -> Answer:
-    """What this node declares is about its own topics."""
+    """Adapt `hw.topics/1` to the shared topics, to which this node's declarations do not normally apply."""
     from headworks.nodes import topic_location
 
-    known = topic_location.read(cli.home)
-    if not known.shared_address or not about["engine"].startswith("embedded"):
+    location = topic_location.read(cli.home)
+    if not location.shared_address or not about["engine"].startswith("embedded"):
         return about
     declared = about["topics"] if _is_in_moving_unit(cli) else {}
-    there = {"bootstrap": known.shared_address, "broker": "external", "node": known.node}
-    if known.kafka_url:
-        there |= {"engine": known.kafka_url, "node": ""}
-    return {**about, **there, "topics": declared, "faults": {}}
+    remote = {"bootstrap": location.shared_address, "broker": "external", "node": location.node}
+    if location.kafka_url:
+        remote |= {"engine": location.kafka_url, "node": ""}
+    return {**about, **remote, "topics": declared, "faults": {}}
 
 
 def _wait_for_link(cluster: KafkaClient, about: Answer) -> None:
-    """The system process has only waited for the broker of this node; the link or the other broker may be starting."""
+    """Wait for the link and the remote broker. The system process has waited only for this node's broker."""
     try:
         cluster.persist(lambda: cluster.topics([]))
     except Unavailable as error:
@@ -150,14 +151,13 @@ def _is_journal(name: str) -> bool:
     return is_reserved(name)
 
 
-def _only_there(about: Answer, what: str) -> None:
-    """Refuse what needs the files of the broker, if another node has them."""
+def _require_local_broker(about: Answer, action: str) -> None:
+    """Refuse an action that needs the broker's files if they are on another node."""
     if node := about.get("node"):
-        raise Refused(f"cannot {what} here: {node} stores the topics", hint=f"run this command on {node}")
+        raise Refused(f"cannot {action} here: {node} stores the topics", hint=f"run this command on {node}")
 
 
-def _listens(host: str, port: int) -> bool:
-    """Whether a broker serves there now."""
+def _is_listening(host: str, port: int) -> bool:
     import socket
 
     try:
@@ -184,8 +184,8 @@ def ls(cli: CliContext, all_of_them: bool) -> None:
         answer = tables.list_topics(cluster, about, all_of_them)
     cli.show(
         answer,
-        lambda shown, how: tables.list_view(shown, how, all_of_them),
-        lambda shown: [one["name"] for one in shown["topics"]],
+        lambda shown, display: tables.list_view(shown, display, all_of_them),
+        lambda shown: [entry["name"] for entry in shown["topics"]],
     )
 
 
@@ -221,7 +221,7 @@ def describe(cli: CliContext, name: str) -> None:
 @click.option("--raw", is_flag=True, help="Print only the raw values, one per line.")
 @answer_options
 @click.pass_obj
-def tail(cli: CliContext, /, name: str, **choice: Any) -> None:
+def tail(cli: CliContext, /, name: str, **options: Any) -> None:
     """Print the newest records, or read from an offset or time.
 
     Records with an older schema version are printed as written. With --group or --converted, they are converted to the
@@ -230,7 +230,7 @@ def tail(cli: CliContext, /, name: str, **choice: Any) -> None:
     from headworks.cli.topics.records import RecordFilter, show_records
 
     with _connected_for(cli, name) as (cluster, about, topic_name):
-        show_records(cli, cluster, topic_name, RecordFilter(**choice), about=about)
+        show_records(cli, cluster, topic_name, RecordFilter(**options), about=about)
 
 
 @topic.command()
@@ -307,7 +307,7 @@ def lag(cli: CliContext, groups: tuple[str, ...], name: str | None, over_s: floa
     with connected(cli) as (cluster, _):
         answer = tables.lag_of_groups(cluster, groups, name, over_s)
     answer["stages"] = []
-    with suppress(Error):  # the broker answers also while the system process is away
+    with suppress(Error):  # the broker responds even while the system process is unavailable
         stages = cli.client().at_once().call("GET", "/v1/stages")["stages"]
         answer["stages"] = tables.stage_targets(stages, groups, name)
     cli.show(answer, tables.lag_view)
@@ -321,7 +321,7 @@ def limits(cli: CliContext) -> None:
     from headworks.cli.topics.limits import limits_view, used
 
     with connected(cli) as (_, about):
-        _only_there(about, "show the limits of the broker")
+        _require_local_broker(about, "show the limits of the broker")
         cli.show(used(cli.home, about), limits_view)
 
 
@@ -376,7 +376,7 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
     with connected(cli) as (cluster, _):
         answer = reset_group(cluster, target, cli.client() if yes else None, group=group, name=name)
     cli.show(answer, reset_view)
-    if all(one["from"] is None for one in answer["partitions"]):
+    if all(partition["from"] is None for partition in answer["partitions"]):
         done = " and will start at these offsets" if yes else ""
         cli.message(f"{group} has not read {name} yet{done}; `hw topic lag` lists existing groups")
     if not yes:
@@ -404,13 +404,13 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
 )
 @of_platform
 @click.pass_obj
-def redrive(cli: CliContext, /, name: str, **choice: Any) -> None:
+def redrive(cli: CliContext, /, name: str, **options: Any) -> None:
     """Send dead-letter records back to their source topic."""
     from headworks.cli.topics.redrive import RedriveOptions, redrive_records
 
     name = _own_name(cli, name)
     with connected(cli) as (cluster, _):
-        cli.message(redrive_records(cluster, name, RedriveOptions(**choice)))
+        cli.message(redrive_records(cluster, name, RedriveOptions(**options)))
 
 
 @topic.command()
@@ -461,7 +461,7 @@ def mend(cli: CliContext, name: str, yes: bool) -> None:
 
     name = _own_name(cli, name)
     with connected(cli) as (cluster, about):
-        _only_there(about, f"repair {name}")
+        _require_local_broker(about, f"repair {name}")
         repair_topic(cli, cluster, name, do=yes)
 
 

@@ -1,8 +1,7 @@
-"""`hw start`, `stop`, `restart`, `reload`, `hold`, `unhold`, `push`: what people ask of units.
+"""`hw start`, `stop`, `restart`, `reload`, `hold`, `unhold`, `send`: commands that control units.
 
-Each is one request, followed until it is over; only `push` talks to running programs, over their channel.
-
-What `--all`, `--label` and `--app` mean for each of them: `model/selection.py`.
+Each submits one request and waits for its result, except `send`, which delivers a message to running programs over
+their channel. `model/selection.py` defines `--all`, `--label` and `--app` for each verb.
 """
 
 from __future__ import annotations
@@ -54,10 +53,10 @@ Instances added during the hold are also held."""
 UNHOLD = """Allow held units to start again.
 
 Services start again unless they were stopped before or during the hold."""
-UNITS_MAX = 1000  # whose schedules are looked at
+UNITS_MAX = 1000  # limit on the number of schedules checked
 NAMED_MAX = 3
 EXACT_NAMES = "HEADWORKS_EXACT_NAMES"  # for scripts: `hw stop db` never means `db-backup`
-LOOKED_AT = ("start", "restart", "reload")  # after these people expect that an edited file is at work
+LOOKED_AT = ("start", "restart", "reload")  # users expect these verbs to pick up an edited file
 ALL = {
     "start": "All services that start with the platform.",
     "restart": "All running services.",
@@ -74,7 +73,7 @@ NONE = {
 
 
 def _verb(name: str, text: str) -> click.Command:
-    """The command of one verb; they differ in nothing else."""
+    """Build the command for a verb."""
 
     @click.command(name, help=text)
     @unit_names
@@ -86,24 +85,24 @@ def _verb(name: str, text: str) -> click.Command:
     @answer_options
     @click.pass_obj
     def command(
-        cli: CliContext, /, names: tuple[str, ...], detach: bool, timeout_s: float | None, **which: Any
+        cli: CliContext, /, names: tuple[str, ...], detach: bool, timeout_s: float | None, **options: Any
     ) -> None:
-        choice, everything = Selector(which["labels"], which["app"]), which["everything"]
-        if not names and not everything and not any(choice):
+        selector, everything = Selector(options["labels"], options["app"]), options["everything"]
+        if not names and not everything and not any(selector):
             raise Refused(f"cannot {name}: no units specified", hint=f"specify units, or use `hw {name} --all`")
-        client, typed = cli.client(node=cli.node), words(names, everything, choice)
-        args = {"force": True} if which.get("force") else {}
+        client, typed = cli.client(node=cli.node), words(names, everything, selector)
+        args = {"force": True} if options.get("force") else {}
         if name in LOOKED_AT and is_about_this_node(cli, names):
             warn_of_edits(cli, client)
-        if cli.node is None and (everything or any(choice)):
-            names = tuple(select(name, client, () if everything else names, choice))
+        if cli.node is None and (everything or any(selector)):
+            names = tuple(select(name, client, () if everything else names, selector))
             if not names:
                 answer(cli, nothing_selected(name))
                 return
-        if cli.node is None or not (everything or any(choice)):
+        if cli.node is None or not (everything or any(selector)):
             request, refused = request_startable(cli, client, name, names, **args)
         else:
-            request, refused = ask_selected(cli, client, name, () if everything else names, choice, **args), None
+            request, refused = ask_selected(cli, client, name, () if everything else names, selector, **args), None
         is_incomplete = request.get("incomplete")
         if not detach:
             request = until_closed(cli, client, request, timeout_s=timeout_s)
@@ -125,36 +124,36 @@ def _verb(name: str, text: str) -> click.Command:
 
 
 def is_about_this_node(cli: CliContext, names: Sequence[str]) -> bool:
-    """Whether a change may be about units of this node: of others no files are here."""
+    """Whether a request may affect units of this node, the only ones whose files are available here."""
     return cli.node in (None, EVERY) and not (names and all("@" in name for name in names))
 
 
 def words(names: Sequence[str], everything: bool, choice: Selector) -> str:
-    """What selects the same units for another command."""
+    """The command-line arguments that select the same units."""
     labels = [word for label in choice.labels for word in ("-l", label)]
     app = [] if choice.app is None else ["-a", choice.app]
     return shlex.join([*names, *labels, *app, *(["--all"] if everything else [])])
 
 
 def warn_of_schedules(cli: CliContext, client: Client, targets: Sequence[str], typed: str) -> None:
-    """Say on stderr which of the stopped units a schedule will start, and what prevents that."""
+    """Warn about stopped units that a schedule will start again, and suggest `hw hold`."""
     stopped = {unit_of(name) for name in targets}
-    one = next(iter(stopped)) if len(stopped) == 1 else None
+    only_unit = next(iter(stopped)) if len(stopped) == 1 else None
     with suppress(Error):
-        coming = client.with_nodes_of(targets).at_once().next(one, UNITS_MAX, each=1)["firings"]
-        if again := list(dict.fromkeys(short(firing["unit"]) for firing in coming if firing["unit"] in stopped)):
-            more = f" and {len(again) - NAMED_MAX} more" if len(again) > NAMED_MAX else ""
-            named = ", ".join(again[:NAMED_MAX]) + more
+        firings = client.with_nodes_of(targets).at_once().next(only_unit, UNITS_MAX, each=1)["firings"]
+        if scheduled := list(dict.fromkeys(short(firing["unit"]) for firing in firings if firing["unit"] in stopped)):
+            more = f" and {len(scheduled) - NAMED_MAX} more" if len(scheduled) > NAMED_MAX else ""
+            named = ", ".join(scheduled[:NAMED_MAX]) + more
             cli.message(f"schedules will still start {named}; use `hw hold {typed}` to prevent that", "yellow")
 
 
 def ask(cli: CliContext, client: Client, verb: str, names: Sequence[str], **args: Any) -> Answer:
-    """Have the request recorded, and say which unit each abbreviated name means before telling what becomes of it."""
+    """Submit a request, and report which unit each abbreviated name resolved to."""
     if os.environ.get(EXACT_NAMES, "") not in ("", "0") and names:
         _refuse_abbreviations(cli, client, verb, names)
-    request_id = uuid.uuid4().hex[:12]  # sent again with the same id, it is the same request
-    asked = partial(client.ask, verb, names, id=request_id, node=cli.node, **args)
-    request = retry_unavailable(client, asked, final=NODE_AWAY)
+    request_id = uuid.uuid4().hex[:12]  # makes retries idempotent
+    submit = partial(client.ask, verb, names, id=request_id, node=cli.node, **args)
+    request = retry_unavailable(client, submit, final=NODE_AWAY)
     if missing := request.get("unreachable"):
         cli.message(missing_nodes(missing), "yellow")
     for word, name in abbreviations(names, request["targets"]).items():
@@ -163,7 +162,7 @@ def ask(cli: CliContext, client: Client, verb: str, names: Sequence[str], **args
 
 
 def _refuse_abbreviations(cli: CliContext, client: Client, verb: str, names: Sequence[str]) -> None:
-    """Raises NotFound for a word that is only the beginning of a name."""
+    """Raise NotFound for a word that is only a prefix of a name."""
     known = client.with_nodes_of(names) if cli.node is None else cli.all_nodes()
     for word, name in abbreviations(names, retry_unavailable(client, partial(known.resolve, *names))).items():
         hint = f"{EXACT_NAMES} requires full names; did you mean {short(name)}?"
@@ -173,7 +172,7 @@ def _refuse_abbreviations(cli: CliContext, client: Client, verb: str, names: Seq
 def ask_selected(
     cli: CliContext, client: Client, verb: str, names: Sequence[str], choice: Selector, **args: Any
 ) -> Answer:
-    """Ask for a change of the units that other nodes select: each knows the labels of its own."""
+    """Submit a request with a selector that each node evaluates, since only it has the labels of its units."""
     chosen = {"labels": list(choice.labels), "app": choice.app} if any(choice) else {"everything": True}
     try:
         return ask(cli, client, verb, names, **chosen, **args)
@@ -186,27 +185,28 @@ def ask_selected(
 def request_startable(
     cli: CliContext, client: Client, verb: str, names: Sequence[str], **args: Any
 ) -> tuple[Answer, Refused | None]:
-    """Ask for a change of all units. Those that could not start again are left out, if there are others, and run on:
-    the second value tells why.
+    """Submit a request, omitting the units that could not start again unless no others remain.
+
+    Omitted units keep running, and the returned error explains why.
     """
     try:
         return ask(cli, client, verb, names, **args), None
     except Refused as error:
-        left_out = set(error.detail.get("units", ()))
-        left = [name for name in client.with_nodes_of(names).resolve(*names) if unit_of(name) not in left_out]
-        if not left_out or not left:
+        omitted = set(error.detail.get("units", ()))
+        remaining = [name for name in client.with_nodes_of(names).resolve(*names) if unit_of(name) not in omitted]
+        if not omitted or not remaining:
             raise
-        return ask(cli, client, verb, left, **args), error
+        return ask(cli, client, verb, remaining, **args), error
 
 
 def nothing_selected(verb: str) -> Answer:
-    """The answer to a request that selects no unit."""
-    over = {"status": "done", "result": NONE[verb], "ended_at": time.time()}
-    return {"id": "", "verb": verb, "targets": [], "by": "", "at": over["ended_at"], "args": {}, **over}
+    """The result of a request that selects no units."""
+    outcome = {"status": "done", "result": NONE[verb], "ended_at": time.time()}
+    return {"id": "", "verb": verb, "targets": [], "by": "", "at": outcome["ended_at"], "args": {}, **outcome}
 
 
 def answer(cli: CliContext, request: Answer) -> None:
-    """Print what became of a request; exit 1 when it failed, with what its units wrote last."""
+    """Print a request's result. If it failed, print the last output of the failed units and exit with status 1."""
     cli.show({"schema": REQUEST, **request}, request_lines, lambda shown: [shown["id"]])
     if request["status"] == "failed":
         if cli.is_person:
@@ -216,14 +216,14 @@ def answer(cli: CliContext, request: Answer) -> None:
 
 
 def request_lines(request: Answer, display: Display) -> list[str]:
-    """A request that is over, in a sentence."""
+    """The result of a request, or its ID if it is still open."""
     if request["status"] == "open":
         return [f"{request['verb']} submitted as request {request['id']}"]
     return [display.paint(line, "red" if request["status"] == "failed" else "") for line in sentences(request)]
 
 
 def sentences(request: Answer) -> list[str]:
-    """The result of a request, a sentence for each target. A reason within one may have the same `; ` as they."""
+    """Split a request's result into a sentence per target. A reason may itself contain the separator `; `."""
     targets = "|".join(map(re.escape, request["targets"]))
     return re.split(rf"; (?=(?:{targets})(?:\.\d+)? |and \d+ more$)", request.get("result") or request["status"])
 
@@ -259,14 +259,16 @@ def send(cli: CliContext, name: str, kind: str, data: tuple[str, ...]) -> None:
     NAME is a unit or an instance. KIND is a message type that the program handles through the unit API, such as `drain`
     or `log-level`.
     """
-    if wrong := [part for part in data if "=" not in part]:
-        raise Refused(f"cannot parse `{wrong[0]}`", hint="use KEY=VALUE")
+    if malformed := [part for part in data if "=" not in part]:
+        raise Refused(f"cannot parse `{malformed[0]}`", hint="use KEY=VALUE")
     client = cli.client()
-    told = {key: scalar(value) for key, _, value in (part.partition("=") for part in data)}
-    body = {"targets": [name], "kind": kind, "data": told}
-    cli.show(client.call("POST", "/v1/pushes", body), push_lines, lambda shown: [one["run"] for one in shown["sent"]])
+    payload = {key: scalar(value) for key, _, value in (part.partition("=") for part in data)}
+    body = {"targets": [name], "kind": kind, "data": payload}
+    cli.show(
+        client.call("POST", "/v1/pushes", body), push_lines, lambda shown: [entry["run"] for entry in shown["sent"]]
+    )
 
 
 def push_lines(answer: Answer, display: Display) -> list[str]:
-    """`hw.pushes-sent/1`."""
-    return [f"queued `{one['push']['kind']}` for {short(one['run'])}" for one in answer["sent"]]
+    """`hw.pushes-sent/1` as a line per run."""
+    return [f"queued `{entry['push']['kind']}` for {short(entry['run'])}" for entry in answer["sent"]]

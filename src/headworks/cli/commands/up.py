@@ -1,9 +1,8 @@
-"""`hw up`: from a file to a running platform, and back to it.
+"""`hw up`: starts a platform from its configuration files, or attaches to a running one.
 
-In this order, because a mistake in the file must change nothing: read and check the file, see that boot runs, wait
-for the system process, apply what differs. All of it may be repeated: a second `up` finds everything in place. Then
-the platform is shown live until the user leaves; boot has its own session, so a closed terminal, a lost connection or
-a killed `hw` stop nothing.
+An invalid file must change nothing, so the order is: load and validate the files, start boot, wait for the system
+process, apply the differences. Every step is idempotent. The live view then runs until the user leaves. Boot has its
+own session, so closing the terminal, losing the connection or killing `hw` stops nothing.
 
 Read next: `cli/platform_start.py`, `top.py` (the view).
 """
@@ -51,14 +50,14 @@ from headworks.names import short, short_names
 if TYPE_CHECKING:
     from headworks.config import Loaded, Plan
 
-STOPPED_MAX = 5  # named by `hw up`
-BAD = frozenset({"failed", "retrying", "skipped"})  # nothing good follows by itself
+STOPPED_MAX = 5  # stopped units listed by name
+BAD = frozenset({"failed", "retrying", "skipped"})  # states that `--wait` treats as failures
 REST = frozenset({"inactive", "done"})
 LOOK_S = 0.1
-FAILURES_MANY, FAILING_S = 3, 30.0  # a service that fails so often in a row, for so long, will not become ready
-TOPICS_S = 30.0  # so long `hw up --wait` waits for declared topics
-CLUSTER_S = 3.0  # so long `hw up -d` waits to hear whether a Kafka cluster can be reached
-STOPPED_S = 5.0  # an update stopped for this long counts as failed: the instance may succeed the second time
+FAILURES_MANY, FAILING_S = 3, 30.0  # give up on a service after this many consecutive failures over this long
+TOPICS_S = 30.0  # how long `hw up --wait` waits for declared topics
+CLUSTER_S = 3.0  # how long `hw up -d` waits to learn whether a Kafka cluster is reachable
+STOPPED_S = 5.0  # an update stopped for this long counts as failed; until then, a retry may succeed
 
 
 @click.command()
@@ -77,7 +76,7 @@ STOPPED_S = 5.0  # an update stopped for this long counts as failed: the instanc
 @timeout
 @answer_options
 @click.pass_obj
-def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool, wait: bool, **how: Any) -> None:
+def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool, wait: bool, **options: Any) -> None:
     """Start the platform, or apply configuration changes.
 
     PATH is a platform.yaml or a directory that contains one. Without PATH or -f, the last applied configuration is
@@ -91,33 +90,35 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
     With `-d` or `--wait`, `--json` prints the same output as `hw status --json`.
     """
     cli.may_start = True
-    began, is_tied = time.time(), bool(how["exit_with"] or how["exit_with_any"])
+    started_at, is_tied = time.time(), bool(options["exit_with"] or options["exit_with_any"])
     if is_tied and (detach or wait):
         raise click.UsageError("`--exit-with` cannot be combined with `-d` or `--wait`")
     if not cli.is_person and not (detach or wait):
         hint = "use `hw up -d --json` to return immediately, or `hw up --wait --json` to wait for readiness"
         raise Refused("cannot combine the live view with structured output", hint=hint)
-    named = layers(path, more) if path or more or cli.move else []
-    if not named and (file := _file_of_named(cli.home_given) if cli.home_given else _fresh_file()):
-        named = [str(file)]
-    loaded, early = _load(cli, named) if named else (None, None)
-    client = cli.client().at_once()  # `start` waits, and tells why it dies
+    paths = layers(path, more) if path or more or cli.move else []
+    if not paths and (file := _file_of_named(cli.home_given) if cli.home_given else _fresh_file()):
+        paths = [str(file)]
+    loaded, early = _load(cli, paths) if paths else (None, None)
+    client = cli.client().at_once()  # `start` does the waiting, and reports startup failures
     if wait and loaded is None and not (client.home / Layout.RUNTIME).exists():
-        raise _not_configured(client.home)  # an empty home would be in the way of `hw restore`
-    has_run = early is None and find_home.is_running(client.home)
-    if is_tied and has_run:
+        raise _not_configured(client.home)  # an empty home would block `hw restore`
+    was_running = early is None and find_home.is_running(client.home)
+    if is_tied and was_running:
         hint = f"stop it with `{find_home.command(client.home)} down`, or run a task with `hw run NAME`"
         raise Refused("cannot use --exit-with: the platform is already running", hint=hint)
     if is_tied:
         from headworks.cli.exit_with import ExitWith, check_names, run_until_end, stopped_on_failure
 
         with nothing_left(client.home, early):
-            check_names(how["exit_with"], loaded.spec if loaded else None, Path(client.home))
+            check_names(options["exit_with"], loaded.spec if loaded else None, Path(client.home))
         with stopped_on_failure(cli):
-            _start(cli, client, loaded, early, _Start(has_run, how["again"]))
-            run_until_end(cli, client, ExitWith(how["exit_with"], how["exit_with_any"], began, how["timeout_s"]))
-    _start(cli, client, loaded, early, _Start(has_run, how["again"]))
-    _go_on(cli, client, how["timeout_s"], wait=wait, detach=detach)
+            _start(cli, client, loaded, early, _Start(was_running, options["again"]))
+            run_until_end(
+                cli, client, ExitWith(options["exit_with"], options["exit_with_any"], started_at, options["timeout_s"])
+            )
+    _start(cli, client, loaded, early, _Start(was_running, options["again"]))
+    _after_apply(cli, client, options["timeout_s"], wait=wait, detach=detach)
 
 
 def _not_configured(home: Path) -> NotFound:
@@ -126,38 +127,38 @@ def _not_configured(home: Path) -> NotFound:
 
 
 class _Start(NamedTuple):
-    """`has_run`: the platform ran before this command. `again`: the option."""
+    """`has_run`: the platform was already running. `again`: `--again` was given."""
 
     has_run: bool
     again: bool
 
 
-def _start(cli: CliContext, client: Client, loaded: Loaded | None, early: EarlyBoot | None, how: _Start) -> None:
-    """See that the platform runs, with this configuration or else with the one applied last."""
+def _start(cli: CliContext, client: Client, loaded: Loaded | None, early: EarlyBoot | None, options: _Start) -> None:
+    """Ensure that the platform is running, with this configuration or else the last one applied."""
     if loaded is not None:
         with nothing_left(client.home, early):
             prepare_home(cli, loaded)
-            move_apps(cli, loaded, runs=how.has_run or early is not None)
-            start_with(client, loaded, _who(), early)
-            planned = apply(cli, client, loaded, again=how.again)
+            move_apps(cli, loaded, runs=options.has_run or early is not None)
+            start_with(client, loaded, _user_name(), early)
+            planned = apply(cli, client, loaded, again=options.again)
         replicas = submit_replicas(cli, loaded)
         for line in replica_lines(replicas):
             cli.message(line)
         await_replicas(cli, [change["service"] for change in replicas])  # a cold start must not wait for other nodes
-        if how.has_run:
+        if options.has_run:
             warn_of_outdated(cli, client, planned.restarted)
     else:
         reinstall_programs(cli, client.home)
         start(client)
         warn_of_edits(cli, client)
-        if how.has_run:
+        if options.has_run:
             warn_of_outdated(cli, client)
 
 
-def _go_on(cli: CliContext, client: Client, timeout_s: float | None, *, wait: bool, detach: bool) -> None:
-    """What follows once the configuration is applied: wait, stay, or say that it is up."""
+def _after_apply(cli: CliContext, client: Client, timeout_s: float | None, *, wait: bool, detach: bool) -> None:
+    """Wait for readiness, show the live view, or report that the platform is up."""
     platform = client.platform()
-    _tell_stopped(cli, platform)
+    _print_stopped(cli, platform)
     warn_if_outside_service(cli)
     if older := older_system(client.home, platform.get("system_pid")) or other_version(client.home):
         cli.message(older, "yellow")
@@ -169,7 +170,7 @@ def _go_on(cli: CliContext, client: Client, timeout_s: float | None, *, wait: bo
         except click.exceptions.Exit:
             _answer(cli)
             raise
-        _tell_cluster(cli, client, client.platform())
+        _warn_of_kafka_outage(cli, client, client.platform())
         _answer(cli)
     elif not detach:
         from headworks.cli.commands.top import stay
@@ -177,7 +178,7 @@ def _go_on(cli: CliContext, client: Client, timeout_s: float | None, *, wait: bo
         stay(cli, client)
     else:
         units = client.units()
-        _tell_cluster(cli, client, platform)
+        _warn_of_kafka_outage(cli, client, platform)
         if units["platform"] is None:
             cli.message("the platform is up with no units; run `hw up DIRECTORY` to apply a configuration")
         else:
@@ -187,14 +188,14 @@ def _go_on(cli: CliContext, client: Client, timeout_s: float | None, *, wait: bo
 
 
 def counted(units: Answer) -> str:
-    """How many instances may run. Services that are stopped, held or only started by hand are counted apart."""
+    """The number of instances, with stopped, held and manual services counted separately."""
     down = sum(unit["kind"] == "service" and unit["wanted"] in ("down", "held") for unit in units["units"])
     count = many(len(units["units"]) - down, "instance")
     return f"{count}, {down} stopped" if down else count
 
 
-def _tell_stopped(cli: CliContext, platform: Answer) -> None:
-    """Name the services that `up` leaves stopped because a person stopped them."""
+def _print_stopped(cli: CliContext, platform: Answer) -> None:
+    """List the manually stopped services, which `up` does not start."""
     names = [short(name) for name in platform.get("stopped", ())]
     if names:
         more = f" and {len(names) - STOPPED_MAX} more" if len(names) > STOPPED_MAX else ""
@@ -204,10 +205,10 @@ def _tell_stopped(cli: CliContext, platform: Answer) -> None:
         )
 
 
-def _tell_cluster(cli: CliContext, client: Client, platform: Answer) -> None:
-    """Say when the Kafka cluster of the topics is away. Its first answer, or none, comes after a moment."""
-    until = time.monotonic() + CLUSTER_S
-    while platform.get("cluster") == "asked" and time.monotonic() < until:
+def _warn_of_kafka_outage(cli: CliContext, client: Client, platform: Answer) -> None:
+    """Warn if the external Kafka cluster is unreachable, waiting briefly for the first probe."""
+    deadline = time.monotonic() + CLUSTER_S
+    while platform.get("cluster") == "asked" and time.monotonic() < deadline:
         time.sleep(LOOK_S)
         platform = client.platform()
     if platform.get("cluster") == "away":
@@ -215,19 +216,19 @@ def _tell_cluster(cli: CliContext, client: Client, platform: Answer) -> None:
 
 
 def _answer(cli: CliContext) -> None:
-    """The platform's status, for programs: people were told already."""
+    """Print the platform's status if structured output was requested."""
     if not cli.is_person:
         cli.show(cli.client().platform(), lambda *_: (), lambda shown: filter(None, [shown["platform"]]))
 
 
 def _fresh_file() -> Path | None:
-    """The platform.yaml around us, when nothing was applied to its platform yet: then there is nothing to run again."""
+    """The nearest platform.yaml, if its platform has no applied configuration to resume."""
     file = find_home.file_above(find_home.here())
     return file if file and not (find_home.find_home() / Layout.PLATFORM_NAME).exists() else None
 
 
 def _file_of_named(name: str) -> Path | None:
-    """As `_fresh_file`, for `--home NAME`. Raises NotFound when there is no platform of this name: it is misspelt."""
+    """Like `_fresh_file`, for `--home NAME`. Raises NotFound for an unknown name, which is probably misspelt."""
     if find_home.is_path(name) or find_home.home_of(name).exists():
         return None
     file = find_home.file_above(find_home.here())
@@ -238,39 +239,36 @@ def _file_of_named(name: str) -> Path | None:
     raise NotFound(f"cannot start the platform {name}: no such platform", hint=f"{missing.hint}; {new}")
 
 
-def _load(cli: CliContext, named: list[str]) -> tuple[Loaded, EarlyBoot | None]:
-    """Read and check the files; they also say which home is meant when nothing else does. A new home starts
-    meanwhile."""
+def _load(cli: CliContext, paths: list[str]) -> tuple[Loaded, EarlyBoot | None]:
+    """Load and validate the files, which also select the default home. A new home starts up concurrently."""
     is_given = bool(cli.home_given or os.environ.get("HEADWORKS_HOME"))
-    choose_home(cli, named, move=cli.move)
+    choose_home(cli, paths, move=cli.move)
     early = EarlyBoot.begin(cli.home)
     try:
         from headworks.config import Checks, load
 
-        loaded = load(named, checks=Checks.here(cli.home))
+        loaded = load(paths, checks=Checks.here(cli.home))
         find_home.check_platform(cli.home, loaded.spec.name, move=cli.move)
     except BaseException:
         if early is not None:
             early.take_back()
         raise
     if early is not None and not is_given:
-        _tell_former(cli, loaded)
+        _print_former_homes(cli, loaded)
     return loaded, early
 
 
-def _tell_former(cli: CliContext, loaded: Loaded) -> None:
-    """A new platform starts because `platform:` was changed: tell where the history of the former one is."""
+def _print_former_homes(cli: CliContext, loaded: Loaded) -> None:
+    """If a change of `platform:` created this platform, point to the history under its former name."""
     for former in find_home.former_homes(loaded.spec.name, loaded.spec.root):
-        was = find_home.shown_name(former)
+        former_name = find_home.shown_name(former)
         cli.message(
-            f"{loaded.spec.name} is a new platform; the history under its former name {was} remains in {former}"
+            f"{loaded.spec.name} is a new platform; the history under its former name {former_name} remains in {former}"
         )
 
 
 def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = False) -> Plan:
-    """Apply a configuration unless it is the one that runs; tell what it changes. One that was rolled back is applied
-    only `again`.
-    """
+    """Apply a configuration if it has changed, and print the changes. One that was rolled back requires `again`."""
     import msgspec
 
     from headworks.config import plan
@@ -279,8 +277,8 @@ def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = Fals
     answer = client.config()
     old = spec_in(answer)
     if loaded.spec.digest in answer.get("rolled_back", ()) and not again:
-        told = "this configuration was rolled back and is not reapplied automatically"
-        cli.message(f"{told}; correct the file, or run `hw up DIRECTORY --again`", "yellow")
+        reason = "this configuration was rolled back and is not reapplied automatically"
+        cli.message(f"{reason}; correct the file, or run `hw up DIRECTORY --again`", "yellow")
         return plan(old, old or loaded.spec)
     refuse_deployed(loaded, answer)
     warn_of_abandoned_data(cli, old, loaded.spec)
@@ -288,7 +286,7 @@ def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = Fals
     if not planned.changed:
         note_files(client.home, loaded)
         return planned
-    print_note(cli, client.apply(msgspec.to_builtins(loaded.spec), by=_who()))
+    print_note(cli, client.apply(msgspec.to_builtins(loaded.spec), by=_user_name()))
     note_files(client.home, loaded)
     if old is not None:
         for line in plan_lines(planned, cli.display(sys.stderr)):
@@ -296,7 +294,7 @@ def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = Fals
     return planned
 
 
-def _who() -> str:
+def _user_name() -> str:
     import getpass
 
     try:
@@ -306,88 +304,89 @@ def _who() -> str:
 
 
 def wait_until_ready(cli: CliContext, client: Client, timeout_s: float | None = None) -> None:
-    """Wait until every service is ready and every on-start task has ended. Exit 1 when that cannot be, 124
-    when late."""
+    """Wait until every service is ready and every on-start task has ended.
+
+    Exits with status 1 on failure, and 124 on timeout.
+    """
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     progress, patience = Progress(cli, ()), WaitForFailing()
     try:
         while True:
-            asked_at = time.monotonic()
+            polled_at = time.monotonic()
             answer = retry_unavailable(client, lambda: client.call("GET", "/v1/units"))
             check_writable(answer, "free disk space; the units then start automatically")
             units = [unit for unit in answer["units"] if is_awaited(unit)]
-            moving, bad = verdict(units, patience.failing(units, asked_at))
+            pending, failed = verdict(units, patience.failing(units, polled_at))
             stopped = [unit for unit in answer["units"] if unit.get("update") == "stopped"]
-            if not moving or patience.is_over(moving, bad, stopped, asked_at):
+            if not pending or patience.is_over(pending, failed, stopped, polled_at):
                 break
             progress.update(units)
             if deadline is not None and time.monotonic() > deadline:
                 progress.clear()
                 cli.message(f"timed out after {timeout_s:g} s waiting for these units (see `hw why NAME`):")
-                print_pending(cli, client.at_once(), [name_of(unit) for unit in moving])
+                print_pending(cli, client.at_once(), [name_of(unit) for unit in pending])
                 raise click.exceptions.Exit(Exit.TIMEOUT)
-            rest = rest_s(asked_at, LOOK_S)
+            rest = rest_s(polled_at, LOOK_S)
             time.sleep(rest if deadline is None else max(0.0, min(rest, deadline - time.monotonic())))
     finally:
         progress.clear()
     for unit in stopped:
-        told = f"{short(name_of(unit))} keeps the previous configuration: {short(unit['update_reason'])}"
-        cli.message(told, "red")
+        message = f"{short(name_of(unit))} keeps the previous configuration: {short(unit['update_reason'])}"
+        cli.message(message, "red")
     if stopped:
         cli.message("apply a corrected or the previous configuration; run `hw why NAME` for details")
-    _tell_bad(cli, client.at_once(), bad, moving)
-    if bad or stopped:
+    _print_failures(cli, client.at_once(), failed, pending)
+    if failed or stopped:
         raise click.exceptions.Exit(Exit.FAILED)
     _wait_for_topics(cli, client, min(deadline or float("inf"), time.monotonic() + TOPICS_S))
     cli.message(f"{cli.platform} is up: all services are ready and all on-start tasks have finished")
 
 
-def _wait_for_topics(cli: CliContext, client: Client, until: float) -> None:
-    """The next command of a script finds the topics as declared, unless their broker is in trouble."""
+def _wait_for_topics(cli: CliContext, client: Client, deadline: float) -> None:
+    """Wait until the topics match their declarations, which scripts rely on, unless the broker has a problem."""
     while True:
-        asked_at, platform = time.monotonic(), retry_unavailable(client, client.platform)
+        polled_at, platform = time.monotonic(), retry_unavailable(client, client.platform)
         if not platform.get("topics_pending") or platform["topics_trouble"]:
             return
-        if asked_at > until:
+        if polled_at > deadline:
             cli.message("the topics do not match their declarations yet; see `hw topic ls`", "yellow")
             return
-        time.sleep(rest_s(asked_at, LOOK_S))
+        time.sleep(rest_s(polled_at, LOOK_S))
 
 
-def _tell_bad(cli: CliContext, client: Client, bad: Sequence[Answer], moving: Sequence[Answer]) -> None:
-    """Which instances failed, with their last output, and which are not there yet because of that."""
-    for unit in bad:
-        found = unit["found"] if unit["found"] in BAD else "failing"
-        cli.message(f"{short(name_of(unit))} {state_phrase(found)}: {short_names(unit.get('reason') or '?')}", "red")
+def _print_failures(cli: CliContext, client: Client, failed: Sequence[Answer], pending: Sequence[Answer]) -> None:
+    """Print the failed instances with their last output, and those that are still pending."""
+    for unit in failed:
+        state = unit["found"] if unit["found"] in BAD else "failing"
+        cli.message(f"{short(name_of(unit))} {state_phrase(state)}: {short_names(unit.get('reason') or '?')}", "red")
         print_last_output(cli, client, [name_of(unit)])
-    if bad and moving:
+    if failed and pending:
         cli.message("still pending:")
-        print_pending(cli, client, [name_of(unit) for unit in moving])
-    if bad:
-        cli.message(f"run `hw why {short(name_of(bad[0]))}` for details")
+        print_pending(cli, client, [name_of(unit) for unit in pending])
+    if failed:
+        cli.message(f"run `hw why {short(name_of(failed[0]))}` for details")
 
 
 class WaitForFailing:
-    """How long `--wait` waits for what has failed."""
+    """Decides when `--wait` gives up on failing units."""
 
     def __init__(self) -> None:
-        self._failing: dict[str, float] = {}  # services that have not been ready since: when their failures were seen
+        self._failing: dict[str, float] = {}  # when each service's current run of failures was first seen
         self._stopped_at = self._bad_at = 0.0
 
     def failing(self, units: Sequence[Answer], now: float) -> set[str]:
-        """The names of services that fail again and again, for a while now. A program may fail a few times until
-        something that it needs is there.
-        """
-        many = {name_of(unit): unit.get("failures") or 0 for unit in units if unit["kind"] == "service"}
+        """The services that have kept failing for a while. A few failures are normal while a dependency starts."""
+        failures = {name_of(unit): unit.get("failures") or 0 for unit in units if unit["kind"] == "service"}
         ready = {name_of(unit) for unit in units if unit["found"] == "ready"}
         self._failing = {
-            name: self._failing.get(name, now) for name, count in many.items() if count and name not in ready
+            name: self._failing.get(name, now) for name, count in failures.items() if count and name not in ready
         }
-        return {name for name, at in self._failing.items() if now - at >= FAILING_S and many[name] >= FAILURES_MANY}
+        return {name for name, at in self._failing.items() if now - at >= FAILING_S and failures[name] >= FAILURES_MANY}
 
     def is_over(self, moving: Sequence[Answer], bad: Sequence[Answer], stopped: Sequence[Answer], now: float) -> bool:
-        """Whether to give up although some instances are on their way: an update is stopped, or others have failed and
-        the rest waits for them, or takes long.
+        """Whether to give up although some instances are pending.
+
+        That is the case if an update has stopped, or if some instances have failed and the rest are blocked or slow.
         """
         self._stopped_at = (self._stopped_at or now) if stopped else 0.0
         self._bad_at = (self._bad_at or now) if bad else 0.0
@@ -400,20 +399,21 @@ class WaitForFailing:
 
 
 def is_awaited(unit: Answer) -> bool:
-    """Whether `--wait` speaks of an instance: a service that is wanted, or a task that starts with the platform. A
-    system process of an older version does not tell which tasks do: then all count.
+    """Whether `--wait` waits for an instance: a service that should be up, or an on-start task.
+
+    An older system process does not report which tasks are on-start, so all of them count.
     """
     return bool(unit["wanted"] == "up" if unit["kind"] == "service" else unit.get("on_start", True))
 
 
 def verdict(units: Sequence[Answer], failing: Collection[str] = ()) -> tuple[list[Answer], list[Answer]]:
-    """(instances still on their way, those that will not get there by themselves; `failing` are some of them). Pure."""
-    moving, bad = [], []
+    """Return the pending and the failed instances. Those in `failing` count as failed. Pure."""
+    pending, failed = [], []
     for unit in filter(is_awaited, units):
         if unit["found"] in BAD or name_of(unit) in failing:
-            bad.append(unit)
+            failed.append(unit)
         elif unit["kind"] == "task":
-            moving += [] if unit["found"] in REST else [unit]
+            pending += [] if unit["found"] in REST else [unit]
         elif unit["found"] not in ("ready", "done") or unit.get("update") == "pending":
-            moving.append(unit)
-    return moving, bad
+            pending.append(unit)
+    return pending, failed

@@ -1,7 +1,7 @@
-"""`hw values`: the latest readings, and how they move.
+"""`hw values`: reads, sets and watches the latest readings.
 
-On a terminal `watch` keeps one line for each name, with its last minute as a curve; elsewhere it prints a line for
-each reading.
+On a terminal, `watch` shows a line per name with a sparkline of the last minute. Otherwise it prints a line per
+reading.
 """
 
 from __future__ import annotations
@@ -65,12 +65,14 @@ def ls(cli: CliContext, patterns: tuple[str, ...]) -> None:
 @click.pass_obj
 def get(cli: CliContext, names: tuple[str, ...]) -> None:
     """Print the values of NAMES, one per line."""
-    found = {value["name"]: value for value in _all(cli.client(), names)["values"]}
-    if missing := [name for name in names if name not in found and not set(name) & set("*?[")]:
+    by_name = {value["name"]: value for value in _all(cli.client(), names)["values"]}
+    if missing := [name for name in names if name not in by_name and not set(name) & set("*?[")]:
         raise NotFound(f"cannot find a value named `{missing[0]}`", hint="run `hw values ls` to list values")
-    answer = {"schema": "hw.values/1", "values": list(found.values())}
+    answer = {"schema": "hw.values/1", "values": list(by_name.values())}
     cli.show(
-        answer, lambda shown, display: [line for one in shown["values"] for line in value_text(one).split("\n")], _names
+        answer,
+        lambda shown, display: [line for entry in shown["values"] for line in value_text(entry).split("\n")],
+        _names,
     )
 
 
@@ -100,12 +102,12 @@ def write(cli: CliContext, name: str, value: str, quality: str) -> None:
 
 
 def reading(typed: str) -> Any:
-    """What was typed, as `scalar` reads it; also what JSON writes in another way: `.5`, `+5`, `5.`, `True`."""
+    """Parse a value as `scalar` does, also accepting the non-JSON forms `.5`, `+5`, `5.` and `True`."""
     if typed in ("True", "False"):
         return typed == "True"
     if _NUMBER.fullmatch(typed):
-        written = re.sub(r"^(-?)\.", r"\g<1>0.", typed.removeprefix("+")).removesuffix(".")
-        return typed if isinstance(value := scalar(written), str) else value
+        normalized = re.sub(r"^(-?)\.", r"\g<1>0.", typed.removeprefix("+")).removesuffix(".")
+        return typed if isinstance(value := scalar(normalized), str) else value
     return scalar(typed)
 
 
@@ -127,25 +129,27 @@ def watch(cli: CliContext, patterns: tuple[str, ...]) -> None:
             if changes["lost"]:
                 cli.message(f"skipped {changes['lost']} readings that arrived too quickly to display", "yellow")
             if cli.form in ("table", "wide"):
-                print_lines(f"{clock(one['at'])}  {one['name']}  {value_text(one)}" for one in changes["values"])
+                print_lines(
+                    f"{clock(entry['at'])}  {entry['name']}  {value_text(entry)}" for entry in changes["values"]
+                )
             elif cli.form == "name":
                 print_lines(_names(changes))
             else:
-                print_lines(line for one in changes["values"] for line in format_answer(one, "json"))
+                print_lines(line for entry in changes["values"] for line in format_answer(entry, "json"))
 
 
 def follow(client: Client, patterns: tuple[str, ...]) -> Iterator[Answer]:
-    """Batches of changes, through restarts of the system process. What was told already is not told again."""
-    known: dict[str, Answer] = {}
+    """Yield batches of changes without duplicates, reconnecting when the system process restarts."""
+    latest: dict[str, Answer] = {}
     target = with_query("/v1/values/watch", {"name": patterns})
-    silent = 0  # connections in a row on which nothing came
+    silent = 0  # consecutive connections that delivered nothing
     while silent < TRIES:
         silent += 1
         try:
             for changes in stream(str(client.home / Layout.SYSTEM_SOCKET), target):
                 silent = 0
-                fresh = [one for one in changes["values"] if not _same(one, known.get(one["name"]))]
-                known.update((one["name"], one) for one in fresh)
+                fresh = [entry for entry in changes["values"] if not _same(entry, latest.get(entry["name"]))]
+                latest.update((entry["name"], entry) for entry in fresh)
                 if fresh or changes["lost"]:
                     yield {**changes, "values": fresh}
         except Unavailable:
@@ -154,62 +158,61 @@ def follow(client: Client, patterns: tuple[str, ...]) -> Iterator[Answer]:
             retry_unavailable(client, partial(client.call, "GET", "/v1/values", limit=0))
 
 
-def _same(one: Answer, other: Answer | None) -> bool:
-    return other is not None and all(one[part] == other[part] for part in ("value", "at", "quality"))
+def _same(entry: Answer, other: Answer | None) -> bool:
+    return other is not None and all(entry[part] == other[part] for part in ("value", "at", "quality"))
 
 
 def _draw(cli: CliContext, client: Client, patterns: tuple[str, ...]) -> None:
-    """One picture for all, drawn again as they move; until Ctrl-C."""
+    """Redraw a live table of the values until Ctrl-C."""
     from rich.live import Live
     from rich.text import Text
 
     seen: dict[str, Answer] = {}
     moves: dict[str, deque[tuple[float, float]]] = {}
-    ended: list[Error] = []
+    errors: list[Error] = []
 
     def listen() -> None:
         try:
             for changes in follow(client, patterns):
-                for one in changes["values"]:
-                    seen[one["name"]] = one
-                    if isinstance(one["value"], (int, float)):
-                        moves.setdefault(one["name"], deque(maxlen=MOVES_MAX)).append((time.time(), one["value"]))
+                for entry in changes["values"]:
+                    seen[entry["name"]] = entry
+                    if isinstance(entry["value"], (int, float)):
+                        moves.setdefault(entry["name"], deque(maxlen=MOVES_MAX)).append((time.time(), entry["value"]))
         except Error as error:
-            ended.append(error)
+            errors.append(error)
 
     threading.Thread(target=listen, daemon=True).start()
     with Live(auto_refresh=False) as live:
-        while not ended:
+        while not errors:
             lines = picture(list(seen.values()), {name: list(points) for name, points in moves.items()}, cli.display())
             live.update(Text.from_ansi("\n".join(lines[: live.console.height - 1])), refresh=True)
             time.sleep(DRAW_EVERY_S)
-    raise ended[0]
+    raise errors[0]
 
 
 def picture(found: list[Answer], moves: dict[str, list[tuple[float, float]]], display: Display) -> list[str]:
-    """Values with the curves of their last minute."""
+    """The values as a table, with sparklines of the last minute."""
     if not found:
         return ["no values yet"]
     rows = [
         [
-            one["name"],
-            value_text(one),
-            curve(moves.get(one["name"], []), display.now),
-            _quality(one, display),
-            _age(one, display),
+            entry["name"],
+            value_text(entry),
+            curve(moves.get(entry["name"], []), display.now),
+            _quality(entry, display),
+            _age(entry, display),
         ]
-        for one in sorted(found, key=lambda each: str(each["name"]))
+        for entry in sorted(found, key=lambda each: str(each["name"]))
     ]
     return columns(["NAME", "VALUE", "LAST MINUTE", "QUALITY", "AGE"], rows, display)
 
 
 def curve(points: list[tuple[float, float]], now: float) -> str:
-    """The last minute in bars, from the lowest to the highest of these readings; older ones reach in from the
-    left."""
+    """A sparkline of the last minute, scaled to its range. An older reading carries in from the left."""
     bars: list[float | None] = [None] * BARS_SHOWN
     for at, value in points:
-        place = BARS_SHOWN - 1 - int((now - at) / (CURVE_S / BARS_SHOWN))
-        bars[min(max(place, 0), BARS_SHOWN - 1)] = value
+        index = BARS_SHOWN - 1 - int((now - at) / (CURVE_S / BARS_SHOWN))
+        bars[min(max(index, 0), BARS_SHOWN - 1)] = value
     known = [bar for bar in bars if bar is not None]
     low, high = min(known, default=0.0), max(known, default=0.0)
     text, last = "", " "
@@ -225,28 +228,28 @@ def view(answer: Answer, display: Display) -> list[str]:
     if not answer["values"]:
         return ["no values"]
     rows = [
-        [one["name"], value_text(one), _quality(one, display), _age(one, display), one["by"]]
-        for one in answer["values"]
+        [entry["name"], value_text(entry), _quality(entry, display), _age(entry, display), entry["by"]]
+        for entry in answer["values"]
     ]
     return columns(["NAME", "VALUE", "QUALITY", "AGE", "BY"], rows, display)
 
 
 def value_text(one: Answer) -> str:
-    """A value as people write it."""
+    """A string without quotes, or any other value as JSON."""
     value = one["value"]
     return without_controls(value) if isinstance(value, str) else json.dumps(value)
 
 
-def _quality(one: Answer, display: Display) -> str:
-    return display.paint(one["quality"], QUALITY_COLOURS.get(one["quality"], ""))
+def _quality(entry: Answer, display: Display) -> str:
+    return display.paint(entry["quality"], QUALITY_COLOURS.get(entry["quality"], ""))
 
 
-def _age(one: Answer, display: Display) -> str:
-    return age(one["at"], display)
+def _age(entry: Answer, display: Display) -> str:
+    return age(entry["at"], display)
 
 
 def _all(client: Client, patterns: tuple[str, ...]) -> Answer:
-    """All values that fit, however many pages that takes."""
+    """Fetch all pages of the matching values."""
     answer = client.call("GET", "/v1/values", name=patterns, limit=PAGE)
     page = answer["values"]
     while len(page) == PAGE:

@@ -1,4 +1,4 @@
-"""`hw version`."""
+"""`hw version`: prints the versions of Headworks and Python."""
 
 from __future__ import annotations
 

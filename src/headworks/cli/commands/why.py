@@ -1,4 +1,4 @@
-"""`hw why`: the reason of a state, nearest cause first, and what to do about it."""
+"""`hw why`: explains a unit's state, nearest cause first, and suggests a fix."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from headworks.errors import NotFound
 from headworks.names import EVERY, short, short_names, spellings, split_node, unit_of
 
 CONDITIONS_MAX = 10
-EVENTS = 5  # more of them push the reason off the screen: `hw events NAME`
+EVENTS = 5  # more would push the reason off the screen; `hw events NAME` has the rest
 
 
 @click.command()
@@ -32,14 +32,16 @@ def why(cli: CliContext, name: str) -> None:
     try:
         instances = client.resolve(name)
     except NotFound:
-        if not (nowhere := _missing(client, name)):
+        if not (missing := _missing(client, name)):
             raise
-        instance, reasons = next(iter(nowhere.items()))
-        found = {"instance": instance, "wanted": "up", "found": "waiting", "because": reasons}
-        cli.show({"schema": "hw.why/1", **found}, view, lambda shown: [shown["instance"]])
+        instance, reasons = next(iter(missing.items()))
+        explanation = {"instance": instance, "wanted": "up", "found": "waiting", "because": reasons}
+        cli.show({"schema": "hw.why/1", **explanation}, view, lambda shown: [shown["instance"]])
         return
     unit = unit_of(instances[0])
-    is_whole_unit = len(instances) > 1 and not any("@" in one for one in instances)  # the API picks one that fails
+    is_whole_unit = len(instances) > 1 and not any(
+        "@" in candidate for candidate in instances
+    )  # the API picks one that fails
     answer = client.why(unit if is_whole_unit else instances[0])
     cli.show(answer, view, lambda shown: [shown["instance"]])
     for line in (*without_folder(client.home, unit), *missed_files(client.home, unit)) if "@" not in unit else ():
@@ -50,7 +52,7 @@ def why(cli: CliContext, name: str) -> None:
 
 
 def _missing(client: Client, name: str) -> dict[str, list[str]]:
-    """The instances of this name that no node runs, with the reasons. Only apps on several nodes have any."""
+    """The matching instances that no node runs, with the reasons. Only cluster apps have any."""
     try:
         apps = client.call("GET", "/v1/apps")["apps"]
     except NotFound:  # a system process of the 0.1.0 preview has no deployed apps
@@ -81,16 +83,16 @@ def _conditions(answer: Answer) -> list[Answer]:
 
 
 def view(answer: Answer, display: Display) -> list[str]:
-    """`hw.why/1` for people."""
+    """`hw.why/1` as text."""
     wanted = answer.get("wanted") or "?"
     since = f" for {age(answer['since_at'], display)}" if answer.get("since_at") else ""
-    name, found = display.paint(short(answer["instance"]), "bold"), display.state(answer["found"])
-    lines = [f"{name}: {found}{since} (desired: {wanted})"]
+    name, state = display.paint(short(answer["instance"]), "bold"), display.state(answer["found"])
+    lines = [f"{name}: {state}{since} (desired: {wanted})"]
     if answer.get("description"):
         lines.append(cut(f"  {without_controls(answer['description'])}", display.width))
-    said = f"{answer['instance']} is {answer['found']}: "  # by the first line
-    for at, reason in enumerate(one.removeprefix(said) for one in answer.get("because") or []):
-        label = "" if at else "because"
+    prefix = f"{answer['instance']} is {answer['found']}: "  # already in the first line
+    for index, reason in enumerate(cause.removeprefix(prefix) for cause in answer.get("because") or []):
+        label = "" if index else "because"
         lines += wrapped(f"  {label:<7} {short_names(without_controls(reason))}", display.width, hang=10)
     if answer.get("output"):
         lines += ["", f"  recent output of {short(answer['output_of'])}"]
